@@ -1,5 +1,5 @@
 /** Measures the longest pause of the web console's page in each flow of its tests, on a large store. */
-import { findBinary, skippedLine } from '../test/binaries.ts';
+import { findBinary, skippedLine } from '../test/support/binaries.ts';
 import { longestPause } from './page_pauses.ts';
 import type { BenchOptions, Emit } from './result.ts';
 

@@ -6,7 +6,7 @@ import type { ChildProcess } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { connect, type NatsConnection } from '@nats-io/transport-node';
-import { findBinary, skippedLine } from '../test/binaries.ts';
+import { findBinary, skippedLine } from '../test/support/binaries.ts';
 import { eventually, freePorts, residentMb, startChild, stopChild } from './processes.ts';
 import type { BenchOptions } from './result.ts';
 

@@ -1,6 +1,6 @@
 /** Chooses the programs that run the peers: the newest version of a server, and a Node for RocksDB. */
 import { execFileSync, spawnSync } from 'node:child_process';
-import { type BinaryName, findBinary, skippedLine } from '../test/binaries.ts';
+import { type BinaryName, findBinary, skippedLine } from '../test/support/binaries.ts';
 import { findBinding } from './engine/peers/level_rocksdb.ts';
 import type { BenchOptions } from './result.ts';
 

@@ -6,7 +6,7 @@
  * - Nothing waits for flushes and merges: a phase pays for those that the phases before it have left.
  */
 import { z } from 'zod';
-import { seeded } from '../../test/seeded.ts';
+import { seeded } from '../../test/support/seeded.ts';
 import type { Section } from '../engine/section.ts';
 import { scaleRate, timeOperations, toResult } from '../engine/timed_run.ts';
 import { CAN_DROP_PAGE_CACHE, dropPageCache, warmPageCache } from '../page_cache.ts';

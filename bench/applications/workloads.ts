@@ -3,7 +3,7 @@
  *
  * Invariant: two stores that get the same workload with the same seed see the same sequence of calls.
  */
-import { seeded } from '../../test/seeded.ts';
+import { seeded } from '../../test/support/seeded.ts';
 import type { OrderedStore } from './stores.ts';
 
 const ZIPF_EXPONENT = 0.99;

@@ -10,7 +10,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import type * as Kvorum from 'kvorum';
 import type * as DiskNodes from '../../src/storage/disk/memory_disk_nodes.ts';
-import { seeded } from '../../test/seeded.ts';
+import { seeded } from '../../test/support/seeded.ts';
 import { advance, installSteppedTime, setPace } from './stepped_time.ts';
 
 const MIB = 1024 * 1024;

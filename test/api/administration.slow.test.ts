@@ -14,10 +14,10 @@ import { connect } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { ACTIONS, type AdminAction } from '../../src/wire/commands/actions.ts';
-import { requireBinaries } from '../binaries.ts';
-import { NatsServer } from '../nats/nats_server.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { NatsServer } from '../support/nats_server.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import {
   EtcdStatusError,
   type EtcdTransport,

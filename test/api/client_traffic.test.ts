@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { ClientTraffic } from '../../src/api/client_traffic.ts';
 import type { ByteStream, ListenEvents } from '../../src/foundation/streams/byte_stream.ts';
 import { StreamEvents } from '../../src/foundation/streams/byte_stream.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 class CountingStream extends StreamEvents implements ByteStream {
   readonly writableLength = 0;

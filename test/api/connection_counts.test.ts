@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { ConnectionCounts } from '../../src/api/connection_limits.ts';
 import { addressLimitKey } from '../../src/foundation/address.ts';
 import type { ByteStream } from '../../src/foundation/streams/byte_stream.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 function stream(remoteAddress: string | undefined): ByteStream & EventEmitter {
   return Object.assign(new EventEmitter(), { remoteAddress }) as unknown as ByteStream & EventEmitter;

@@ -6,10 +6,6 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../src/client/connect.ts';
 import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { Identity } from '../../src/service/identity.ts';
-import { base64 } from '../bytes.ts';
-import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
-import { codeOf } from '../outcomes.ts';
-import { RecordedLogger } from '../recorded_logger.ts';
 import {
   ecKeys,
   Issuer,
@@ -19,8 +15,12 @@ import {
   signedJwt,
   writePrivateFile,
 } from '../security/jwt/jwt_lab.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { base64 } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { killAll, temporaryDirectory } from '../support/processes.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 import { RestClient } from './rest/rest_client.ts';
 
 const ISSUER = 'https://id.example.com/';

@@ -8,11 +8,11 @@ import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../src/api/e
 import type { Store } from '../../src/client/types/store_types.ts';
 import { connect } from '../../src/index.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { Command, killAll, temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePort } from '../free_ports.ts';
-import { rejects, thrownBy } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { freePort } from '../support/free_ports.ts';
+import { rejects, thrownBy } from '../support/outcomes.ts';
+import { Command, killAll, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { encodeFrame, grpcTransport, jsonTransport } from './conformance/etcd_transport.ts';
 import { RestClient } from './rest/rest_client.ts';
 

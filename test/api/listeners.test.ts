@@ -17,10 +17,10 @@ import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { Middleware } from '../../src/service/pipeline.ts';
 import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
-import { base64 } from '../bytes.ts';
-import { skipUnlessLoopbackRange } from '../skip.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { base64 } from '../support/bytes.ts';
+import { skipUnlessLoopbackRange } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { frame, getFields, RawClient, socketTurns } from './raw_client.ts';
 
 const MIB = 1024 * 1024;

@@ -12,11 +12,11 @@ import { parseInTurn } from '../../src/api/parse_queue.ts';
 import { RequestBudget, SMALL_REQUEST_BYTES } from '../../src/api/request_budget.ts';
 import { restApi } from '../../src/api/rest/rest_api.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { sendHttp } from '../hostile/whole_request.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { settled, TestTime } from '../test_time.ts';
-import { turns, until } from '../waiting.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { settled, TestTime } from '../support/test_time.ts';
+import { turns, until } from '../support/waiting.ts';
+import { sendHttp } from '../system/malformed_requests/whole_request.ts';
 import { u32 } from './etcd/h2_server.ts';
 import { FakeService } from './fake_service.ts';
 

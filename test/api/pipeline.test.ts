@@ -9,8 +9,8 @@ import { type Middleware, type ServiceCall, withMiddleware } from '../../src/ser
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/operation_codec.ts';
 import { key, put } from '../kv/commands.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { FakeService } from './fake_service.ts';
 
 const READ = { level: 'linearizable', minRevision: 0, revision: 0 } as const;

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';
 import { probePage } from '../../src/api/probes/probe_pages.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { SAMPLE_ALARM } from './fake_maintenance.ts';
 import { FakeService } from './fake_service.ts';
 

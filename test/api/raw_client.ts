@@ -9,8 +9,8 @@ import { readWelcome, writeGet, writeHello, writeWatch } from '../../src/wire/cl
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
-import { testPorts } from '../virtual_time.ts';
-import { sleep } from '../waiting.ts';
+import { testPorts } from '../support/virtual_time.ts';
+import { sleep } from '../support/waiting.ts';
 import { FakeService } from './fake_service.ts';
 
 export interface Frame {

@@ -1,8 +1,8 @@
 /** Tests how many requests a connection may start in a turn of the event loop. */
 import * as assert from 'uvu/assert';
 import { RequestPace } from '../../src/api/request_pace.ts';
-import { test } from '../suite.ts';
-import { TestTime } from '../test_time.ts';
+import { test } from '../support/suite.ts';
+import { TestTime } from '../support/test_time.ts';
 
 test('starts more requests per event loop turn while they are fast, and fewer once they are slow', async () => {
   const time = new TestTime();

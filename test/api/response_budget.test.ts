@@ -6,8 +6,8 @@ import * as assert from 'uvu/assert';
 import { type ConnectionBudget, ResponseBudget } from '../../src/api/response_budget.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { ResponseReservation } from '../../src/service/service.ts';
-import { test } from '../suite.ts';
-import { settled, TestTime } from '../test_time.ts';
+import { test } from '../support/suite.ts';
+import { settled, TestTime } from '../support/test_time.ts';
 
 const MIB = 1024 * 1024;
 const LIMIT = 64 * MIB;

@@ -20,10 +20,10 @@ import { readRangeResponse, writeRange, writeWatch } from '../../src/wire/client
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
-import { skipUnlessLoopbackRange } from '../skip.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { skipUnlessLoopbackRange } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { FakeService } from './fake_service.ts';
 import { RawClient, socketTurns, toStoredKey } from './raw_client.ts';
 

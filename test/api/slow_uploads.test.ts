@@ -6,9 +6,9 @@ import * as assert from 'uvu/assert';
 import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { test } from '../suite.ts';
-import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep } from '../support/waiting.ts';
 import { FakeService } from './fake_service.ts';
 
 useVirtualTime({ paced: true });

@@ -9,9 +9,9 @@ import { readGetResponse, writeGet, writeHello } from '../../src/wire/client/cli
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../src/wire/commands/result_codec.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { FakeService } from './fake_service.ts';
 import { frame, getFields, putFields, socketTurns, watchFields, withListener } from './raw_client.ts';
 

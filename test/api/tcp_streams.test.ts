@@ -7,8 +7,8 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { readBatch, readPage, writeScan } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 import { getFields, putFields, toStoredKey, watchFields, withListener } from './raw_client.ts';
 

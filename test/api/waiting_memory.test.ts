@@ -9,9 +9,9 @@ import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { RangeReads } from '../../src/node/calls/reads/range_reads.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { key, range } from '../kv/commands.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { turns } from '../waiting.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { turns } from '../support/waiting.ts';
 import { FakeService } from './fake_service.ts';
 
 test('rejects a lock waiter above the per-node limit until others leave', async () => {

@@ -9,8 +9,8 @@ import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../src/server/start_server.ts';
-import { skipUnlessLoopbackRange } from '../skip.ts';
-import { test } from '../suite.ts';
+import { skipUnlessLoopbackRange } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
 
 async function withWildcard(
   run: (server: Server, port: string, peerPort: string) => Promise<void>,

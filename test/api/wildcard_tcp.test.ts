@@ -10,8 +10,8 @@ import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { startServer } from '../../src/server/start_server.ts';
-import { skipUnlessLoopbackRange } from '../skip.ts';
-import { test } from '../suite.ts';
+import { skipUnlessLoopbackRange } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
 
 test('advertises the dialed address to TCP clients when listening on a wildcard address', async () => {
   if (await skipUnlessLoopbackRange()) return;

@@ -4,9 +4,6 @@ import { connect } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
-import { base64 } from '../bytes.ts';
-import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
-import { codeOf } from '../outcomes.ts';
 import {
   ecKeys,
   type KeyPair,
@@ -16,8 +13,11 @@ import {
   signedJwt,
   writePrivateFile,
 } from '../security/jwt/jwt_lab.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { base64 } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { killAll, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { startTestServer } from './conformance/one_server.ts';
 
 const [old, next] = [ecKeys(), ecKeys()];

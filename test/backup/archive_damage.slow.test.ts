@@ -11,10 +11,10 @@ import {
 import { pruneArchive } from '../../src/backup/archiver/retention.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { type ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import {
   archiveOnce,
   keyNames,

@@ -5,8 +5,8 @@ import type { ArchiveStatus } from '../../src/backup/archive/archive_lease.ts';
 import { coverageOf } from '../../src/backup/archive/coverage.ts';
 import { healthOf } from '../../src/backup/archive_health.ts';
 import { backupMetrics, serveBackupMetrics } from '../../src/cli/backup/backup_metrics.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { listingOf } from './archive_lab.ts';
 
 const generation = generationOf(1, '7').name;

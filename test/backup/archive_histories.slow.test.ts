@@ -7,10 +7,10 @@ import { pruneArchive } from '../../src/backup/archiver/retention.ts';
 import { restoreToPointInTime } from '../../src/node/offline/restore.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { ClusterLab, WAIT_MS } from '../node/cluster_lab.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import {
   archiveOnce,
   LabSource,

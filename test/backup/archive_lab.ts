@@ -18,11 +18,11 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { LogPageRequest } from '../../src/wire/client/log_page_codec.ts';
 import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeEntry } from '../../src/wire/commands/entry_codec.ts';
-import { text } from '../bytes.ts';
 import { type ClusterLab, WAIT_MS } from '../node/cluster_lab.ts';
-import { RecordedLogger } from '../recorded_logger.ts';
-import { testPorts } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
+import { testPorts } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 
 const SPEEDUP = 20;
 

@@ -24,7 +24,7 @@ import { decodeSegment, encodeSegment } from '../../src/backup/archive/segment_c
 import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { Entry } from '../../src/raft/types.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const { random } = realPorts();
 const generation = generationOf(3, '18446744073709551615');

@@ -9,10 +9,10 @@ import { encryptionKeyOf } from '../../src/backup/archive/sealed_object.ts';
 import { healthOf } from '../../src/backup/archive_health.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import {
   archivedPuts,
   keyNames,

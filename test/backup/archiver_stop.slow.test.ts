@@ -4,10 +4,10 @@ import { PARTS, parsePart, parseSnapshot } from '../../src/backup/archive/archiv
 import { OF_TARGET } from '../../src/backup/archive/archive_target.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { type ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import {
   archiveOnce,
   LabSource,

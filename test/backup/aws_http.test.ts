@@ -7,8 +7,8 @@ import * as assert from 'uvu/assert';
 import { exchange, type HttpResponse } from '../../src/backup/targets/aws_http.ts';
 import type { Timers } from '../../src/foundation/ports.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 /** Keeps the timers that are set, and fires them on demand. */
 class HeldTimers {

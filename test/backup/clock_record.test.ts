@@ -4,10 +4,10 @@ import { coverageOf } from '../../src/backup/archive/coverage.ts';
 import { assertReliableTime, ClockRecorder } from '../../src/backup/clock_record.ts';
 import { clockMetrics } from '../../src/wire/messages/clock_status.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
-import { codeOf } from '../outcomes.ts';
-import { RecordedLogger } from '../recorded_logger.ts';
-import { test } from '../suite.ts';
-import { testPorts } from '../virtual_time.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
+import { test } from '../support/suite.ts';
+import { testPorts } from '../support/virtual_time.ts';
 import { MemoryTarget } from './archive_lab.ts';
 
 const REJECTED = 'INVALID_ARGUMENT';

@@ -8,8 +8,8 @@ import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { withCluster } from '../client/fake_cluster.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const REQUEST = { from: 5, archived: 4, maxBytes: 1, waitMs: 0 };
 const { signal } = new AbortController();

@@ -4,7 +4,7 @@ import { generationOf, segmentName, snapshotName } from '../../src/backup/archiv
 import { coverageOf } from '../../src/backup/archive/coverage.ts';
 import type { GenerationRecord } from '../../src/backup/archive/generation_record.ts';
 import { planRestore, type RestorePoint } from '../../src/backup/archive/restore_plan.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { listingOf } from './archive_lab.ts';
 
 /** Entry N has timestamp 100 * N and produces revision N. */

@@ -13,7 +13,7 @@ import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import type { LogPage } from '../../src/wire/client/log_page_codec.ts';
 import { EntryBuilder } from '../../src/wire/commands/entry_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { MemoryTarget } from './archive_lab.ts';
 
 const generation = generationOf(1, '7').name;

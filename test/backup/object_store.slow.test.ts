@@ -10,7 +10,8 @@ import * as assert from 'uvu/assert';
 import { openTarget } from '../../src/backup/targets/open_target.ts';
 import { connect } from '../../src/client/connect.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
-import { requireBinaries } from '../binaries.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { freePorts } from '../support/free_ports.ts';
 import {
   Command,
   killAll,
@@ -18,10 +19,9 @@ import {
   reuseCommandProcess,
   serve,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
-import { eventually, sleep } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually, sleep } from '../support/waiting.ts';
 import { startSeaweed } from './seaweed.ts';
 import { checkTarget } from './target_conformance.ts';
 

@@ -6,10 +6,10 @@ import { generationOf, parseReader } from '../../src/backup/archive/archive_form
 import { probeTarget } from '../../src/backup/archiver/archiver.ts';
 import { markReading, READER_MARK_TTL_MS } from '../../src/backup/archiver/retention.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { acceleratedPorts, MemoryTarget } from './archive_lab.ts';
 
 useVirtualTime();

@@ -7,11 +7,11 @@ import {
 } from '../../src/backup/restore_prefix.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { text } from '../bytes.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
 
 useVirtualTime();
 

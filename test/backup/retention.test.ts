@@ -15,7 +15,7 @@ import { type Coverage, coverageOf } from '../../src/backup/archive/coverage.ts'
 import { planRestore } from '../../src/backup/archive/restore_plan.ts';
 import { removableObjects } from '../../src/backup/archiver/retention.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const HOUR = 3_600_000;
 const START = 1_000 * HOUR;

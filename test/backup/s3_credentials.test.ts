@@ -8,10 +8,10 @@ import * as assert from 'uvu/assert';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 import { openTarget } from '../../src/backup/targets/open_target.ts';
 import { CredentialSource } from '../../src/backup/targets/s3_credentials.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 import { ACCESS_KEY, portsWithoutBackoff, S3Stub, SECRET_KEY, signatureProblem } from './s3_stub.ts';
 
 const MINUTE_MS = 60_000;

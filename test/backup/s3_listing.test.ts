@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { parseListing } from '../../src/backup/targets/aws_http.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const TRUNCATED = '<ListBucketResult><IsTruncated>true</IsTruncated>';
 const withToken = (token: string): string =>

@@ -6,9 +6,9 @@ import { spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { AwsClient } from 'aws4fetch';
-import { temporaryDirectory, whenTestEnds } from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { eventually } from '../waiting.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { temporaryDirectory, whenTestEnds } from '../support/processes.ts';
+import { eventually } from '../support/waiting.ts';
 import { ACCESS_KEY, SECRET_KEY } from './s3_stub.ts';
 
 export interface Seaweed {

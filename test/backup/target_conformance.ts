@@ -1,7 +1,7 @@
 /** Conformance checks that every `ArchiveTarget` implementation must pass. */
 import * as assert from 'uvu/assert';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
-import { bytes, text } from '../bytes.ts';
+import { bytes, text } from '../support/bytes.ts';
 
 export async function listNames(target: ArchiveTarget, prefix = ''): Promise<string[]> {
   const names: string[] = [];

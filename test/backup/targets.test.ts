@@ -12,9 +12,9 @@ import { probeTarget } from '../../src/backup/archiver/archiver.ts';
 import { openTarget, parseS3Url } from '../../src/backup/targets/open_target.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { issueCertificate, makeAuthority } from '../../src/security/certificates/authority.ts';
-import { failureOf } from '../outcomes.ts';
-import { skipOnWindows } from '../skip.ts';
-import { test } from '../suite.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { skipOnWindows } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
 import { ACCESS_KEY, portsWithoutBackoff, S3Stub, SECRET_KEY } from './s3_stub.ts';
 import { checkTarget, listNames } from './target_conformance.ts';
 

@@ -4,7 +4,8 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../binaries.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { freePorts } from '../support/free_ports.ts';
 import {
   Command,
   killAll,
@@ -14,11 +15,10 @@ import {
   type ServedNode,
   serve,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { skipUnlessLinux } from '../skip.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+} from '../support/processes.ts';
+import { skipUnlessLinux } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 
 reuseCommandProcess();
 

@@ -16,8 +16,8 @@ import {
 } from '../../src/cli/certificates/certificate_folder.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { namesOf } from '../../src/security/certificates/names.ts';
-import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 reuseCommandProcess();
 

@@ -2,16 +2,16 @@
 
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
+import { simulate } from '../sim/check/histories.ts';
 import {
   killAll,
   kvorum,
   type ProcessResult,
   reuseCommandProcess,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { seeded } from '../seeded.ts';
-import { simulate } from '../sim/check/histories.ts';
-import { test } from '../suite.ts';
+} from '../support/processes.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
 
 reuseCommandProcess();
 

@@ -5,6 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
+import { freePorts } from '../support/free_ports.ts';
 import {
   killAll,
   kvorum,
@@ -13,10 +14,9 @@ import {
   serve,
   statusOf,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 
 reuseCommandProcess();
 

@@ -4,6 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
+import { freePorts } from '../support/free_ports.ts';
 import {
   Command,
   killAll,
@@ -13,10 +14,9 @@ import {
   type ServedNode,
   serve,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
-import { eventually, sleep } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually, sleep } from '../support/waiting.ts';
 
 reuseCommandProcess();
 

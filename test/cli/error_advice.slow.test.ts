@@ -8,8 +8,8 @@ import { adviceFor } from '../../src/cli/terminal/error_advice.ts';
 import { KvError, listenFailed } from '../../src/foundation/errors.ts';
 import { RESTORE_DIRECTORY } from '../../src/node/directory/node_storage.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
-import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 reuseCommandProcess();
 

@@ -6,7 +6,8 @@
 import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../binaries.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { freePorts } from '../support/free_ports.ts';
 import {
   Command,
   killAll,
@@ -17,10 +18,9 @@ import {
   serve,
   signal,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 
 reuseCommandProcess();
 

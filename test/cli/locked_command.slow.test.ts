@@ -8,10 +8,10 @@ import { listByPs } from '../../src/cli/keys/process_table.ts';
 import { ProcessTree } from '../../src/cli/keys/process_tree.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { open } from '../../src/index.ts';
-import { Command, killAll, signal, temporaryDirectory, UNMEASURED_MAIN } from '../end_to_end/processes.ts';
-import { skipUnlessLinux } from '../skip.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { Command, killAll, signal, temporaryDirectory, UNMEASURED_MAIN } from '../support/processes.ts';
+import { skipUnlessLinux } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 const WAIT_MS = 30_000;
 let store: Store;

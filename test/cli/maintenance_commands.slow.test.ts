@@ -5,6 +5,7 @@
 import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { freePorts } from '../support/free_ports.ts';
 import {
   killAll,
   kvorum,
@@ -16,10 +17,9 @@ import {
   serve,
   startLocal,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 reuseCommandProcess();
 

@@ -9,7 +9,7 @@ import {
   priorityOf,
 } from '../../src/service/member_metrics.ts';
 import type { MemberInfo, NodeStatus } from '../../src/wire/messages/messages.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const NOW_MS = Date.UTC(2026, 11, 24, 8, 30);
 

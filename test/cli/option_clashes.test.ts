@@ -3,7 +3,7 @@ import type { Command, Option } from 'commander';
 import * as assert from 'uvu/assert';
 import { addAllCommands } from '../../src/cli/full_program.ts';
 import { createProgram } from '../../src/cli/program.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 /** Commands that never connect may reuse the name of a connection option, if the value reaches them. */
 const SHARED = [

@@ -2,8 +2,8 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { startTestServer } from '../api/conformance/one_server.ts';
-import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 reuseCommandProcess();
 test.after(() => killAll());

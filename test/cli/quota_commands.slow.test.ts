@@ -1,6 +1,7 @@
 /** Tests `kvorum quota` as a process, with auth enabled and disabled. */
 
 import * as assert from 'uvu/assert';
+import { freePorts } from '../support/free_ports.ts';
 import {
   killAll,
   kvorum,
@@ -8,10 +9,9 @@ import {
   type ServedNode,
   serve,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 
 reuseCommandProcess();
 

@@ -4,9 +4,9 @@ import * as assert from 'uvu/assert';
 import { addAllCommands } from '../../src/cli/full_program.ts';
 import { commandPath, createProgram } from '../../src/cli/program.ts';
 import { startServer } from '../../src/server/start_server.ts';
-import { killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePort } from '../free_ports.ts';
-import { test } from '../suite.ts';
+import { freePort } from '../support/free_ports.ts';
+import { killAll, kvorum, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 const treeOf = (command: Command): Command[] => [command, ...command.commands.flatMap(treeOf)];
 const isLeaf = ({ commands }: Command): boolean => commands.length === 0;

@@ -25,12 +25,12 @@ import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { openPortable } from '../../src/storage/snapshot/portable_file.ts';
-import { text } from '../bytes.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 const data = temporaryDirectory();
 const config = {

@@ -8,15 +8,9 @@ import { richCodec } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
 import { CONTRADICTIONS, EVERY_TYPE, wrapper } from '../client/rich_values.ts';
-import {
-  Command,
-  killAll,
-  kvorum,
-  reuseCommandProcess,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { Command, killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 reuseCommandProcess();
 

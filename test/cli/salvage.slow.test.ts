@@ -4,9 +4,9 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded/open.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import { text } from '../bytes.ts';
-import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
+import { text } from '../support/bytes.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 reuseCommandProcess();
 

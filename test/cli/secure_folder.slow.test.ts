@@ -15,9 +15,9 @@ import {
   MAIN,
   reuseCommandProcess,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 reuseCommandProcess();
 

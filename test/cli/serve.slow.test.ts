@@ -6,6 +6,7 @@ import { closeSync, openSync, readdirSync, readFileSync, statSync, writeFileSync
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
+import { freePorts, listenOn } from '../support/free_ports.ts';
 import {
   Command,
   killAll,
@@ -20,10 +21,9 @@ import {
   startLocal,
   statusOf,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts, listenOn } from '../free_ports.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 
 const MIB = 1024 * 1024;
 

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/client/connect.ts';
+import { freePorts } from '../support/free_ports.ts';
 import {
   Command,
   killAll,
@@ -14,11 +15,10 @@ import {
   serve,
   temporaryDirectory,
   UNMEASURED_MAIN,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { skipUnlessLinux } from '../skip.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+} from '../support/processes.ts';
+import { skipUnlessLinux } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 
 reuseCommandProcess();
 

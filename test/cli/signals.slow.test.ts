@@ -6,6 +6,7 @@ import { closeSync, constants, existsSync, openSync, readdirSync, writeSync } fr
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { parseSnapshot } from '../../src/backup/archive/archive_format.ts';
+import { freePorts } from '../support/free_ports.ts';
 import {
   Command,
   killAll,
@@ -17,11 +18,10 @@ import {
   temporaryDirectory,
   UNMEASURED_MAIN,
   whenTestEnds,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { skipUnlessLinux } from '../skip.ts';
-import { test } from '../suite.ts';
-import { eventually, until } from '../waiting.ts';
+} from '../support/processes.ts';
+import { skipUnlessLinux } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
+import { eventually, until } from '../support/waiting.ts';
 
 const WAIT_MS = 30_000;
 const HARMLESS = ['SIGUSR1', 'SIGUSR2', 'SIGPIPE', 'SIGHUP'] as const;

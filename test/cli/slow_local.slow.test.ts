@@ -1,8 +1,8 @@
 /** Tests that `kvorum local --secure` waits for nodes that are slow to start. */
 import * as assert from 'uvu/assert';
-import { Command, killAll, localBasePort, temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePort } from '../free_ports.ts';
-import { test } from '../suite.ts';
+import { freePort } from '../support/free_ports.ts';
+import { Command, killAll, localBasePort, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 /** Lets a minute pass for the command, but not for its nodes, as soon as it begins to wait. */
 const SKIP_A_MINUTE = `const { now } = Date, { write } = process.stdout;

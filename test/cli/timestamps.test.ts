@@ -1,8 +1,8 @@
 /** Tests the parsing of command-line timestamps. */
 import * as assert from 'uvu/assert';
 import { parseTimestamp } from '../../src/cli/terminal/timestamps.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const NOW = Date.UTC(2026, 11, 18, 12, 30);
 const parseToIso = (text: string): string => new Date(parseTimestamp('--at', text, NOW)).toISOString();

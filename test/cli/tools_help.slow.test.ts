@@ -2,9 +2,9 @@
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
-const TOOLS = ['src/sim', 'test/chaos', 'test/mutants', 'test/operator', 'bench'];
+const TOOLS = ['src/sim', 'test/system/chaos', 'test/system/mutants', 'test/system/operator', 'bench'];
 
 function run(tool: string, option: string) {
   const main = fileURLToPath(new URL(`../../${tool}/main.js`, import.meta.url));

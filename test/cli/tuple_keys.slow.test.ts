@@ -8,6 +8,8 @@ import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import { open } from '../../src/embedded/open.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { codeOfSync } from '../support/outcomes.ts';
 import {
   Command,
   killAll,
@@ -15,11 +17,9 @@ import {
   reuseCommandProcess,
   serve,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { codeOfSync } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 reuseCommandProcess();
 test.after(() => killAll());

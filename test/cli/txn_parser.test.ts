@@ -7,7 +7,7 @@ import { parseMember } from '../../src/cli/serve.ts';
 import { displayBytes, table } from '../../src/cli/terminal/output.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { leaseText } from '../../src/wire/commands/lease_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 function assertRejected(run: () => unknown, code: KvError['code'], text: string): void {
   try {

@@ -2,8 +2,8 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { displayBytes, displayKey, parseKeyArgument } from '../../src/cli/terminal/output.ts';
-import { bytes as encode } from '../bytes.ts';
-import { test } from '../suite.ts';
+import { bytes as encode } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
 
 function bytesOf(typed: string): Uint8Array {
   const key = parseKeyArgument(typed);

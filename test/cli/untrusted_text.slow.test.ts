@@ -4,14 +4,8 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { pinoLogger } from '../../src/foundation/observability/pino_logger.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
-import {
-  Command,
-  killAll,
-  kvorum,
-  reuseCommandProcess,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
+import { Command, killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 reuseCommandProcess();
 

@@ -9,15 +9,9 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { chainedLine, FIRST_HASH } from '../../src/security/audit/chain.ts';
 import { startServer } from '../../src/server/start_server.ts';
 import type { Middleware } from '../../src/service/pipeline.ts';
-import {
-  Command,
-  killAll,
-  kvorum,
-  reuseCommandProcess,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { Command, killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 reuseCommandProcess();
 

@@ -8,10 +8,10 @@ import { open } from '../../src/embedded/open.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { startServer } from '../../src/server/start_server.ts';
-import { text } from '../bytes.ts';
-import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
+import { text } from '../support/bytes.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 reuseCommandProcess();
 

@@ -11,9 +11,9 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { startServer } from '../../src/server/start_server.ts';
 import { startArchiver } from '../backup/archive_lab.ts';
-import { MEASURABLE_MAIN, temporaryDirectory } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { MEASURABLE_MAIN, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 const HOUR_MS = 3_600_000;
 const UNDO = ['restore', '--into-cluster', '--prefix', 'app/', '--exact', '--yes'];

@@ -14,8 +14,8 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { startServer } from '../../src/server/start_server.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { type FakeNode, withCluster } from './fake_cluster.ts';
 
 function enableAuth(nodes: readonly FakeNode[]): void {

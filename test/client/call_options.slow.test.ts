@@ -14,12 +14,12 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { TimerHandle } from '../../src/foundation/ports.ts';
 import { open } from '../../src/index.ts';
 import { startServer } from '../../src/server/start_server.ts';
-import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
-import { test } from '../suite.ts';
-import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep } from '../waiting.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { killAll, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep } from '../support/waiting.ts';
 import { EVERY_CALL, prepare, type StoreCall } from './every_call.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 

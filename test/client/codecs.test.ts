@@ -5,8 +5,8 @@ import { AdapterView } from '../../src/layers/adapters/adapter_view.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const firstOf = (stream: AsyncIterable<unknown>): Promise<unknown> => stream[Symbol.asyncIterator]().next();
 

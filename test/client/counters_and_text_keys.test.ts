@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { jsonCodec } from '../../src/client/codecs.ts';
 import { type EmbeddedStore, open } from '../../src/embedded/open.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 let store: EmbeddedStore;
 test.before(async () => {

@@ -1,7 +1,7 @@
 /** Tests the client against a node before release 0.4.0, which cuts the result of a large `txn`. */
 import * as assert from 'uvu/assert';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { withSlowLink } from './slow_link.ts';
 
 test('fails a txn instead of reporting a key as missing when the node has cut its get', () =>

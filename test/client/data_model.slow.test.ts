@@ -9,10 +9,10 @@ import { connect } from '../../src/client/connect.ts';
 import type { KeyEntry, Store, TxnCompare, TxnOperation } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
-import { text } from '../bytes.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 const keys = (entries: readonly KeyEntry<unknown>[]): string => entries.map(({ key }) => text(key)).join(' ');
 

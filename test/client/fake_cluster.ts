@@ -7,7 +7,7 @@ import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import type { MemberInfo } from '../../src/wire/messages/messages.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
-import { testPorts } from '../virtual_time.ts';
+import { testPorts } from '../support/virtual_time.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 
 export interface FakeNode {

@@ -10,11 +10,11 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { Listen, ListenEvents } from '../../src/foundation/streams/byte_stream.ts';
 import { type RunningServer, startServerOn } from '../../src/server/start_server.ts';
 import { memoryNetwork, streamPair } from '../../transports/memory_streams.ts';
-import { text } from '../bytes.ts';
 import { HangingDisk } from '../node/hanging_disk.ts';
-import { test } from '../suite.ts';
-import { testPorts as ports, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts as ports, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 
 useVirtualTime({ turnMs: 1 });
 

@@ -4,8 +4,8 @@ import { type CounterStore, Counters } from '../../src/client/increment.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { open } from '../../src/index.ts';
 import { increment } from '../kv/commands.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 test('does not apply a rejected increment when its batch is retried', async () => {
   const store = await open({ memory: true });

@@ -9,7 +9,7 @@ import type { ChannelOptions } from '../../src/client/types/channel.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import type { Ports } from '../../src/foundation/ports.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const TTL_MS = 9_000;
 

@@ -6,12 +6,12 @@
 import * as assert from 'uvu/assert';
 import type { ElectionLeader, Lock } from '../../src/client/types/lease_types.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
-import { text } from '../bytes.ts';
 import { ClusterLab, LAB_CONFIG } from '../node/cluster_lab.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { pending, sleep, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { pending, sleep, until } from '../support/waiting.ts';
 
 useVirtualTime();
 

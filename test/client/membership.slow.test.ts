@@ -5,9 +5,9 @@
 
 import * as assert from 'uvu/assert';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { type FakeNode, memberOf, waitForConnection, withCluster } from './fake_cluster.ts';
 
 useVirtualTime({ paced: true });

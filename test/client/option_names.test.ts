@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { open } from '../../src/index.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 /** Disables type checks, to simulate a plain JavaScript caller. */
 // biome-ignore lint/suspicious/noExplicitAny: that is the point

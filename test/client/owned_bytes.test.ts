@@ -5,8 +5,8 @@
 import * as assert from 'uvu/assert';
 import { connect, open, type Store } from '../../src/index.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 /** Returns the text of every byte array in a result, and overwrites each. */
 function consume(result: unknown): string[] {

@@ -2,7 +2,7 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { PageItems } from '../../src/client/store_streams.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 type Pages = AsyncGenerator<number[], void, undefined>;
 

@@ -3,8 +3,8 @@ import { deepStrictEqual } from 'node:assert';
 import * as assert from 'uvu/assert';
 import { edited, plainStart } from '../../src/client/plain_view.ts';
 import { richCodec } from '../../src/index.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const codec = richCodec<unknown>();
 const [A, B, C] = [new Date(1), new Date(2), new Date(3)];

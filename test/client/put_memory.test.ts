@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { PutMemory } from '../../src/foundation/slab.ts';
 import { open } from '../../src/index.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 test('reuses a block once all its puts are released, and keeps the bytes of one that is not', () => {
   const memory = new PutMemory();

@@ -3,11 +3,11 @@
 import * as assert from 'uvu/assert';
 import { connectWith } from '../../src/client/connect_with.ts';
 import { connect, KvError, type Store, stringCodec } from '../../src/index.ts';
-import { rejects } from '../outcomes.ts';
 import { type LinkedMember, LinkedMembers } from '../server/linked_members.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 
 // The clients and the links use virtual time, so a stalled machine expires no read.
 useVirtualTime({ paced: true });

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { retryPauseMs } from '../../src/client/retries/retry_policy.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const longestMs = (code: ErrorCode, attempts: number): number =>
   retryPauseMs(new KvError(code, 'x'), attempts, () => 1);

@@ -8,8 +8,8 @@ import * as assert from 'uvu/assert';
 import { edited, plainView } from '../../src/client/plain_view.ts';
 import { open, richCodec } from '../../src/index.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const codec = richCodec<unknown>();
 const textOf = (value: unknown): string => Buffer.from(codec.encode(value)).toString();

@@ -10,9 +10,9 @@ import { KvError } from '../../src/foundation/errors.ts';
 import type { Ports } from '../../src/foundation/ports.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
-import { codeOf, failureOf, thrownBy } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { settled, TestTime } from '../test_time.ts';
+import { codeOf, failureOf, thrownBy } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { settled, TestTime } from '../support/test_time.ts';
 
 const TIMEOUT_MS = 1_000;
 const PUT: CommandResult = { type: 'put', revision: 2, previous: undefined };

@@ -4,8 +4,8 @@
  */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { withSlowLink } from './slow_link.ts';
 
 const MIB = 1024 * 1024;

@@ -16,9 +16,9 @@ import type { SnapshotStream } from '../../src/service/service.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { saveSnapshot } from '../../src/storage/snapshot/portable_file.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { withCluster } from './fake_cluster.ts';
 
 const CHUNK = 256 * 1024;

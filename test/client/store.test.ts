@@ -22,8 +22,8 @@ import type {
   WatchBatch,
 } from '../../src/wire/messages/messages.ts';
 import { FakeStore } from '../api/fake_service.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const limits = { maxKeyBytes: 16, maxValueBytes: 32, maxCommandBytes: 4_096, maxTxnOperations: 3 };
 

@@ -2,8 +2,8 @@
 import { deepStrictEqual } from 'node:assert';
 import * as assert from 'uvu/assert';
 import { jsonCodec, open, richCodec } from '../../src/index.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { CONTRADICTIONS, EVERY_TYPE, wrapper } from './rich_values.ts';
 
 type Fields = Record<string, unknown>;

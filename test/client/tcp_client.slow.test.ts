@@ -9,11 +9,11 @@ import { jsonCodec } from '../../src/client/codecs.ts';
 import { connectWith } from '../../src/client/connect_with.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import { SAMPLE_ALARM, SAMPLE_HASH, SAMPLE_UPGRADE } from '../api/fake_maintenance.ts';
-import { failureOf } from '../outcomes.ts';
-import { skipUnlessLoopbackRange } from '../skip.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { skipUnlessLoopbackRange } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { type FakeNode, waitForConnection, withCluster } from './fake_cluster.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 

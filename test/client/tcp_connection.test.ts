@@ -14,8 +14,8 @@ import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { writeWelcome } from '../../src/wire/client/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 type Responder = (
   opcode: number,

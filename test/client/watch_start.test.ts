@@ -3,10 +3,10 @@
 import * as assert from 'uvu/assert';
 import { connect, type Store, stringCodec } from '../../src/index.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
-import { freePorts } from '../free_ports.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { pending, until } from '../waiting.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { pending, until } from '../support/waiting.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 
 type TextStore = Store<string, string>;

@@ -9,9 +9,9 @@ import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { PROTOCOL_VERSION, writeWelcome } from '../../src/wire/client/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 
 useVirtualTime();
 

@@ -5,9 +5,9 @@ import { WriteOrder } from '../../src/client/transactions/write_order.ts';
 import { PLAIN } from '../../src/client/transactions/write_scope.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { pending, turns } from '../waiting.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { pending, turns } from '../support/waiting.ts';
 
 const A = { keys: ['a'] };
 

@@ -2,10 +2,10 @@
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
-import { testCertificates } from '../certificates.ts';
-import { freePort } from '../free_ports.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { testCertificates } from '../support/certificates.ts';
+import { freePort } from '../support/free_ports.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const probes = `127.0.0.1:${await freePort()}`;
 let one: TestServer;

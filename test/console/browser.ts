@@ -11,7 +11,7 @@ import { type Browser, type CDPSession, chromium, type Page } from 'playwright-c
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
-import { requireBinaries } from '../binaries.ts';
+import { requireBinaries } from '../support/binaries.ts';
 import { PAGE_TOOLS } from './page_tools.ts';
 
 /** The full browser also renders its own window for each visit, which costs more than the page. */

@@ -3,7 +3,7 @@
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';
-import { text } from '../bytes.ts';
+import { text } from '../support/bytes.ts';
 import {
   Command,
   killAll,
@@ -11,9 +11,9 @@ import {
   PACKED_MAIN,
   reuseCommandProcess,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 import { closeBrowser, visit } from './browser.ts';
 
 reuseCommandProcess();

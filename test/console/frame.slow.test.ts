@@ -2,8 +2,8 @@
 // needs: chromium-headless-shell
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { type ConsoleNode, closeBrowser, startConsoleNode, type Visit, visit } from './browser.ts';
 
 const TOKEN_TTL_MS = 3_000;

@@ -5,8 +5,8 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { formatCount } from '../../src/console/format.ts';
 import { collection } from '../../src/layers/collections.ts';
-import { text } from '../bytes.ts';
-import { eventually, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { eventually, until } from '../support/waiting.ts';
 import { type Flow, tuplesBelow, type Visit } from './browser.ts';
 import { keyboardOf } from './keyboard.ts';
 

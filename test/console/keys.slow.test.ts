@@ -1,6 +1,6 @@
 /** The flows of the Keys view on a small store. */
 // needs: chromium-headless-shell
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { type ConsoleNode, closeBrowser, startConsoleNode, visit } from './browser.ts';
 import { fillStore, KEY_FLOWS } from './key_flows.ts';
 

@@ -1,9 +1,9 @@
 /** Every flow of the console on a million keys, 100,000 records and 100,000 jobs, in every look. */
 // needs: chromium-headless-shell
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../binaries.ts';
-import { thrownBy } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { thrownBy } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { type ConsoleNode, closeBrowser, startConsoleNode, visit } from './browser.ts';
 import { fillStore, KEY_FLOWS } from './key_flows.ts';
 import { fillApplication, PANEL_FLOWS } from './panel_flows.ts';

@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const MAX_SCRIPT_BYTES = 60_000;
 

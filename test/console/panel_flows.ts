@@ -10,7 +10,7 @@ import { queue } from '../../src/layers/queue.ts';
 import { leaseText } from '../../src/wire/commands/lease_codec.ts';
 import { makeOverdue } from '../api/overdue_schedule.ts';
 import { RestClient } from '../api/rest/rest_client.ts';
-import { eventually } from '../waiting.ts';
+import { eventually } from '../support/waiting.ts';
 import type { Flow } from './browser.ts';
 import { keyboardOf } from './keyboard.ts';
 

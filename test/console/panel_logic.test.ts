@@ -13,7 +13,7 @@ import {
 } from '../../src/console/panels/cluster_state.ts';
 import { queryOf, selectionOf, typedSelection } from '../../src/console/panels/grants.ts';
 import { LockSearch, MAX_LOCKS, MAX_PLACES } from '../../src/console/panels/lock_search.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const member = (role: Member['role'], isUp = true, more: Partial<Member> = {}): Member => ({
   id: 1,

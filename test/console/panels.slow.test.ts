@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { type ConsoleNode, closeBrowser, PHONE, startConsoleNode, tuplesBelow, visit } from './browser.ts';
 import { keyboardOf } from './keyboard.ts';
 import { PANEL_FLOWS } from './panel_flows.ts';

@@ -11,9 +11,9 @@ import {
   startLocal,
   statusOf,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { closeBrowser, startConsoleNode, visit } from './browser.ts';
 import { keyboardOf } from './keyboard.ts';
 import { PANEL_FLOWS } from './panel_flows.ts';

@@ -3,7 +3,7 @@
  * JetBrains Mono installed.
  */
 import { join } from 'node:path';
-import { projectRoot } from '../runner/test_files.ts';
+import { projectRoot } from '../support/runner/test_files.ts';
 import { closeBrowser, startConsoleNode, visit } from './browser.ts';
 
 const KEY = 'config/checkout/payments';

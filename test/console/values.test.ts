@@ -18,7 +18,7 @@ import { formatBytes, formatCount, formatSpan } from '../../src/console/format.t
 import { differenceOf, hunksOf } from '../../src/console/keys/difference.ts';
 import { bytesOfDraft, draftOf } from '../../src/console/keys/draft.ts';
 import { blocksOf, type Format, formatJson, parseHex, partOf } from '../../src/console/value_formats.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const latin1 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
 const joined = (...pieces: string[]) =>

@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { MAX_ALARMS } from '../../src/kv/alarms.ts';
 import type { Alarm, Command, CommandResult } from '../../src/kv/model/command.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { compare, increment, key, NO_ID, put, range, remove, Store, touch, txn, write } from './commands.ts';
 
 const NO_SPACE_ALARM: Alarm = { type: 'nospace', member: 2, byNode: false };

@@ -8,8 +8,8 @@ import type { ErrorCode } from '../../src/foundation/errors.ts';
 import type { AuthChange, Grant } from '../../src/kv/model/auth_types.ts';
 import type { Command, CommandResult, PlainCommand } from '../../src/kv/model/command.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { bytes } from '../bytes.ts';
-import { test } from '../suite.ts';
+import { bytes } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
 import { compare, key, put, range, remove, Store, touch, txn, write } from './commands.ts';
 
 const SECRET = new Uint8Array(32).fill(7);

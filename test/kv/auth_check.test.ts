@@ -10,8 +10,8 @@ import { checkCommandAccess } from '../../src/kv/auth/auth_check.ts';
 import type { Grant } from '../../src/kv/model/auth_types.ts';
 import type { Compare, Operation, PlainCommand, RangeOp, TxnOp } from '../../src/kv/model/command.ts';
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
-import { bytes } from '../bytes.ts';
-import { test } from '../suite.ts';
+import { bytes } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
 import { LIMITS, NO_ID, put } from './commands.ts';
 
 // A small key space makes range bounds coincide often.

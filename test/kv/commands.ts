@@ -21,7 +21,7 @@ import { StateMachine } from '../../src/kv/state_machine.ts';
 import type { ClientCommandLimits } from '../../src/wire/commands/command_codec.ts';
 import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
-import { bytes, text } from '../bytes.ts';
+import { bytes, text } from '../support/bytes.ts';
 import { PlainEngine } from './plain_engine.ts';
 
 export const LIMITS: StateMachineLimits & ClientCommandLimits = {

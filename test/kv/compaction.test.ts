@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { compactTarget } from '../../src/kv/compaction.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const HOUR_MS = 3_600_000;
 const store = {

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { code, increment, key, put, Store, txn, write } from './commands.ts';
 
 const sumOf = (result: CommandResult) => (result.type === 'increment' ? result.value : code(result));

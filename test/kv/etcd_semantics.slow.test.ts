@@ -13,11 +13,11 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../src/foundation/record.ts';
 import type { CommandResult, Compare, Operation, RangeOp, TxnBody } from '../../src/kv/model/command.ts';
-import { requireBinaries } from '../binaries.ts';
-import { base64, text } from '../bytes.ts';
-import { freePort } from '../free_ports.ts';
-import { test } from '../suite.ts';
-import { sleep } from '../waiting.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { base64, text } from '../support/bytes.ts';
+import { freePort } from '../support/free_ports.ts';
+import { test } from '../support/suite.ts';
+import { sleep } from '../support/waiting.ts';
 import { compare, keyName, nested, put, range, remove, Store, txn } from './commands.ts';
 
 const { KVORUM_ETCD_RUNS = 400 } = process.env;

@@ -4,9 +4,9 @@ import type { AuthChange } from '../../src/kv/model/auth_types.ts';
 import type { ImportedChange, ImportSource, ImportStep } from '../../src/kv/model/import_types.ts';
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { bytes } from '../bytes.ts';
-import { codeOfSync } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { bytes } from '../support/bytes.ts';
+import { codeOfSync } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { code, key, keyName, LIMITS, NO_ID, put, range, Store, txn, write } from './commands.ts';
 
 const SOURCE: ImportSource = {

@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';
 import { MAX_SESSION_RESULTS } from '../../src/kv/model/limits.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { code, key, put, range, remove, Store, txn, write } from './commands.ts';
 
 const MIB = 1024 * 1024;

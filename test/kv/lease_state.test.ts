@@ -6,7 +6,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { LeaseTable } from '../../src/kv/lease_table.ts';
 import { LEASE_ROW_BYTES, type LeaseRow, leaseRowAt, leaseRowsOf } from '../../src/kv/model/lease_state.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 function rowsIn(table: LeaseTable): LeaseRow[] {
   return table.ids().map((id) => {

@@ -7,7 +7,7 @@ import { MAX_LEASE_TTL_MS } from '../../src/kv/leases.ts';
 import type { CommandResult, KvEvent } from '../../src/kv/model/command.ts';
 import { keyOfLeaseRow, leaseRowKey, leaseRows } from '../../src/kv/model/lease_rows.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { code, key, keyName, NO_ID, put, remove, Store, touch, txn, write } from './commands.ts';
 
 function grant(store: Store, lease: bigint, ttlMs: number): CommandResult {

@@ -17,7 +17,7 @@ import {
 } from '../../src/kv/model/limits.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { code, LIMITS, NO_ID, put, remove, txn, write } from './commands.ts';
 import { PlainEngine } from './plain_engine.ts';
 

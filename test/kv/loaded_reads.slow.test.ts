@@ -11,7 +11,7 @@ import { StateMachine } from '../../src/kv/state_machine.ts';
 import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
 import { AsyncTree, ColdTree } from '../storage/async_tree.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { code, key, LIMITS, NO_ID, put, remove, touch, txn, write } from './commands.ts';
 import { createEngine, HIGH_LIMITS, Member, MIB, name, tablesTree } from './members.ts';
 import { PlainEngine } from './plain_engine.ts';

@@ -5,7 +5,7 @@ import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
 import type { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { ColdTree } from '../storage/async_tree.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { code, compare, put, range, remove, txn } from './commands.ts';
 import { createEngine, HIGH_LIMITS, Member, MIB, name, STATE, tablesTree } from './members.ts';
 

@@ -8,8 +8,8 @@ import type { Command, Operation } from '../../src/kv/model/command.ts';
 import { formatPrefix, MAX_QUOTAS, QuotaTable } from '../../src/kv/quotas.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { bytes } from '../bytes.ts';
-import { test } from '../suite.ts';
+import { bytes } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
 import {
   code,
   compare,

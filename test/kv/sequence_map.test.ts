@@ -1,8 +1,8 @@
 /** Tests the map that holds a session's results. */
 import * as assert from 'uvu/assert';
 import { SequenceMap } from '../../src/kv/sequence_map.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
 
 for (const start of [1, Number.MAX_SAFE_INTEGER - 100_000])
   test(`holds what a Map holds when sequences from ${start} arrive in order, late and with gaps`, () => {

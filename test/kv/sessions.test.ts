@@ -5,7 +5,7 @@ import type { CommandResult, WriteId } from '../../src/kv/model/command.ts';
 import { MAX_SESSION_RESULTS, MAX_TXN_OPERATIONS } from '../../src/kv/model/limits.ts';
 import { MAX_CACHED_RESULT_BYTES } from '../../src/kv/sessions.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { compare, nested, put, range, remove, Store, touch, txn, write } from './commands.ts';
 
 /**

@@ -5,8 +5,8 @@ import { allExpiryRows, dueKeysRange, expiryRowKey, parseExpiryRow } from '../..
 import type { KvEvent } from '../../src/kv/model/command.ts';
 import { MAX_KEY_BYTES, MAX_TXN_OPERATIONS, MAX_VALUE_BYTES } from '../../src/kv/model/limits.ts';
 import { findWriteConflict } from '../../src/kv/transactions.ts';
-import { text } from '../bytes.ts';
-import { test } from '../suite.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
 import {
   asTxn,
   code,

@@ -21,8 +21,8 @@ import type {
 import { keyOfLeaseRow, leaseRows } from '../../src/kv/model/lease_rows.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { text } from '../bytes.ts';
-import { test } from '../suite.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
 import { key, keyName, NO_ID, Store, type summarizeRecord } from './commands.ts';
 import { anyCommand, NAMES } from './random_commands.ts';
 

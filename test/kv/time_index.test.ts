@@ -6,7 +6,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { MAX_TIME_ROWS, TimeIndex } from '../../src/kv/time_index.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { put, Store, touch, write } from './commands.ts';
 
 const step = fc.record({

@@ -4,8 +4,8 @@ import * as assert from 'uvu/assert';
 import type { CommandResult, Operation } from '../../src/kv/model/command.ts';
 import { MAX_KEY_BYTES, MAX_TXN_DEPTH, MAX_TXN_OPERATIONS } from '../../src/kv/model/limits.ts';
 import { findWriteConflict, type WriteConflict } from '../../src/kv/transactions.ts';
-import { text } from '../bytes.ts';
-import { test } from '../suite.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
 import {
   asTxn,
   code,

@@ -7,7 +7,7 @@ import { tablePath } from '../../src/storage/tables/format/format.ts';
 import { readManifest } from '../../src/storage/tables/format/manifest.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { outcome } from '../storage/tables/tree_lab.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { code, compare, key, keyName, NO_ID, put, range, remove, touch, txn, write } from './commands.ts';
 import { createEngine, HIGH_LIMITS, Member, ports } from './members.ts';
 import { PlainEngine } from './plain_engine.ts';

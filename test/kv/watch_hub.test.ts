@@ -10,8 +10,8 @@ import {
   type WatcherSink,
   WatchHub,
 } from '../../src/kv/watch/watch_hub.ts';
-import { bytes } from '../bytes.ts';
-import { test } from '../suite.ts';
+import { bytes } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
 import { key, keyName } from './commands.ts';
 
 function event(name: string, revision: number, value = '', previous?: string): KvEvent {

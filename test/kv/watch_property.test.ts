@@ -12,8 +12,8 @@ import type { Command, KvEvent } from '../../src/kv/model/command.ts';
 import { rangeContains } from '../../src/kv/model/keyspace.ts';
 import { WatchHistoryCollector } from '../../src/kv/watch/watch_history.ts';
 import { type LaggingWatcher, type WatchFilters, WatchHub } from '../../src/kv/watch/watch_hub.ts';
-import { text } from '../bytes.ts';
-import { test } from '../suite.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
 import { key, keyName, put, remove, Store, txn, write } from './commands.ts';
 
 interface Watcher {

@@ -4,9 +4,9 @@ import { open } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { rateLimit } from '../../src/layers/limiter.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 const HOUR_MS = 3_600_000;
 

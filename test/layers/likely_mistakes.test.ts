@@ -10,9 +10,9 @@ import { collection } from '../../src/layers/collections.ts';
 import { rateLimit } from '../../src/layers/limiter.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { warningsOf } from '../client/options/words.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { claimed } from './queue_lab.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { claimed } from './queue/queue_lab.ts';
 
 const DAY_MS = 86_400_000;
 const isQuiet = async (work: () => unknown) => assert.equal(await warningsOf(work), [], String(work));

@@ -3,9 +3,9 @@ import * as assert from 'uvu/assert';
 import { jsonCodec } from '../../src/client/codecs.ts';
 import { type RateLimitOptions, rateLimit } from '../../src/layers/limiter.ts';
 import { withLab } from '../node/cluster_lab.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, testPorts, useVirtualTime } from '../support/virtual_time.ts';
 
 useVirtualTime();
 

@@ -5,10 +5,10 @@ import { internalsOf } from '../../src/client/internals.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type Mirror, mirror } from '../../src/layers/mirror.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
-import { codeOfSync, failureOfSync, rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { blockFor, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { codeOfSync, failureOfSync, rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 
 useVirtualTime();
 

@@ -6,11 +6,11 @@ import { connect } from '../../src/client/connect.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { mirror } from '../../src/layers/mirror.ts';
 import { type Server, startServer } from '../../src/server/start_server.ts';
-import { kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { codeOfSync, failureIfAnySync } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { eventually, until } from '../waiting.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { codeOfSync, failureIfAnySync } from '../support/outcomes.ts';
+import { kvorum, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually, until } from '../support/waiting.ts';
 
 const maxStaleMs = 1_000;
 const opened: { close(): Promise<void> }[] = [];

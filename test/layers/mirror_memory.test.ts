@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';
 import { mirror } from '../../src/layers/mirror.ts';
-import { test } from '../suite.ts';
-import { sleep } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { sleep } from '../support/waiting.ts';
 
 test('frees its mirrors when they are closed', async () => {
   await using store = await open({ memory: true });

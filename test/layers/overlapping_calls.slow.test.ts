@@ -17,8 +17,8 @@ import { Loader } from '../../src/layers/collections/loader.ts';
 import { type CollectionCalls, collection } from '../../src/layers/collections.ts';
 import { rateLimit } from '../../src/layers/limiter.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { test } from '../suite.ts';
-import { turns } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { turns } from '../support/waiting.ts';
 import { everywhere, type JsonStore } from './write_order_lab.ts';
 
 /** By the name of a method, and after a space that of a variant. */

@@ -8,9 +8,9 @@ import { internalsOf } from '../../src/client/internals.ts';
 import { KvorumSessionStore } from '../../src/layers/adapters/session.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { rateLimit } from '../../src/layers/limiter.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
-import { useStores } from './collection_lab.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
+import { useStores } from './collections/collection_lab.ts';
 
 const { lab } = useStores();
 

@@ -3,9 +3,9 @@ import * as assert from 'uvu/assert';
 import { type By, byFields, entriesOf } from '../../src/layers/collections/indexes.ts';
 import { RecordId } from '../../src/layers/collections/keys.ts';
 import { SharedPaths } from '../../src/layers/collections/shared_paths.ts';
-import { firstSeed } from '../budget.ts';
-import { SeededRandom } from '../raft/random.ts';
-import { test } from '../suite.ts';
+import { firstSeed } from '../support/budget.ts';
+import { SeededRandom } from '../support/random.ts';
+import { test } from '../support/suite.ts';
 
 const times = <T>(count: number, make: (at: number) => T): T[] =>
   Array.from({ length: count }, (_, at) => make(at));

@@ -9,9 +9,9 @@ import { collectionKeyOf } from '../../src/layers/collections/keys.ts';
 import { Loader } from '../../src/layers/collections/loader.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { codeOf, rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { turns } from '../waiting.ts';
+import { codeOf, rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { turns } from '../support/waiting.ts';
 import { everywhere, type JsonStore } from './write_order_lab.ts';
 
 const docsOf = (store: JsonStore) => collection<{ n: number }>(store, 'docs', { indexes: { n: {} } });

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { jsonCodec, open, type Store, startTestCluster } from '../../src/index.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 export type JsonStore = Store<unknown, unknown>;
 /** @param reopen Opens the same data again, once the store is closed. */

@@ -4,10 +4,10 @@ import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { writeChecksummedJson } from '../../src/node/directory/checksummed_json.ts';
 import { SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { encodeJson } from '../../src/wire/peer_codec.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, type LabNode, putWithRetry, withLab } from './cluster_lab.ts';
 
 useVirtualTime();

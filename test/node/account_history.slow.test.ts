@@ -1,7 +1,7 @@
 /** Tests that a transaction does not pay for the overwritten values that its ranges can seek past. */
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { startSingleNode } from './single_node.ts';
 
 const MIB = 1024 * 1024;

@@ -6,11 +6,11 @@ import * as assert from 'uvu/assert';
 import { AddressReconciler } from '../../src/node/directory/address_reconciler.ts';
 import type { Service } from '../../src/service/service.ts';
 import type { MemberAddRequest } from '../../src/wire/messages/messages.ts';
-import { codeOf, failureOf } from '../outcomes.ts';
-import { RecordedLogger } from '../recorded_logger.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { codeOf, failureOf } from '../support/outcomes.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { type ClusterLab, type LabNode, withLab } from './cluster_lab.ts';
 
 useVirtualTime();

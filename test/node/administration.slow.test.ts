@@ -12,9 +12,9 @@ import { ACTIONS, type AdminAction, actionGrant, actionKey } from '../../src/wir
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import type { AuthRequest } from '../../src/wire/messages/messages.ts';
 import { key, put, write } from '../kv/commands.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -12,10 +12,10 @@ import { withMiddleware } from '../../src/service/pipeline.ts';
 import { ACTIONS, actionGrant, actionKey, actionOf, parseAction } from '../../src/wire/commands/actions.ts';
 import { checkAuthChange } from '../../src/wire/commands/as_user.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
-import { bytes } from '../bytes.ts';
 import { key, LIMITS } from '../kv/commands.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { bytes } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 test('declares the required permission for every call of the service', () => {
   const service = withMiddleware(
@@ -29,7 +29,7 @@ test('declares the required permission for every call of the service', () => {
   assert.ok(calls.length > 35, `${calls.length} calls`);
   assert.equal(calls.sort(), Object.keys(CALLS).sort());
   const needed = new Set<string>(Object.values(CALLS).map(({ needs }) => needs));
-  // A replica makes the calls of a backup (test/replica/security.slow.test.ts).
+  // A replica makes the calls of a backup (test/embedded/replica/security.slow.test.ts).
   needed.add('replica');
   for (const action of ACTIONS) assert.ok(needed.has(action), `no call needs ${action}`);
 });

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { ArchiveHold, HOLD_MS } from '../../src/node/calls/reads/log_pages.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 async function setUp(disk = new MemoryDisk()) {
   const state = { nowMs: 0, logBytes: 10, spareBytes: 1_000, warnings: [] as string[] };

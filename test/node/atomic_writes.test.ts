@@ -2,11 +2,11 @@
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { MARKED_LEVEL } from '../../src/node/upgrade/features.ts';
-import { text } from '../bytes.ts';
-import { codeOf, failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { blockFor, useVirtualTime } from '../virtual_time.ts';
-import { sleep } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf, failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep } from '../support/waiting.ts';
 import { type ClusterLab, LAB_CONFIG, type LabNode, putWithRetry, withLab } from './cluster_lab.ts';
 
 useVirtualTime();

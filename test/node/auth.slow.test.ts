@@ -13,12 +13,12 @@ import { type Identity, INTERNAL_IDENTITY } from '../../src/service/identity.ts'
 import type { CallOptions, Service } from '../../src/service/service.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import type { AuthRequest, WatchBatch } from '../../src/wire/messages/messages.ts';
-import { bytes, text } from '../bytes.ts';
 import { asTxn, code, compare, key, nested, put, range, remove, txn, write } from '../kv/commands.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { bytes, text } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, withLab } from './cluster_lab.ts';
 
 useVirtualTime();

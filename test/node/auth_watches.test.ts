@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { AuthGate } from '../../src/node/calls/auth/auth_gate.ts';
 import { AuthWatches } from '../../src/node/calls/reads/watches.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 /**
  * Revokes a watch's read permission. Returns the error code that the watcher receives and whether the watch

@@ -6,9 +6,9 @@
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, type LabNode } from './cluster_lab.ts';
 
 useVirtualTime();

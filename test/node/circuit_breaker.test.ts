@@ -6,8 +6,8 @@ import { realPorts } from '../../src/foundation/real_ports.ts';
 import { CircuitBreaker, PeerRpc } from '../../src/node/peers/peer_rpc.ts';
 import { decodeRequest, encodeResponse, PEER_WRITE } from '../../src/wire/peer_codec.ts';
 import type { Transport } from '../../transports/transport.ts';
-import { test } from '../suite.ts';
-import { turns } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { turns } from '../support/waiting.ts';
 
 test('opens the circuit breaker for a second after five timeouts, then allows one probe at a time', () => {
   let nowMs = 0;

@@ -20,8 +20,8 @@ import { ScryptPasswords } from '../../src/security/passwords.ts';
 import { type LossRule, MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { MemberAddResponse } from '../../src/wire/messages/messages.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
-import { testPorts } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { testPorts } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { diskUntilCrash } from './disk_of_this_life.ts';
 import { PausablePorts } from './sleepy_ports.ts';
 

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { ClusterSpace, type ClusterSpaceOptions } from '../../src/node/background/cluster_space.ts';
 import { MemberStatuses } from '../../src/node/background/member_tracking.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 /** Sets up node 1 as the leader of `voters` nodes. `health` holds the status of each peer that responds. */
 async function setUpLeader(voters: number, isFull: boolean, health: Record<number, string>) {

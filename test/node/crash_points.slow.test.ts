@@ -11,12 +11,12 @@ import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES, type LossRule } from '../../src/storage/disk/memory_disk_nodes.ts';
-import { timeBudgetMs } from '../budget.ts';
-import { text } from '../bytes.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { timeBudgetMs } from '../support/budget.ts';
+import { text } from '../support/bytes.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
 
 useVirtualTime();

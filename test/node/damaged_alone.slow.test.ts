@@ -7,8 +7,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded/open.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const MIB = 1024 * 1024;
 const textOf = (i: number): string => `<value ${i}>`.padEnd(2_000, '.');

@@ -5,10 +5,10 @@ import type { WatchEvent } from '../../src/client/types/store_types.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { text } from '../bytes.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();

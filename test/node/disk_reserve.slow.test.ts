@@ -6,11 +6,11 @@
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
-import { text } from '../bytes.ts';
-import { failureIfAny } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { failureIfAny } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab, health, type LabNode } from './cluster_lab.ts';
 
 useVirtualTime();

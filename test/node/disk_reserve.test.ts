@@ -8,7 +8,7 @@ import { DiskReserve, type DiskReserveOptions } from '../../src/node/directory/d
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { SpaceGate } from '../../src/storage/engine/write_throttle.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const MIB = 1024 * 1024;
 const PATH = 'data';

@@ -11,8 +11,8 @@ import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { makeDurableDirectory } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const FILE = 'node/epochs.json';
 const { random } = realPorts();

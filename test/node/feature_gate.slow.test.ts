@@ -8,11 +8,11 @@ import { FEATURES, levelSetBy, MARKED_LEVEL, SUPPORTED_LEVEL } from '../../src/n
 import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeJson } from '../../src/wire/peer_codec.ts';
-import { text } from '../bytes.ts';
-import { codeOf, failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { pending, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf, failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { pending, until } from '../support/waiting.ts';
 import { ClusterLab, type LabNode, withLab } from './cluster_lab.ts';
 
 useVirtualTime();

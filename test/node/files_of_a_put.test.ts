@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const PROGRAM = fileURLToPath(new URL('./files_of_a_put.js', import.meta.url));
 

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { fitSizes, fitToDisk, largestUnitBytes } from '../../src/node/replication/fitted_sizes.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const MIB = 1024 * 1024;
 const config = parseConfig({});

@@ -5,7 +5,7 @@ import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Housekeeping } from '../../src/node/background/housekeeping.ts';
 import type { Applier } from '../../src/node/replication/applier.ts';
 import type { Engine } from '../../src/storage/engine/engine_port.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const GIB = 1024 ** 3;
 const SNAPSHOT_INDEX = 100;

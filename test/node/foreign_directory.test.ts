@@ -6,9 +6,9 @@ import { dirname, join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded/open.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import { text } from '../bytes.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { text } from '../support/bytes.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const root = mkdtempSync(join(tmpdir(), 'kvorum-foreign-'));
 test.after(() => rmSync(root, { recursive: true }));

@@ -11,8 +11,8 @@ import {
   reuseCommandProcess,
   startLocal,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 reuseCommandProcess();
 

@@ -1,6 +1,6 @@
 /** A disk in memory whose asynchronous operations hang or are slow. Patterns match "OPERATION PATH". */
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { sleep } from '../waiting.ts';
+import { sleep } from '../support/waiting.ts';
 
 export class HangingDisk {
   readonly disk = new MemoryDisk({

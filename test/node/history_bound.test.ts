@@ -5,7 +5,7 @@ import { oldestRevisionWithinLimit } from '../../src/node/background/leader_duti
 import type { Engine } from '../../src/storage/engine/engine_port.ts';
 import { EarlierHistory, HistoryCounts } from '../../src/storage/engine/history_counts.ts';
 import { SpaceGate } from '../../src/storage/engine/write_throttle.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const MIB = 1024 * 1024;
 const RULES = { historyRevisions: 100_000, historyHours: 0 };

@@ -7,9 +7,9 @@ import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { FollowerRetention } from '../../src/node/background/housekeeping.ts';
 import type { RaftCore } from '../../src/raft/types.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

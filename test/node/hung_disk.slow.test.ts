@@ -5,10 +5,10 @@ import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';
 import { probePage } from '../../src/api/probes/probe_pages.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
-import { text } from '../bytes.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, health, type LabNode } from './cluster_lab.ts';
 import { HangingDisk } from './hanging_disk.ts';
 

@@ -6,7 +6,7 @@ import { realPorts } from '../../src/foundation/real_ports.ts';
 import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
 import { readIdentity, writeIdentity } from '../../src/node/directory/identity.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const FILE = 'node/node.json';
 const IDENTITY = initialMemberIdentity(

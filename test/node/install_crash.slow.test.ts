@@ -7,11 +7,11 @@ import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
-import { timeBudgetMs } from '../budget.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { timeBudgetMs } from '../support/budget.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
 

@@ -3,9 +3,9 @@ import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { startAutoPromotion } from '../../src/node/directory/joining.ts';
 import type { Service } from '../../src/service/service.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

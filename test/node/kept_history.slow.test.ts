@@ -5,10 +5,10 @@
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { blockFor, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -6,7 +6,7 @@ import type { CommandResult } from '../../src/kv/model/command.ts';
 import { KeyExpiry, type KeyExpiryOptions } from '../../src/node/background/expiry.ts';
 
 import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 test('deletes an expired key once the alarm that blocked its deletion is cleared', async () => {
   const key = Uint8Array.of(1, 97);

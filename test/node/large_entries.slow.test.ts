@@ -4,9 +4,9 @@
  */
 
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
 

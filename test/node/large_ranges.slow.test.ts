@@ -6,8 +6,8 @@
 import * as assert from 'uvu/assert';
 import type { TxnRequest } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
 import { ClusterLab, type LabNode } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
 

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { LeaderPlacement, type LeaderPlacementOptions } from '../../src/node/background/leader_placement.ts';
 import { priorityMetrics } from '../../src/service/member_metrics.ts';
 import { World } from '../../src/sim/world.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const SECOND = 1_000;
 const LIMITS = { maxEvents: 20_000_000, deadlineMs: 1_000 * SECOND };

@@ -2,8 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import { LeaseRenewals } from '../../src/node/calls/lease_service.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 class Fixture {
   nowMs = 1_000;

@@ -8,11 +8,11 @@ import type { CommandResult } from '../../src/kv/model/command.ts';
 import { userKey } from '../../src/kv/model/keyspace.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/operation_codec.ts';
-import { text } from '../bytes.ts';
 import { put } from '../kv/commands.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, LAB_CONFIG, type LabNode } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -3,10 +3,10 @@
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { text } from '../bytes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -4,9 +4,9 @@ import { pipeline } from 'node:stream/promises';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';
 import { MAX_KEY_BYTES } from '../../src/kv/model/limits.ts';
-import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 reuseCommandProcess();
 test.after(killAll);

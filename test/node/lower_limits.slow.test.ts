@@ -6,10 +6,10 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab, LAB_CONFIG, type LabNode } from './cluster_lab.ts';
 import { assertSameState } from './state_dump.ts';
 

@@ -3,11 +3,11 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { writeChecksummedJson } from '../../src/node/directory/checksummed_json.ts';
 import { type ClockStatus, clockStatusOf } from '../../src/wire/messages/clock_status.ts';
-import { text } from '../bytes.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { blockFor, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab, type LabNode } from './cluster_lab.ts';
 
 useVirtualTime();

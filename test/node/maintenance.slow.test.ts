@@ -6,11 +6,11 @@ import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { KvService } from '../../src/node/calls/kv_service.ts';
 import { findDiffering } from '../../src/node/calls/maintenance_service.ts';
 import type { MemberHash } from '../../src/wire/messages/maintenance_messages.ts';
-import { bytes, text } from '../bytes.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { bytes, text } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { type ClusterLab, withLab } from './cluster_lab.ts';
 
 useVirtualTime();

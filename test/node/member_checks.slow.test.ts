@@ -6,11 +6,11 @@ import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { findFork, termStarts } from '../../src/wire/messages/lineage.ts';
-import { bytes, text } from '../bytes.ts';
-import { codeOf, failureOf, rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { eventually, sleep, until } from '../waiting.ts';
+import { bytes, text } from '../support/bytes.ts';
+import { codeOf, failureOf, rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { eventually, sleep, until } from '../support/waiting.ts';
 import { ClusterLab, type LabNode, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { memberHealthOf } from '../../src/service/member_metrics.ts';
 import { World } from '../../src/sim/world.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const SECOND = 1_000;
 /** Shorter than the minutes used in production, because simulating time also costs CPU time. */

@@ -5,10 +5,10 @@ import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { restoreDirectory } from '../../src/node/offline/restore.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { saveSnapshot } from '../../src/storage/snapshot/portable_file.ts';
-import { text } from '../bytes.ts';
-import { codeOf, failureIfAny, rejects } from '../outcomes.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf, failureIfAny, rejects } from '../support/outcomes.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
 import { diskUntilCrash } from './disk_of_this_life.ts';
 import { startSingleNode } from './single_node.ts';
 

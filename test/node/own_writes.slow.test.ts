@@ -3,8 +3,8 @@
  * member has acknowledged.
  */
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

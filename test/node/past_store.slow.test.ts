@@ -12,11 +12,11 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { salvageEntries } from '../../src/storage/log/salvage.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { EntryBuilder, EntryReader } from '../../src/wire/commands/entry_codec.ts';
-import { text } from '../bytes.ts';
-import { codeOf, failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf, failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep } from '../support/waiting.ts';
 import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -1,7 +1,7 @@
 /** Tests how long a read's revision stays protected from compaction. */
 import * as assert from 'uvu/assert';
 import { PinnedRevisions } from '../../src/node/replication/pinned_revisions.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 test('pins a revision for 30 to 31 seconds after its last use, however many others are used', () => {
   let nowMs = 0;

@@ -6,7 +6,7 @@ import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Proposals, SlowWrites } from '../../src/node/replication/proposals.ts';
 import { ENTRY_COMMAND } from '../../src/raft/types.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const counts = ({ pendingCount, committed, failed }: Proposals): number[] => [
   pendingCount,

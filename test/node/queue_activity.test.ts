@@ -9,10 +9,10 @@ import { QueueKeys } from '../../src/wire/queue/job_keys.ts';
 import type { JobChange } from '../../src/wire/queue/job_moves.ts';
 import { DEFAULT_RULES } from '../../src/wire/queue/job_notes.ts';
 import { singleCall } from '../../src/wire/queue/work_codec.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { type LabNode, withLab } from './cluster_lab.ts';
 
 useVirtualTime();

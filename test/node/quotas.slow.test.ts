@@ -8,10 +8,10 @@ import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { KvService } from '../../src/node/calls/kv_service.ts';
 import { QuotaCounter } from '../../src/node/calls/quota_service.ts';
 import type { QuotaUsage } from '../../src/wire/messages/maintenance_messages.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { withLab } from './cluster_lab.ts';
 
 useVirtualTime();

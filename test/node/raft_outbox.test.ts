@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import { RaftOutbox } from '../../src/node/replication/ready_loop.ts';
 import { ENTRY_COMMAND, type Entry, type Message } from '../../src/raft/types.ts';
-import { test } from '../suite.ts';
-import { TestTime } from '../test_time.ts';
+import { test } from '../support/suite.ts';
+import { TestTime } from '../support/test_time.ts';
 
 const entry = (bytes: number): Entry => ({
   index: 1,

@@ -8,9 +8,9 @@ import type { SortOrder, SortTarget } from '../../src/kv/model/command.ts';
 import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
 import type { RangeRequest, RangeResponse } from '../../src/wire/messages/messages.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -3,9 +3,9 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { open } from '../../src/index.ts';
 import { RangeCounts } from '../../src/kv/ranges/range_counts.ts';
-import { codeOf } from '../outcomes.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
 import { withLab } from './cluster_lab.ts';
 
 const keyOf = (n: number): string => `k/${String(n).padStart(6, '0')}`;

@@ -3,8 +3,8 @@ import * as assert from 'uvu/assert';
 import { rangeRequest } from '../../src/client/requests/ranges.ts';
 import { RangeCounts } from '../../src/kv/ranges/range_counts.ts';
 import { RangeReads } from '../../src/node/calls/reads/range_reads.ts';
-import { test } from '../suite.ts';
-import { TestTime } from '../test_time.ts';
+import { test } from '../support/suite.ts';
+import { TestTime } from '../support/test_time.ts';
 
 test('counts the first page against the timeout when it falls short and the range is read again', async () => {
   const time = new TestTime();

@@ -8,10 +8,10 @@ import type { KvorumNode } from '../../src/node/node.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { put, range, txn } from '../kv/commands.ts';
-import { codeOf, rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { testPorts } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { codeOf, rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 import { startSingleNode } from './single_node.ts';
 

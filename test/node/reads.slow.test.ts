@@ -5,11 +5,11 @@
 
 import * as assert from 'uvu/assert';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
-import { text } from '../bytes.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();

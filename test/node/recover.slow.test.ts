@@ -10,12 +10,12 @@ import { compareSurvivors, inspectSurvivor, type Survivor } from '../../src/node
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
-import { text } from '../bytes.ts';
-import { failureOf } from '../outcomes.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { eventually, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { eventually, until } from '../support/waiting.ts';
 import { ClusterLab, LAB_CONFIG, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();

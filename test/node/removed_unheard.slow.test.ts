@@ -12,11 +12,11 @@ import { KvorumNode } from '../../src/node/node.ts';
 import type { Member } from '../../src/raft/types.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { StreamTransport } from '../../transports/stream_transport.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { tcpTransport } from '../transports/tcp_lab.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
 import { LAB_CONFIG } from './cluster_lab.ts';
 import { diskUntilCrash } from './disk_of_this_life.ts';
 

@@ -9,11 +9,11 @@ import { KvError } from '../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { text } from '../bytes.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab, health, type LabNode, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();

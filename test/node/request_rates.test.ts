@@ -7,7 +7,7 @@ import type { QuotaState } from '../../src/kv/quotas.ts';
 import { QuotaRateLimiter } from '../../src/service/limits/quota_rate_limiter.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { compare, key, nested, put, remove, txn, write } from '../kv/commands.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 function quota(prefix: string, maxRequestsPerSecond: number): QuotaState {
   const rest = { maxBytes: 0, maxKeys: 0, countingFrom: 0, bytes: 0, keys: 0 };

@@ -11,10 +11,10 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { sizeWithTrailer, withTrailer } from '../../src/storage/snapshot/portable_file.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
-import { bytes } from '../bytes.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { bytes } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
 
 useVirtualTime();

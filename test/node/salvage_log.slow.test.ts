@@ -13,11 +13,11 @@ import type { SalvagedLog } from '../../src/node/offline/salvage.ts';
 import { salvage as salvageDirectory } from '../../src/node/offline/salvage.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
-import { text } from '../bytes.ts';
-import { failureOf, rejects } from '../outcomes.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { text } from '../support/bytes.ts';
+import { failureOf, rejects } from '../support/outcomes.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -9,12 +9,12 @@ import { salvage as salvageDirectory } from '../../src/node/offline/salvage.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { FOOTER_BYTES } from '../../src/storage/tables/format/format.ts';
-import { text } from '../bytes.ts';
-import { failureIfAny, rejects } from '../outcomes.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { failureIfAny, rejects } from '../support/outcomes.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab, type LabNode } from './cluster_lab.ts';
 
 useVirtualTime();

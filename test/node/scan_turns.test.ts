@@ -4,8 +4,8 @@ import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { TurnShare } from '../../src/foundation/turn_share.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { startSingleNode } from './single_node.ts';
 
 const KEYS = 500;

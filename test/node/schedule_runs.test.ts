@@ -4,7 +4,7 @@ import { Batch, type Entry, type QueueStore } from '../../src/node/queues/queue_
 import { ScheduleRuns } from '../../src/node/queues/schedule_runs.ts';
 import { type Parts, QueueKeys, timeText } from '../../src/wire/queue/job_keys.ts';
 import { JobMoves } from '../../src/wire/queue/job_moves.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 test('leaves a run out only if the last one is still unclaimed at the commit', async () => {
   const entry = (parts: Parts, value: unknown, modRevision: number): Entry => ({

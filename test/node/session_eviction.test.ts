@@ -5,8 +5,8 @@ import { SessionEviction } from '../../src/node/calls/session_eviction.ts';
 import type { KvorumNode } from '../../src/node/node.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { code, put, write } from '../kv/commands.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 function senderOf(node: KvorumNode, user?: string) {

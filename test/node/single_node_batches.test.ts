@@ -7,9 +7,9 @@ import type { KvorumNode } from '../../src/node/node.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/operation_codec.ts';
-import { text } from '../bytes.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { text } from '../support/bytes.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { startSingleNode } from './single_node.ts';
 
 const put = (key: string, value: string | Uint8Array) => encodePut(key, value, 0, 0, 0, 0);

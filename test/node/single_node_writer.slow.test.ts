@@ -20,11 +20,11 @@ import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { ReusedEntry } from '../../src/wire/commands/entry_codec.ts';
 import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
-import { text } from '../bytes.ts';
-import { failureOf } from '../outcomes.ts';
 import { AsyncTree } from '../storage/async_tree.ts';
-import { test } from '../suite.ts';
-import { turns, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { turns, until } from '../support/waiting.ts';
 import { startSingleNode } from './single_node.ts';
 
 const MIB = 1024 * 1024;

@@ -3,7 +3,7 @@
  * Timers can also be sped up, turning seconds into milliseconds.
  */
 import type { Ports, TimerHandle, Timers } from '../../src/foundation/ports.ts';
-import { testPorts } from '../virtual_time.ts';
+import { testPorts } from '../support/virtual_time.ts';
 
 /** Shorter delays are not sped up, which leaves Raft ticks unchanged. */
 const SPEEDUP_THRESHOLD_MS = 100;

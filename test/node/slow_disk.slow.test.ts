@@ -6,10 +6,10 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { text } from '../bytes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, WAIT_MS } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -1,11 +1,11 @@
 /** Tests that a node's replay and shutdown time out only when they make no progress. */
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { text } from '../bytes.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -9,11 +9,11 @@ import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { tablePath } from '../../src/storage/tables/format/format.ts';
-import { codeOrMessageOf } from '../outcomes.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
-import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { codeOrMessageOf } from '../support/outcomes.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, health, type LabNode, putWithRetry, WAIT_MS } from './cluster_lab.ts';
 
 useVirtualTime();

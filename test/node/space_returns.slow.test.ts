@@ -1,9 +1,9 @@
 /** Tests that the space of deleted and replaced data comes back by itself, whatever the sizes. */
 import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
-import { firstSeed } from '../budget.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
+import { firstSeed } from '../support/budget.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
 import { KIB, MIB, SpaceLab } from './space_lab.ts';
 
 useVirtualTime();

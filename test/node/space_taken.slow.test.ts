@@ -8,12 +8,12 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { timeBudgetMs } from '../budget.ts';
-import { text } from '../bytes.ts';
 import { spreadOrder } from '../storage/trees/crash_harness.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { timeBudgetMs } from '../support/budget.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -3,8 +3,8 @@
  * revision.
  */
 import * as assert from 'uvu/assert';
-import { text } from '../bytes.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { until } from '../support/waiting.ts';
 import type { ClusterLab, LabNode } from './cluster_lab.ts';
 import { WAIT_MS } from './cluster_lab.ts';
 

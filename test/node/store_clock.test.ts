@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { SLEW, StoreClock } from '../../src/node/replication/store_clock.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 /** A fake host whose clocks the test advances. */
 class FakeHost {

@@ -10,10 +10,10 @@ import { restoreDirectory } from '../../src/node/offline/restore.ts';
 import { type Server, startServer } from '../../src/server/start_server.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { RestClient } from '../api/rest/rest_client.ts';
-import { base64 } from '../bytes.ts';
-import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { ecKeys, publicPem, writePrivateFile } from '../security/jwt/jwt_lab.ts';
-import { test } from '../suite.ts';
+import { base64 } from '../support/bytes.ts';
+import { killAll, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 const keys = temporaryDirectory();
 const JWT = `jwt,priv-key=${writePrivateFile(keys, 'key', randomBytes(32).toString('hex'))},sign-method=HS256`;

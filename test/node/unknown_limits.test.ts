@@ -11,10 +11,10 @@ import { ENTRY_COMMAND } from '../../src/raft/types.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { EntryBuilder, encodeLimits } from '../../src/wire/commands/entry_codec.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { NO_ID, put, range, remove, txn, write } from '../kv/commands.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 const UNKNOWN = parseConfig({});
 const configuration = { voters: [], votersOutgoing: [], learners: [], members: [], lastId: 0 };

@@ -8,11 +8,11 @@ import type { KvError } from '../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { DiskError } from '../../src/storage/disk/disk.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { text } from '../bytes.ts';
-import { failureIfAny } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { blockFor, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { failureIfAny } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab, type LabNode, WAIT_MS } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { WaitBudget } from '../../src/node/queues/wait_budget.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const prefix = new Uint8Array(0);
 

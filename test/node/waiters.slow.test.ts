@@ -9,9 +9,9 @@ import { BoundedWarnings, silentLogger } from '../../src/foundation/observabilit
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Proposals, SlowWrites } from '../../src/node/replication/proposals.ts';
 import { ReadBarrier } from '../../src/node/replication/read_barrier.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { Waiters } from '../../src/node/waiters.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const timeoutError = (): KvError => new KvError('TIMEOUT', 'late');
 

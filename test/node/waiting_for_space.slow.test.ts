@@ -2,10 +2,10 @@
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { MergeInput } from '../../src/storage/tables/merge/merge_input.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { startSingleNode } from './single_node.ts';
 
 const VERSIONS = 600;

@@ -5,8 +5,8 @@ import type { ScanPage, VersionsRequest } from '../../src/foundation/record.ts';
 import { type Config, parseConfig } from '../../src/foundation/settings/config.ts';
 import { Watches } from '../../src/node/calls/reads/watches.ts';
 import { key, put, Store, write } from '../kv/commands.ts';
-import { test } from '../suite.ts';
-import { turns } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { turns } from '../support/waiting.ts';
 
 const config: Config = parseConfig({});
 

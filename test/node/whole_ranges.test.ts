@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { open } from '../../src/index.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const KEYS = 4_500;
 type TextStore = Store<Uint8Array | string, unknown, string>;
@@ -69,7 +69,7 @@ test('writes nothing for a range when only keys outside it have expired', async 
 
 test('leaves out an expired key when reader threads serve getMany', async () => {
   await using store = await open({ memory: true, keys: 'utf8', readers: 1 });
-  await store.readers[0]!.run(new URL('../replica/reader_calls.js', import.meta.url), ['get', 'k']);
+  await store.readers[0]!.run(new URL('../embedded/replica/reader_calls.js', import.meta.url), ['get', 'k']);
   await putExpired(store, 'k');
   assert.equal(await store.getMany(['k']), [undefined]);
 });

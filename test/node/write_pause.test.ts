@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { World } from '../../src/sim/world.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const { raft, node } = parseConfig({});
 const { tickMs, electionTicks, heartbeatTicks } = raft;

@@ -2,11 +2,11 @@
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { clockStatusOf } from '../../src/wire/messages/clock_status.ts';
-import { text } from '../bytes.ts';
-import { codeOf, failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { text } from '../support/bytes.ts';
+import { codeOf, failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();

@@ -4,8 +4,8 @@ import { becomeLeader } from '../../src/raft/leader.ts';
 import { becomeFollower } from '../../src/raft/roles.ts';
 import { RaftLogView } from '../../src/raft/state/raft_log_view.ts';
 import type { RaftState } from '../../src/raft/state/state.ts';
-import { failureOfSync } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { failureOfSync } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { MemoryLog } from './memory_log.ts';
 import { command } from './single_core.ts';
 

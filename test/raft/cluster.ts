@@ -21,9 +21,9 @@ import {
   type SnapshotChunk,
   type SnapshotMeta,
 } from '../../src/raft/types.ts';
+import { SeededRandom } from '../support/random.ts';
 import { Invariants } from './invariants.ts';
 import { MemoryLog } from './memory_log.ts';
-import { SeededRandom } from './random.ts';
 
 export interface ClusterOptions {
   readonly seed?: number;

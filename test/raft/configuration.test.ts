@@ -16,8 +16,8 @@ import {
 } from '../../src/raft/configuration.ts';
 import { ConfigurationHistory } from '../../src/raft/state/state.ts';
 import type { Configuration } from '../../src/raft/types.ts';
-import { codeOfSync } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOfSync } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { configurationOf, memberOf } from './cluster.ts';
 
 const ids = fc.uniqueArray(fc.integer({ min: 1, max: 1000 }), { minLength: 1, maxLength: 9 });

@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { ENTRY_COMMAND } from '../../src/raft/types.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { configurationOf } from './cluster.ts';
 import { SingleCore } from './single_core.ts';
 

@@ -3,7 +3,7 @@
  * wait for the election timeout (10 to 19 ticks here).
  */
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { Cluster, type ClusterNode, configurationOf } from './cluster.ts';
 
 const EARLY_TICKS = 8;

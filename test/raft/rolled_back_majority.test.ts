@@ -1,6 +1,6 @@
 /** A majority that was rolled back can elect a leader that lacks entries which a follower committed. */
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { command, ofType, SingleCore } from './single_core.ts';
 
 /** Has committed four entries of term 1. Its leader of term 2 has only the first two. */

@@ -5,7 +5,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { runScenario } from './scenario.ts';
 
 const folder = join(process.cwd(), 'test', 'raft', 'scenarios');

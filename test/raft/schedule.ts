@@ -6,8 +6,8 @@
 import * as assert from 'uvu/assert';
 import { isMember } from '../../src/raft/configuration.ts';
 import type { ConfigurationChange, Message } from '../../src/raft/types.ts';
+import { SeededRandom } from '../support/random.ts';
 import { Cluster, type ClusterNode, configurationOf } from './cluster.ts';
-import { SeededRandom } from './random.ts';
 
 export interface ScheduleResult {
   readonly decided: number;

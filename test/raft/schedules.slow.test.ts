@@ -1,7 +1,7 @@
 /** The randomised schedules of schedules.test.ts, with more seeds and longer runs. */
 
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { runSchedules } from './schedule.ts';
 
 test('keeps the Raft invariants and recovers in thousands of random fault schedules', () => {

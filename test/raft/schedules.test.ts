@@ -5,7 +5,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { runSchedules } from './schedule.ts';
 
 const STEPS = 1500;

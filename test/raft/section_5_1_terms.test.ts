@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { ofType, SingleCore } from './single_core.ts';
 
 test('steps down when the leader sees a newer term from a member', () => {

@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { Inflight } from '../../src/raft/state/progress.ts';
 import type { AppendRequest, Message } from '../../src/raft/types.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';
 import { command, ofType, SingleCore } from './single_core.ts';
 

@@ -1,7 +1,7 @@
 /** Raft paper, section 5.4.1: only a candidate whose log has every committed entry can win an election. */
 
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';
 import { ofType, SingleCore } from './single_core.ts';
 

@@ -3,7 +3,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { configurationOf } from './cluster.ts';
 import { SingleCore } from './single_core.ts';
 

@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import type { SnapshotChunkRequest, SnapshotMeta } from '../../src/raft/types.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { Cluster, type ClusterNode, configurationOf } from './cluster.ts';
 import { MemoryLog } from './memory_log.ts';
 import { command, ofType, SingleCore } from './single_core.ts';

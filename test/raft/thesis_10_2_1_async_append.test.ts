@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import type { Ready } from '../../src/raft/types.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';
 import { command, ofType, SingleCore } from './single_core.ts';
 

@@ -1,7 +1,7 @@
 /** Thesis 3.10: leadership transfer. */
 
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';
 import { ofType, SingleCore } from './single_core.ts';
 

@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { LeaderReads, MAX_WAITING_READS } from '../../src/raft/state/state.ts';
 import type { ReadState } from '../../src/raft/types.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';
 import { type Drained, ofType, SingleCore } from './single_core.ts';
 

@@ -14,11 +14,11 @@ import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { readManifest } from '../../src/storage/tables/format/manifest.ts';
-import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { killAll, kvorum, serve, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { contentOf, fill, stateOf } from './content.ts';
 import { KEPT_RELEASES, levelOf, unpackProgram } from './kept_program.ts';
 

@@ -3,8 +3,8 @@ import { spawnSync } from 'node:child_process';
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { ROOT } from '../docs/blocks.ts';
-import { LIBRARIES } from '../docs/page_programs.ts';
+import { ROOT } from '../system/docs/blocks.ts';
+import { LIBRARIES } from '../system/docs/page_programs.ts';
 
 /** The packages of the oldest supported compiler and of ours. */
 export const COMPILERS = ['typescript-5.9', 'typescript'];

@@ -4,8 +4,8 @@
  */
 import { KvError } from '../../src/foundation/errors.ts';
 import type { Store } from '../../src/index.ts';
-import type { Recorder } from '../chaos/recorder.ts';
-import { sleep } from '../waiting.ts';
+import { sleep } from '../support/waiting.ts';
+import type { Recorder } from '../system/chaos/recorder.ts';
 
 const NAME = 'earlier';
 const VALUE_BYTES = 60;

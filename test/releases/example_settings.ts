@@ -1,5 +1,5 @@
 /** What the kept examples of each release (make_examples.ts) need in order to run, or why they cannot. */
-import type { PageSetting } from '../docs/page_shell.ts';
+import type { PageSetting } from '../system/docs/page_shell.ts';
 
 export interface ReleaseExamples {
   /** The number of blocks that must run. */

@@ -3,18 +3,18 @@
  * the kept examples to suit a later release.
  *
  * Most pages do not change between releases. A page's programs or commands do not run again if one page of a
- * later release has them all, in their order. Without `--full`, today's manual (test/docs/) counts too.
+ * later release has them all, in their order. Without `--full`, today's manual counts too.
  */
 // needs: etcdctl, nats-server, curl, jq, openssl, redis-server
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../binaries.ts';
-import { type Block, blocksOf, PAGES } from '../docs/blocks.ts';
-import { isProgram, PagePrograms } from '../docs/page_programs.ts';
-import { runPage, skipUnlessPagesRun } from '../docs/page_shell.ts';
-import { killAll } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { killAll } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { type Block, blocksOf, PAGES } from '../system/docs/blocks.ts';
+import { isProgram, PagePrograms } from '../system/docs/page_programs.ts';
+import { runPage, skipUnlessPagesRun } from '../system/docs/page_shell.ts';
 import { EXAMPLES } from './example_settings.ts';
 import { FIXTURES_DIR, KEPT_RELEASES } from './kept_program.ts';
 

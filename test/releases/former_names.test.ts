@@ -9,7 +9,7 @@ import {
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { open, type StoreUpkeep } from '../../src/index.ts';
 import { simConfig } from '../../src/sim/machines/sim_config.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 test('accepts the old API names upkeep, counted and is for maintenance, withTotal and op', async () => {
   const store = await open({ memory: true });

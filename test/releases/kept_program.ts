@@ -11,7 +11,7 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
 
 const FILE = 'program.json.br';
 export const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));

@@ -13,7 +13,7 @@ import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import type { Disk } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { readFixture } from './kept_files.ts';
 import { CLUSTER_CONFIG, extractToDisk, filesOfDisk, STORES } from './kinds.ts';
 

@@ -8,7 +8,7 @@
 import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { blocksIn, ROOT } from '../docs/blocks.ts';
+import { blocksIn, ROOT } from '../system/docs/blocks.ts';
 
 const [commit, out] = process.argv.slice(2);
 if (commit === undefined || out === undefined) throw new Error('usage: make_examples.js COMMIT OUT');

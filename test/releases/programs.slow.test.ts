@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
-import { ROOT } from '../docs/blocks.ts';
+import { freePorts } from '../support/free_ports.ts';
 import {
   killAll,
   kvorum,
@@ -16,9 +16,9 @@ import {
   type ServedNode,
   serve,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { ROOT } from '../system/docs/blocks.ts';
 
 const PROGRAMS = fileURLToPath(new URL('../../../test/releases/programs', import.meta.url));
 const LIMIT_MS = 60_000;

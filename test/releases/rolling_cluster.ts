@@ -5,10 +5,10 @@
 import { type AdminClient, connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
-import { DirectNode, type StoredEntry, type StoredEvent } from '../chaos/direct_node.ts';
-import { type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { eventually } from '../waiting.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { type ServedNode, serve, temporaryDirectory } from '../support/processes.ts';
+import { eventually } from '../support/waiting.ts';
+import { DirectNode, type StoredEntry, type StoredEvent } from '../system/chaos/direct_node.ts';
 
 export interface RollingMember {
   readonly id: number;

@@ -8,9 +8,9 @@ import type { KvError } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
 import { UPGRADE_POLL_MS } from '../../src/layers/queue/claim.ts';
 import { type Job, queue } from '../../src/layers/queue.ts';
-import { killAll } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { sleep, until } from '../waiting.ts';
+import { killAll } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { unpackProgram } from './kept_program.ts';
 import { RollingCluster } from './rolling_cluster.ts';
 

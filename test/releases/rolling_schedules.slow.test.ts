@@ -8,9 +8,9 @@ import type { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { connect } from '../../src/index.ts';
 import { type Job, type Queue, queue } from '../../src/layers/queue.ts';
-import { killAll } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { killAll } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { unpackProgram } from './kept_program.ts';
 import { RollingCluster, type RollingMember } from './rolling_cluster.ts';
 

@@ -4,10 +4,10 @@ import { randomBytes } from 'node:crypto';
 import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
-import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { writePrivateFile } from '../security/jwt/jwt_lab.ts';
-import { test } from '../suite.ts';
-import { sleep, until } from '../waiting.ts';
+import { killAll, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { unpackProgram } from './kept_program.ts';
 import { RollingCluster } from './rolling_cluster.ts';
 

@@ -5,9 +5,9 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { type Block, ROOT } from '../docs/blocks.ts';
-import { isProgram, moduleNameOf, prelude } from '../docs/page_programs.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
+import { type Block, ROOT } from '../system/docs/blocks.ts';
+import { isProgram, moduleNameOf, prelude } from '../system/docs/page_programs.ts';
 import { COMPILERS, compile } from './compilers.ts';
 import { EXAMPLES } from './example_settings.ts';
 import { FIXTURES_DIR, KEPT_RELEASES } from './kept_program.ts';

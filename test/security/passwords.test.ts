@@ -4,8 +4,8 @@ import crypto from 'node:crypto';
 import { syncBuiltinESMExports } from 'node:module';
 import * as assert from 'uvu/assert';
 import { MAX_PASSWORD_BYTES, SALT_BYTES, ScryptPasswords } from '../../src/security/passwords.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const salt = new Uint8Array(SALT_BYTES).fill(9);
 const cheapScrypt = new ScryptPasswords({ logN: 2 });

@@ -1,7 +1,7 @@
 /** Tests that using a token extends its lifetime. */
 import * as assert from 'uvu/assert';
 import { SlidingTokenCache, signToken } from '../../src/security/tokens.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const TTL_MS = 1_000;
 const secret = new Uint8Array(32).fill(7);

@@ -2,7 +2,7 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { MAX_TOKEN_LENGTH, readToken, signToken } from '../../src/security/tokens.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const secret = new Uint8Array(32).fill(3);
 const identity = fc

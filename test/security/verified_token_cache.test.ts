@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { VerifiedTokenCache } from '../../src/security/verified_token_cache.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 /**
  * Returns a cache that records its verifications. Tokens expire at 100 ms, and those starting with x are

@@ -10,10 +10,10 @@ import { KvError, messageOf } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
 import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { Middleware } from '../../src/service/pipeline.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { RecordedLogger } from '../recorded_logger.ts';
-import { test } from '../suite.ts';
-import { eventually, until } from '../waiting.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
+import { test } from '../support/suite.ts';
+import { eventually, until } from '../support/waiting.ts';
 
 const DIRECTORY_WARNING = 'other users of this machine can read the data directory';
 const MAX_FAILED_LOGINS = 3;

@@ -4,9 +4,9 @@ import { createServer } from 'node:net';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded/open.ts';
 import { checkPortIsFree, listenIfFree } from '../../src/foundation/streams/free_port.ts';
-import { killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePort, listenOn } from '../free_ports.ts';
-import { test } from '../suite.ts';
+import { freePort, listenOn } from '../support/free_ports.ts';
+import { killAll, kvorum, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 const PRELOAD = new URL('./permissive_bind.js', import.meta.url).href;
 

@@ -3,10 +3,10 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { Founders } from '../../src/server/founders.ts';
 import { startServer } from '../../src/server/start_server.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { RecordedLogger } from '../recorded_logger.ts';
-import { test } from '../suite.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
+import { test } from '../support/suite.ts';
 
 test('a node bootstrapped alone warns and stays alone when restarted with two initial members', async () => {
   const [own, ownPeer, other, otherPeer] = (await freePorts(4)).map((port) => `127.0.0.1:${port}`);

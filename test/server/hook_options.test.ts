@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open, startServer } from '../../src/index.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const path = mkdtempSync(join(tmpdir(), 'kvorum-hooks-'));
 const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' } };

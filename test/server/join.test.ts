@@ -13,9 +13,9 @@ import { PeerEventLogger } from '../../src/server/peer_event_logger.ts';
 import { FIRST_PROBE_ID } from '../../transports/peer_handshake.ts';
 import { type ProbedRoute, probePeer } from '../../transports/probe.ts';
 import { TcpConnector } from '../../transports/tcp.ts';
-import { codeOf, failureOf } from '../outcomes.ts';
-import { RecordedLogger } from '../recorded_logger.ts';
-import { test } from '../suite.ts';
+import { codeOf, failureOf } from '../support/outcomes.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
+import { test } from '../support/suite.ts';
 import { tcpTransport } from '../transports/tcp_lab.ts';
 
 const SAME_MACHINE: ProbedRoute = { localHost: '127.0.0.1', remoteHost: '127.0.0.9' };

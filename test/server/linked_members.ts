@@ -4,10 +4,10 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { testPorts } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { testPorts } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 
 const addressOf = (port: number): string => `127.0.0.1:${port}`;
 

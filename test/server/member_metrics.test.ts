@@ -4,7 +4,7 @@ import { MetricsRegistry, prometheusText } from '../../src/foundation/observabil
 import { addMemberMetrics } from '../../src/server/metrics/raft_metrics.ts';
 import { memberHealthMetrics, priorityMetrics } from '../../src/service/member_metrics.ts';
 import { FakeService } from '../api/fake_service.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { Scrape } from './scrape.ts';
 
 function scrapeAs(role: 'leader' | 'follower'): Scrape {

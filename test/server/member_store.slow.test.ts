@@ -7,10 +7,10 @@ import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { connect, KvError, type Server, silentLogger, startServer, stringCodec } from '../../src/index.ts';
 import { MemberStore } from '../../src/server/member_store.ts';
 import { withMiddleware } from '../../src/service/pipeline.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { pending, until } from '../waiting.ts';
+import { rejects } from '../support/outcomes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { pending, until } from '../support/waiting.ts';
 import { LinkedMembers } from './linked_members.ts';
 import { Scrape } from './scrape.ts';
 

@@ -7,9 +7,9 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { connect } from '../../src/index.ts';
-import { Command, killAll, temporaryDirectory } from '../end_to_end/processes.ts';
-import { sendHttp } from '../hostile/whole_request.ts';
-import { test } from '../suite.ts';
+import { Command, killAll, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { sendHttp } from '../system/malformed_requests/whole_request.ts';
 
 const MIB = 1024 * 1024;
 const LIMIT_BYTES = 384 * MIB;

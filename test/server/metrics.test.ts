@@ -10,11 +10,11 @@ import * as assert from 'uvu/assert';
 import { connect, type Store } from '../../src/index.ts';
 import { highestUsageRatio } from '../../src/server/metrics/node_metrics.ts';
 import { type Server, startServer } from '../../src/server/start_server.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { RecordedLogger } from '../recorded_logger.ts';
-import { skipUnlessLinux } from '../skip.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
+import { skipUnlessLinux } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 import { Scrape } from './scrape.ts';
 
 const loopback = '127.0.0.1:0';

@@ -8,10 +8,10 @@ import { spawnSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { ThreeNodeCluster } from '../api/etcd/etcdctl.ts';
-import { requireBinaries } from '../binaries.ts';
-import { killAll } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { killAll } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 import { Scrape } from './scrape.ts';
 
 let trio: ThreeNodeCluster;

@@ -9,10 +9,10 @@ import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { connect } from '../../src/index.ts';
 import { type Server, startServer } from '../../src/server/start_server.ts';
-import { testCertificates } from '../certificates.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { testCertificates } from '../support/certificates.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 import { Scrape } from './scrape.ts';
 
 const loopback = '127.0.0.1:0';

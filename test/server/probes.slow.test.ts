@@ -11,10 +11,10 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { connect } from '../../src/index.ts';
 import { type Server, type ServerOptions, startServer } from '../../src/server/start_server.ts';
-import { testCertificates } from '../certificates.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { testCertificates } from '../support/certificates.ts';
+import { freePorts } from '../support/free_ports.ts';
+import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 
 const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' };
 

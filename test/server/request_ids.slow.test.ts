@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { startServer } from '../../src/server/start_server.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { test } from '../suite.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 
 test('keeps or generates a request ID, and records it in the audit log', async () => {
   const path = temporaryDirectory();

@@ -9,10 +9,10 @@ import type { CallOptions } from '../../src/service/service.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
-import { RecordedLogger } from '../recorded_logger.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 
 useVirtualTime();
 

@@ -5,9 +5,9 @@ import { KvError } from '../../src/foundation/errors.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { MemberStore } from '../../src/server/member_store.ts';
 import { FakeService } from '../api/fake_service.ts';
-import { text } from '../bytes.ts';
-import { test } from '../suite.ts';
-import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
+import { text } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
+import { blockFor, testPorts, useVirtualTime } from '../support/virtual_time.ts';
 
 useVirtualTime();
 

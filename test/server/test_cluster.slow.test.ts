@@ -3,10 +3,10 @@ import { createHook } from 'node:async_hooks';
 import { mock } from 'node:test';
 import * as assert from 'uvu/assert';
 import { startTestCluster, stringCodec, type TestCluster, type TestClusterOptions } from '../../src/index.ts';
-import { codeOf, rejects } from '../outcomes.ts';
-import { RecordedLogger } from '../recorded_logger.ts';
-import { test } from '../suite.ts';
-import { pending, until } from '../waiting.ts';
+import { codeOf, rejects } from '../support/outcomes.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
+import { test } from '../support/suite.ts';
+import { pending, until } from '../support/waiting.ts';
 
 const PATIENT = { timeoutMs: 30_000 };
 const TEXT = { ...PATIENT, keys: 'utf8', codec: stringCodec } as const;

@@ -4,7 +4,7 @@ import { activityCount, activityLatencyMs, CallActivity } from '../../src/servic
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import type { Service, WatchSink } from '../../src/service/service.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 function createActivity() {
   const time = { nowMs: 50_000 };

@@ -6,7 +6,7 @@ import type { Identity } from '../../src/service/identity.ts';
 import { CallerRateLimiter } from '../../src/service/limits/caller_rates.ts';
 import { FailedLogins } from '../../src/service/limits/failed_logins.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const MINUTE = 60_000;
 

@@ -1,7 +1,7 @@
 /** Tests how the latency breakdown of a write is derived from its stage timestamps. */
 import * as assert from 'uvu/assert';
 import { stageTimes } from '../../src/service/write_stages.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const DONE = { queuedMs: 100, proposedMs: 103, loggedMs: 110, committedMs: 130, appliedMs: 131, index: 9 };
 

@@ -12,7 +12,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import { type SimClient, World } from '../../src/sim.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const ROUNDS = 6;
 const USERS = ['ann1', 'ann2', 'ann3'];

@@ -4,7 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import { runSeed } from '../../src/sim/run.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { scene } from './fault_scene.ts';
 
 for (const [seed, kinds] of [

@@ -13,8 +13,8 @@ import {
   describeScanResponse,
 } from '../../src/sim/timeline/call_text.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { bytes } from '../bytes.ts';
-import { test } from '../suite.ts';
+import { bytes } from '../support/bytes.ts';
+import { test } from '../support/suite.ts';
 
 const key = (text: string): Uint8Array => storedKey(bytes(text));
 const id = { session: 0, sequence: 0, acknowledgedBelow: 0 };

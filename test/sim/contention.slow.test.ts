@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { EventHistory } from '../../src/sim/history/events/event_history.ts';
 import { type ContentionRecord, checkContention } from '../../src/sim/history/guarantees/contention_check.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const run: RunResult = await runSeed({
   seed: 2,

@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { DamageBudget } from '../../src/sim/faults/damage_budget.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 test('the simulator corrupts at most one of three voters until it has recovered', () => {
   const budget = new DamageBudget();

@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { scenarioHash } from './life.ts';
 
 const SCENARIO_SCRIPT = fileURLToPath(new URL('./life.js', import.meta.url));

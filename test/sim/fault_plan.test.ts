@@ -14,7 +14,7 @@ import {
   withoutSteps,
 } from '../../src/sim/faults/fault_plan.ts';
 import { BROKER_KINDS } from '../../src/sim/faults/network_faults.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const randomPlan = (seed: number, nodes = 3, kinds?: readonly FaultKind[], broker = false) =>
   drawFaultPlan({

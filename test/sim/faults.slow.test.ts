@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { HEALTHY } from '../../src/sim/machines/node_network.ts';
 import type { World } from '../../src/sim/world.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { runFaults } from './fault_run.ts';
 import { type FaultSpec, scene } from './fault_scene.ts';
 

@@ -12,7 +12,7 @@ import {
   RAFT_PREFIX,
 } from '../../src/wire/peer_codec.ts';
 import { encodeMessage } from '../../src/wire/raft_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
   return new Uint8Array(Buffer.concat(parts));

@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { IdlePeriods } from '../../src/sim/load/workload.ts';
 import { drawPace } from '../../src/sim/run.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const OPS = 200;
 

@@ -20,7 +20,7 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { Engine } from '../../src/storage/engine/engine_port.ts';
 import { RAFT_PREFIX } from '../../src/wire/peer_codec.ts';
 import { encodeMessage } from '../../src/wire/raft_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 function violationRecorder(): { report: Report; take(): string[] } {
   let seen: string[] = [];

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { FaultPlan } from '../../src/sim/faults/fault_plan.ts';
 import { parseSimArgs, runOne, showRun } from '../../src/sim/main.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const plan: FaultPlan = {
   version: 1,

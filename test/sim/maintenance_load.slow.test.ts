@@ -14,7 +14,7 @@ import {
 } from '../../src/sim/history/guarantees/maintenance_check.ts';
 import { QuotaLimitCheck } from '../../src/sim/invariants/quota_rules.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const run: RunResult = await runSeed({
   seed: 1,

@@ -1,7 +1,7 @@
 /** Tests that the simulated message broker routes and drops messages like a NATS server. */
 import * as assert from 'uvu/assert';
 import { type Bus, type BusMessage, isNoResponders } from '../../src/foundation/nats/bus.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { BrokerLab } from './broker_lab.ts';
 
 const KIB = 1024;

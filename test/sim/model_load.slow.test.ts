@@ -13,7 +13,7 @@ import { checkNested } from '../../src/sim/history/guarantees/nested_check.ts';
 import { checkPermissions } from '../../src/sim/history/guarantees/permission_check.ts';
 import { LOAD_PARTS } from '../../src/sim/load/model_call_generator.ts';
 import { type RunResult, runSeed } from '../../src/sim/run.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const run: RunResult = await runSeed({
   seed: 4,

@@ -4,11 +4,11 @@ import { spawnSync } from 'node:child_process';
 import { delimiter, dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../binaries.ts';
-import { test } from '../suite.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { test } from '../support/suite.ts';
 
 const SCENARIO_SCRIPT = fileURLToPath(new URL('./life.js', import.meta.url));
-const RUNNER = fileURLToPath(new URL('../run.js', import.meta.url));
+const RUNNER = fileURLToPath(new URL('../support/runner/main.js', import.meta.url));
 const SEEDS = ['1', '2', '3', '4', '5', '6'];
 const LIMIT_MS = 240_000;
 

@@ -8,7 +8,7 @@ import type { NodeId } from '../../src/raft/types.ts';
 import { Hazards } from '../../src/sim/faults/hazards.ts';
 import { type ContactView, QuorumContact } from '../../src/sim/invariants/quorum_contact.ts';
 import { World } from '../../src/sim/world.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const ELECTION_TICKS = 10;
 /** Longer than two election timeouts plus the tolerance. */

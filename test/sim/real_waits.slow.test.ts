@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { World } from '../../src/sim/world.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 async function warningsOf(body: (store: Store, world: World) => Promise<unknown>): Promise<string[]> {
   const warnings: string[] = [];

@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import type { World } from '../../src/sim/world.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { scene } from './fault_scene.ts';
 
 async function write(store: Store, count: number): Promise<void> {

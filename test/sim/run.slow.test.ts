@@ -6,7 +6,7 @@ import { NO_FAULTS } from '../../src/sim/faults/fault_plan.ts';
 import { describeFailure, parseSimArgs, runOne } from '../../src/sim/main.ts';
 import { runSeed } from '../../src/sim/run.ts';
 import { runMany, type SeedReport } from '../../src/sim/run_many.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 test("a simulation without faults passes, and its clients' calls succeed", async () => {
   const { ok, failure, stats } = await runSeed({ seed: 1, ops: 300, nodes: 3, faults: NO_FAULTS });

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { Scheduler, SimulationError } from '../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MachineClock, SIM_EPOCH_MS, SimProcess } from '../../src/sim/core/sim_process.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 function processOf(scheduler: Scheduler, clock = new MachineClock(scheduler, 1_000)): SimProcess {
   return new SimProcess('p', scheduler, clock, new SeededRandom(1));

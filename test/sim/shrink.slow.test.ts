@@ -6,7 +6,7 @@ import type { FaultPlan, FaultStep } from '../../src/sim/faults/fault_plan.ts';
 import { parseFaultPlan } from '../../src/sim/faults/fault_plan.ts';
 import { runSeed } from '../../src/sim/run.ts';
 import { describeShrink, type FailingRun, type FailureSeen, shrink } from '../../src/sim/shrink.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const VIOLATION: FailureSeen = { invariant: 'log matching', message: 'entry 7 differs', atMs: 1e6 };
 

@@ -7,7 +7,7 @@ import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MachineClock, SimProcess } from '../../src/sim/core/sim_process.ts';
 import { Trace } from '../../src/sim/core/trace.ts';
 import { StreamNetwork } from '../../src/sim/machines/streams.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const ADDRESS = 'node-1:7400';
 const KIB = 1024;

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { TraceEvent } from '../../src/sim/core/trace.ts';
 import { timelineOf } from '../../src/sim/timeline/timeline.ts';
 import { textTimeline } from '../../src/sim/timeline/timeline_text.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { scenarioEvents } from './life.ts';
 
 type PartialEvent = Partial<TraceEvent> & Pick<TraceEvent, 'atMs' | 'kind' | 'lane'>;

@@ -17,7 +17,7 @@ import {
   shapeAt,
   zoomRange,
 } from '../../src/sim/timeline/timeline_shapes.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { scenarioEvents } from './life.ts';
 
 type PartialEvent = Partial<TraceEvent> & Pick<TraceEvent, 'atMs' | 'kind' | 'lane'>;

@@ -13,7 +13,7 @@ import { type ClientRecorder, Recorder } from '../../src/sim/load/recorder.ts';
 import { tokenOf, valueBytes, valueToken } from '../../src/sim/load/values.ts';
 import { Workload } from '../../src/sim/load/workload.ts';
 import { World } from '../../src/sim/world.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 interface WorkloadResult {
   readonly workload: Workload;

@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { World } from '../../src/sim/world.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 /** Runs a short cluster scenario and returns its trace hash. */
 async function scenarioHash(seed: number): Promise<string> {

@@ -4,7 +4,7 @@ import { crc32 } from 'node:zlib';
 import * as assert from 'uvu/assert';
 import { BlockChecksum, bulkCrc32, CHECKSUM_SCRATCH_BYTES } from '../../src/storage/block_checksum.ts';
 import { MergeMemory } from '../../src/storage/tables/merge/merge_memory.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const data = createHash('shake128', { outputLength: 3_000_000 }).update('seed').digest();
 

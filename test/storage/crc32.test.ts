@@ -1,7 +1,7 @@
 /** Tests the checksum's continuation from a seed. */
 import * as assert from 'uvu/assert';
 import { crc32 } from '../../src/storage/crc32.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 test('returns the seed as the CRC-32 when the input array is empty', () => {
   const empties = ['', new Uint8Array(0), new Uint8Array(new ArrayBuffer(0)), new Uint8Array(8).subarray(8)];

@@ -8,9 +8,9 @@ import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../src/storage/tree.ts';
-import { bytes, text } from '../bytes.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
+import { bytes, text } from '../support/bytes.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
 import { AsyncTree } from './async_tree.ts';
 import { plainRecord, tombstone } from './record_model.ts';
 

@@ -16,8 +16,8 @@ import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../src/storage/tree.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
 import { AsyncTree, ColdTree } from './async_tree.ts';
 import {
   formatRecord,

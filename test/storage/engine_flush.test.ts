@@ -7,7 +7,7 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { AsyncTree } from './async_tree.ts';
 import { formatRecord, plainRecord } from './record_model.ts';
 import { SteppedPorts } from './stepped_ports.ts';

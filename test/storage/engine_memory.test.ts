@@ -7,7 +7,7 @@ import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
 import type { MemoryTail } from '../../src/storage/memtable/touch_pages.ts';
 import { InlineRunner } from '../../src/storage/tables/jobs/job_runner.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { SteppedPorts } from './stepped_ports.ts';
 
 const MIB = 1024 * 1024;

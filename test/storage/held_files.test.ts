@@ -10,8 +10,8 @@ import { realPorts } from '../../src/foundation/real_ports.ts';
 import { DirectoryLostError } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
-import { skipOnWindows } from '../skip.ts';
-import { test } from '../suite.ts';
+import { skipOnWindows } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
 
 const root = fs.mkdtempSync(join(tmpdir(), 'kvorum-held-'));
 const newDirectory = (): string => fs.mkdtempSync(join(root, 'case-'));

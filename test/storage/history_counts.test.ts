@@ -1,7 +1,7 @@
 /** Tests the per-revision counts of history size that drives size-based compaction. */
 import * as assert from 'uvu/assert';
 import { EarlierHistory, HistoryCounts } from '../../src/storage/engine/history_counts.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const MIB = 1024 * 1024;
 

@@ -19,7 +19,7 @@ import {
   StoreMemory,
 } from '../../src/storage/process_memory.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { SteppedPorts } from './stepped_ports.ts';
 
 const MIB = 1024 * 1024;

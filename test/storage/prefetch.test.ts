@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { SteppedPorts } from './stepped_ports.ts';
 
 const NO_STATE = () => new Uint8Array(0);

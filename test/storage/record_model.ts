@@ -12,7 +12,7 @@ import {
   type VersionsRequest,
 } from '../../src/foundation/record.ts';
 import type { Run } from '../../src/storage/tree.ts';
-import { bytes } from '../bytes.ts';
+import { bytes } from '../support/bytes.ts';
 
 /** Formats a record as one readable line for comparison. */
 export function formatRecord(record: StoredRecord | undefined): string {

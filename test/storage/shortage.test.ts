@@ -4,7 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import { retryOnShortage } from '../../src/storage/disk/node_disk.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 function systemError(code: string, syscall = 'open'): Error {
   return Object.assign(new Error(`${code}: ${syscall}`), { code, syscall });

@@ -13,9 +13,9 @@ import {
 } from '../../src/storage/snapshot/snapshot_format.ts';
 import { openSnapshot, verifySnapshot } from '../../src/storage/snapshot/snapshot_reader.ts';
 import { encodeSnapshot } from '../../src/storage/snapshot/snapshot_writer.ts';
-import { codeOrMessageOf } from '../outcomes.ts';
-import { seeded } from '../seeded.ts';
-import { test } from '../suite.ts';
+import { codeOrMessageOf } from '../support/outcomes.ts';
+import { seeded } from '../support/seeded.ts';
+import { test } from '../support/suite.ts';
 import { formatRecord, formatRecords, plainRecord, RecordModel } from './record_model.ts';
 
 const APPLIED = { index: 2 ** 40 + 3, term: 7, state: Uint8Array.from({ length: 300 }, (_, i) => i % 256) };

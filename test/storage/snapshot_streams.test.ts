@@ -9,9 +9,9 @@ import { OutgoingSnapshot } from '../../src/storage/snapshot/outgoing_snapshot.t
 import { readNewestSnapshotState, removeSnapshotFiles } from '../../src/storage/snapshot/snapshot_files.ts';
 import { SnapshotReader, verifyBlocks } from '../../src/storage/snapshot/snapshot_reader.ts';
 import type { TreeSnapshot } from '../../src/storage/tree.ts';
-import { codeOrMessageOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { turns } from '../waiting.ts';
+import { codeOrMessageOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { turns } from '../support/waiting.ts';
 import { plainRecord } from './record_model.ts';
 
 const CHUNK_BYTES = 30_000;

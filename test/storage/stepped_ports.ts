@@ -1,6 +1,6 @@
 /** Ports with a manually advanced clock. A test can also defer their `afterIo` callbacks. */
 import type { Ports, TimerHandle } from '../../src/foundation/ports.ts';
-import { seeded } from '../seeded.ts';
+import { seeded } from '../support/seeded.ts';
 
 export class SteppedPorts implements Ports {
   nowMs = 1_000;

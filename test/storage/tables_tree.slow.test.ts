@@ -11,7 +11,7 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { WorkerRunner } from '../../src/storage/tables/jobs/worker_runner.ts';
 import { TablesTree, type TablesTreeSettings } from '../../src/storage/tables/tables_tree.ts';
-import { suite } from '../suite.ts';
+import { suite } from '../support/suite.ts';
 import { type TreeFixture, treeConformance } from './tree_conformance.ts';
 
 const ports = realPorts();

@@ -9,8 +9,8 @@ import {
   type StoredRecord,
 } from '../../src/foundation/record.ts';
 import type { Tree, TreeSnapshot } from '../../src/storage/tree.ts';
-import { bytes } from '../bytes.ts';
-import { seeded } from '../seeded.ts';
+import { bytes } from '../support/bytes.ts';
+import { seeded } from '../support/seeded.ts';
 import {
   formatRecord,
   formatRecords,

@@ -6,12 +6,12 @@ import * as assert from 'uvu/assert';
 import { type EmbeddedStore, open } from '../../src/embedded/open.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
-import { codeOf, failureOf, thrownBy } from '../outcomes.ts';
 import { unpackProgram } from '../releases/kept_program.ts';
-import { skip } from '../skip.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { codeOf, failureOf, thrownBy } from '../support/outcomes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
+import { skip } from '../support/skip.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 const CONTAINER = ['--net', '--pid', '--fork', '--mount-proc'];
 const hasFlock = spawnSync('flock', ['--version']).error === undefined;

@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { memtablePressure, WriteThrottle } from '../../src/storage/engine/write_throttle.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 /** Writes for `ms` as fast as the throttle allows. Returns the bytes admitted and the longest delay. */
 function write(

@@ -7,6 +7,7 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../src/client/connect.ts';
 import { open } from '../../src/embedded/open.ts';
 import { collection } from '../../src/layers/collections.ts';
+import { freePorts } from '../support/free_ports.ts';
 import {
   Command,
   killAll,
@@ -14,10 +15,9 @@ import {
   reuseCommandProcess,
   serve,
   temporaryDirectory,
-} from '../end_to_end/processes.ts';
-import { freePorts } from '../free_ports.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+} from '../support/processes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 reuseCommandProcess();
 test.after(() => killAll());

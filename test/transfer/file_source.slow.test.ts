@@ -8,8 +8,8 @@ import { TableParser } from '../../src/transfer/files/table_parser.ts';
 import { formatOfName } from '../../src/transfer/formats.ts';
 import { MAX_RECORD_LENGTH, type RecordParser } from '../../src/transfer/record_parser.ts';
 import type { TransferRecord } from '../../src/transfer/records.ts';
-import { failureIfAnySync, failureOfSync, rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { failureIfAnySync, failureOfSync, rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { groupsOf, pairsOf, sourceOf } from './file_records.ts';
 
 type Content = string | Uint8Array;

@@ -2,9 +2,9 @@
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded/open.ts';
 import { collection } from '../../src/layers/collections.ts';
-import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { rejects } from '../support/outcomes.ts';
+import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
+import { test } from '../support/suite.ts';
 import { pairsOf, sourceOf } from './file_records.ts';
 
 reuseCommandProcess();

@@ -12,9 +12,9 @@ import { type ExportOptions, exportText } from '../../src/transfer/files/export_
 import { FORMATS } from '../../src/transfer/formats.ts';
 import { RecordWriter, type WriteOptions } from '../../src/transfer/record_writer.ts';
 import type { TransferRecord } from '../../src/transfer/records.ts';
-import { scaledBudget } from '../budget.ts';
-import { rejects } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { scaledBudget } from '../support/budget.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { groupsOf, pairsOf, sourceOf } from './file_records.ts';
 
 const RANDOM = { seed: Number(process.env['KVORUM_SEED'] ?? 39), numRuns: scaledBudget(100) };

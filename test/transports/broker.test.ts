@@ -6,8 +6,8 @@ import type { SimProcess } from '../../src/sim/core/sim_process.ts';
 import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { BrokerLab } from '../sim/broker_lab.ts';
-import { test } from '../suite.ts';
-import { sleep } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { sleep } from '../support/waiting.ts';
 import { transportConformance } from './conformance.ts';
 import { FAST_RETRY_OPTIONS } from './tcp_lab.ts';
 

@@ -10,9 +10,9 @@ import type { MessageBroker } from '../../src/sim/machines/message_broker.ts';
 import type { PeerConnector } from '../../transports/connector.ts';
 import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
-import { firstSeed } from '../budget.ts';
 import { BrokerLab } from '../sim/broker_lab.ts';
-import { test } from '../suite.ts';
+import { firstSeed } from '../support/budget.ts';
+import { test } from '../support/suite.ts';
 
 const SEEDS = 40;
 const IDS = [1, 2, 3];

@@ -3,9 +3,9 @@ import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MAX_RECORD_BYTES, RecordDecoder, RecordEncoder } from '../../transports/checked_records.ts';
-import { firstSeed } from '../budget.ts';
-import { codeOfSync } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { firstSeed } from '../support/budget.ts';
+import { codeOfSync } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 function recordsOf(texts: string[], seed = 7): Buffer[] {
   const encoder = new RecordEncoder(seed);

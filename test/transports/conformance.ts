@@ -5,7 +5,7 @@
 import type { Test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Transport } from '../../transports/transport.ts';
-import { until } from '../waiting.ts';
+import { until } from '../support/waiting.ts';
 
 export interface HarnessOptions {
   readonly maxQueuedBytes?: number;

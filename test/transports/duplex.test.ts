@@ -6,9 +6,9 @@ import { realPorts } from '../../src/foundation/real_ports.ts';
 import { memoryNetwork, type PeerTransport } from '../../src/transports.ts';
 import { DuplexConnector } from '../../transports/duplex_connector.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
-import { failureOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { failureOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { transportConformance } from './conformance.ts';
 import { FAST_RETRY_OPTIONS } from './tcp_lab.ts';
 

@@ -5,7 +5,7 @@ import type { Ports } from '../../src/foundation/ports.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { MemoryNetwork, type MemoryNetworkOptions } from '../../transports/memory.ts';
 import type { Transport } from '../../transports/transport.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { rejects, type TransportHarness, transportConformance } from './conformance.ts';
 
 transportConformance(test, async (options) => {

@@ -5,12 +5,12 @@ import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
-import { requireBinaries } from '../binaries.ts';
-import { NatsServer } from '../nats/nats_server.ts';
-import { test } from '../suite.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { NatsServer } from '../support/nats_server.ts';
+import { test } from '../support/suite.ts';
+import { TcpProxy } from '../support/tcp_proxy.ts';
 import { type TransportHarness, transportConformance } from './conformance.ts';
 import { FAST_RETRY_OPTIONS } from './tcp_lab.ts';
-import { TcpProxy } from './tcp_proxy.ts';
 
 const binaries = requireBinaries(['nats-server']);
 

@@ -9,11 +9,11 @@ import {
   tcpTransport,
   transportConformance,
 } from '../../src/transports.ts';
-import { requireBinaries } from '../binaries.ts';
-import { freePort } from '../free_ports.ts';
-import { NatsServer } from '../nats/nats_server.ts';
-import { codeOfSync, thrownBy } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { requireBinaries } from '../support/binaries.ts';
+import { freePort } from '../support/free_ports.ts';
+import { NatsServer } from '../support/nats_server.ts';
+import { codeOfSync, thrownBy } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { type Write, withWrites } from './faulty.ts';
 
 const network = memoryNetwork();

@@ -3,9 +3,9 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { Ports } from '../../src/foundation/ports.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep, until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { rejects, transportConformance } from './conformance.ts';
 import { tcpHarness } from './tcp_harness.ts';
 import { FAST_RETRY_OPTIONS, scenariosOf, type TcpOptions, tcpTransport } from './tcp_lab.ts';

@@ -4,10 +4,10 @@
  */
 import type { StreamTransport } from '../../transports/stream_transport.ts';
 import type { SocketLayer } from '../../transports/tcp.ts';
-import { testPorts } from '../virtual_time.ts';
+import { TcpProxy } from '../support/tcp_proxy.ts';
+import { testPorts } from '../support/virtual_time.ts';
 import type { HarnessOptions, TransportHarness } from './conformance.ts';
 import { FAST_RETRY_OPTIONS, tcpTransport } from './tcp_lab.ts';
-import { TcpProxy } from './tcp_proxy.ts';
 
 /** @param sockets creates each transport's socket layer. The default is plain TCP. */
 export async function tcpHarness(

@@ -5,10 +5,10 @@ import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
 import type { PeerEvent, StreamTransportOptions } from '../../transports/stream_transport.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { TcpConnector, type TcpConnectorOptions } from '../../transports/tcp.ts';
-import { testPorts } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { TcpProxy } from '../support/tcp_proxy.ts';
+import { testPorts } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { TestNode } from './conformance.ts';
-import { TcpProxy } from './tcp_proxy.ts';
 
 export const FAST_RETRY_OPTIONS = {
   clusterId: 77n,

@@ -5,8 +5,8 @@
 
 import * as assert from 'uvu/assert';
 import { realPorts } from '../../src/foundation/real_ports.ts';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { FAST_RETRY_OPTIONS, tcpTransport } from './tcp_lab.ts';
 
 test('rejects a connection from a removed member with the reason, and admits other nodes', async () => {

@@ -7,9 +7,9 @@ import * as assert from 'uvu/assert';
 import { parseAddress } from '../../src/foundation/address.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { encodeHello, encodeRefusal, encodeWelcome } from '../../transports/peer_handshake.ts';
-import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { assertStillServes, framed, RawClient, scenariosOf } from './tcp_lab.ts';
 
 useVirtualTime({ paced: true });

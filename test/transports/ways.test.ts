@@ -4,8 +4,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { type Lab, scenariosOf } from './tcp_lab.ts';
 
 const scenario = scenariosOf(test);

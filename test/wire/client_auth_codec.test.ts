@@ -18,7 +18,7 @@ import {
   writeUser,
 } from '../../src/wire/client/client_auth_codec.ts';
 import type { AuthRequest } from '../../src/wire/messages/messages.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { applyMutation, authChange, authState, mutation, plain, safeInteger } from './command_arbitraries.ts';
 
 const text = fc.string({ unit: 'grapheme', maxLength: 20 });

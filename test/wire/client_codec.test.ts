@@ -51,7 +51,7 @@ import type {
   ScanPageRequest,
   WatchRequest,
 } from '../../src/wire/messages/messages.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { alarms, rangeSelection } from './command_arbitraries.ts';
 
 const number = fc.maxSafeNat();

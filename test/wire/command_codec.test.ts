@@ -14,10 +14,10 @@ import {
   encodeCommand,
   encodePut,
 } from '../../src/wire/commands/command_codec.ts';
-import { bytes } from '../bytes.ts';
 import { compare, key, LIMITS, nested, put, range, remove, touch, txn, write } from '../kv/commands.ts';
-import { codeOfSync } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { bytes } from '../support/bytes.ts';
+import { codeOfSync } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { applyMutation, command, mutation, plain } from './command_arbitraries.ts';
 
 test('round-trips any command and consumes all of its bytes', () => {

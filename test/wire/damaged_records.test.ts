@@ -5,7 +5,7 @@ import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import { mongoIdOf } from '../../src/transfer/files/other_tools.ts';
 import { activeRecordOf, jobKeyOf } from '../../src/wire/queue/job_keys.ts';
 import { lapsedClaimsOf } from '../../src/wire/queue/job_notes.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 /** Converting it to text or a number throws. */
 const ODD = { toString: 0, valueOf: 0 };

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { decodeEntry, EntryBuilder, EntryReader } from '../../src/wire/commands/entry_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { applyMutation, command, mutation, plain } from './command_arbitraries.ts';
 
 test('round-trips the time and commands of a log entry and predicts its size', () => {

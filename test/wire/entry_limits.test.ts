@@ -18,7 +18,7 @@ import {
 import { encodeState } from '../../src/wire/state_codec.ts';
 import { LIMITS, NO_ID, put, Store, write } from '../kv/commands.ts';
 import { anyCommand } from '../kv/random_commands.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { safeInteger } from './command_arbitraries.ts';
 
 const limits: fc.Arbitrary<StateMachineLimits> = fc.record(

@@ -12,8 +12,8 @@ import {
   MAX_COALESCED_PART_BYTES,
   type WritableSocket,
 } from '../../src/wire/bytes/frame.ts';
-import { codeOfSync } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOfSync } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 function frame(payload: Uint8Array): Buffer {
   const header = Buffer.alloc(FRAME_HEADER_BYTES);

@@ -16,8 +16,8 @@ import {
   termAt,
   termStarts,
 } from '../../src/wire/messages/lineage.ts';
-import { codeOfSync } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOfSync } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 /** Appends terms of the given lengths. `salt` stands for the randomness of their marks. */
 function extend({ terms }: Lineage, lengths: readonly number[], salt: number): Lineage {

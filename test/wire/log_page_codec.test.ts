@@ -9,8 +9,8 @@ import {
   writeLogPage,
   writeLogPageRequest,
 } from '../../src/wire/client/log_page_codec.ts';
-import { codeOf } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 
 const entries: Entry[] = [
   { index: 300, term: 2, kind: 0, data: Uint8Array.of(1, 2, 3) },

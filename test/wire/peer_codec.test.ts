@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { decodeIntroduction, encodeIntroduction, FRAME_INTRODUCTION } from '../../src/wire/peer_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 test('round-trips the frame in which a peer announces its address', () => {
   const bytes = encodeIntroduction('node-7.example:7401');

@@ -7,8 +7,8 @@ import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import type { AppendRequest, Entry, EntryKind, Message } from '../../src/raft/types.ts';
 import { decodeMessage, encodeMessage } from '../../src/wire/raft_codec.ts';
-import { failureIfAnySync } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { failureIfAnySync } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { plainMessages } from './raft_arbitraries.ts';
 
 const number = fc.oneof(

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { TxnRequest } from '../../src/api/etcd/messages/kv.ts';
 import { WireReader } from '../../src/api/etcd/protobuf/wire_reader.ts';
 import { maxCommandItems, maxRequestValues, measureJson } from '../../src/wire/bytes/request_size.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 const measure = (text: string) => measureJson(Buffer.from(text), 100_000);
 const fields = (count: number, value = '0') => Array.from({ length: count }, (_, at) => `"k${at}":${value}`);

@@ -12,7 +12,7 @@ import {
   encodeRecord,
   encodeResult,
 } from '../../src/wire/commands/result_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 import { applyMutation, event, mutation, plain, record, result } from './command_arbitraries.ts';
 
 interface CodecCase<T> {

@@ -6,7 +6,7 @@ import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { SocketWriter } from '../../src/wire/bytes/socket_writer.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 class HoldingSocket {
   readonly held: Uint8Array[] = [];

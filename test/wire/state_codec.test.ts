@@ -11,8 +11,8 @@ import type { TimeRows } from '../../src/kv/time_index.ts';
 import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { decodeState, encodeState, STATE_VERSION } from '../../src/wire/state_codec.ts';
 import { put, remove, Store, txn, write } from '../kv/commands.ts';
-import { isProtocolError } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { isProtocolError } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import {
   alarms,
   applyMutation,

@@ -5,8 +5,8 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { ByteReader, ByteWriter, putVarint, varintBytes } from '../../src/wire/bytes/varint.ts';
-import { isProtocolError } from '../outcomes.ts';
-import { test } from '../suite.ts';
+import { isProtocolError } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
 import { safeInteger, someBytes } from './command_arbitraries.ts';
 
 function assertRejected(bytes: number[], read: (reader: ByteReader) => unknown): void {

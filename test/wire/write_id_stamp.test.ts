@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert';
 import type { Command, WriteId } from '../../src/kv/model/command.ts';
 import { encodeCommand, hasEmptyWriteId, withWriteId } from '../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/operation_codec.ts';
-import { test } from '../suite.ts';
+import { test } from '../support/suite.ts';
 
 /** The return type makes the compiler require an entry for every command type that has an id. */
 const commands = (id: WriteId): Record<Extract<Command, { id: WriteId }>['type'], Command> => ({

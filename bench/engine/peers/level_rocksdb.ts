@@ -7,7 +7,7 @@ import { createRequire } from 'node:module';
 import { dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { z } from 'zod';
-import { ROCKSDB_MODULES } from '../../../test/binaries.ts';
+import { ROCKSDB_MODULES } from '../../../test/support/binaries.ts';
 import type { Dataset } from '../data.ts';
 import { assertAbsent, type Durability, type EngineStore, inFlight, type ScanTotals } from '../peer.ts';
 

@@ -9,7 +9,7 @@
 import type { QuotaSettings } from '../../../src/client/types/maintenance_types.ts';
 import type { KeySelection, RangeView } from '../../../src/client/types/store_types.ts';
 import type { ErrorCode } from '../../../src/foundation/errors.ts';
-import { sleep } from '../../waiting.ts';
+import { sleep } from '../../support/waiting.ts';
 import {
   type ApiClient,
   type ApiCompare,

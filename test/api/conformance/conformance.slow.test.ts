@@ -7,9 +7,9 @@
 import { connect as connectNats, type NatsConnection } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/client/connect.ts';
-import { requireBinaries } from '../../binaries.ts';
-import { NatsServer } from '../../nats/nats_server.ts';
-import { test } from '../../suite.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { NatsServer } from '../../support/nats_server.ts';
+import { test } from '../../support/suite.ts';
 import type { ApiClient } from './api_client.ts';
 import { CaseRunner } from './case_runner.ts';
 import { CASES } from './cases.ts';

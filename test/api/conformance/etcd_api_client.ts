@@ -39,7 +39,7 @@ import type { MessageType } from '../../../src/api/etcd/protobuf/message_type.ts
 import type { KeySelection } from '../../../src/client/types/store_types.ts';
 import { type ErrorCode, KvError } from '../../../src/foundation/errors.ts';
 import { prefixEnd } from '../../../src/kv/model/keyspace.ts';
-import { bytes, text } from '../../bytes.ts';
+import { bytes, text } from '../../support/bytes.ts';
 import {
   type ApiClient,
   type ApiCompare,

@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert';
 import { MessageAssembler } from '../../../src/api/etcd/grpc_call.ts';
 import { CODE, encodeMessage, GrpcError, timeoutMsOf } from '../../../src/api/etcd/status.ts';
 import { RequestBudget } from '../../../src/api/request_budget.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 function framed(message: Uint8Array, compressed = 0): Buffer {
   const prefix = Buffer.alloc(5);

@@ -15,10 +15,10 @@ import {
 import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../../src/api/etcd/messages/watch.ts';
 import type { MessageType } from '../../../src/api/etcd/protobuf/message_type.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
-import { type RunningServer, startKvorum } from '../../differential/servers.ts';
-import { killAll } from '../../end_to_end/processes.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+import { killAll } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
+import { type RunningServer, startKvorum } from './differential/servers.ts';
 
 const PUT = '/etcdserverpb.KV/Put';
 const RANGE = '/etcdserverpb.KV/Range';

@@ -7,8 +7,8 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { Etcd3, EtcdLockFailedError } from 'etcd3';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../../binaries.ts';
-import { base64 } from '../../bytes.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { base64 } from '../../support/bytes.ts';
 import {
   killAllWithGrace,
   killOnExit,
@@ -18,9 +18,9 @@ import {
   startLocal,
   statusOf,
   temporaryDirectory,
-} from '../../end_to_end/processes.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+} from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 
 let cluster: LocalCluster;
 const clients: Etcd3[] = [];

@@ -22,7 +22,7 @@ import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import type { WatchSink } from '../../../src/service/service.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { startTestServer } from '../conformance/one_server.ts';
 import { SAMPLE_ALARM } from '../fake_maintenance.ts';
 import { FakeService } from '../fake_service.ts';

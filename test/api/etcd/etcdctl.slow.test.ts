@@ -5,7 +5,8 @@
 // needs: etcdctl
 import { statSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../../binaries.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { freePorts } from '../../support/free_ports.ts';
 import {
   killAll,
   killOnExit,
@@ -17,10 +18,9 @@ import {
   startLocal,
   statusOf,
   temporaryDirectory,
-} from '../../end_to_end/processes.ts';
-import { freePorts } from '../../free_ports.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+} from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 import { Etcdctl, type EtcdctlProcess, type RunResult } from './etcdctl.ts';
 
 const binaries = requireBinaries(['etcdctl']);

@@ -8,17 +8,11 @@
  */
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import * as assert from 'uvu/assert';
-import { nodeEndpointName, peerName } from '../../chaos/hello_names.ts';
-import type { Links } from '../../chaos/links.ts';
-import {
-  killOnExit,
-  type ServedNode,
-  serve,
-  statusOf,
-  temporaryDirectory,
-} from '../../end_to_end/processes.ts';
-import { freePorts } from '../../free_ports.ts';
-import { eventually } from '../../waiting.ts';
+import { freePorts } from '../../support/free_ports.ts';
+import { killOnExit, type ServedNode, serve, statusOf, temporaryDirectory } from '../../support/processes.ts';
+import { eventually } from '../../support/waiting.ts';
+import { nodeEndpointName, peerName } from '../../system/chaos/hello_names.ts';
+import type { Links } from '../../system/chaos/links.ts';
 
 /** Only ends a command that hangs. `check datascale` can take a minute on a busy machine. */
 const RUN_TIMEOUT_MS = 180_000;

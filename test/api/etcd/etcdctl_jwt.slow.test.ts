@@ -2,19 +2,13 @@
 // needs: etcd, etcdctl
 import { spawn } from 'node:child_process';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../../binaries.ts';
-import { base64 } from '../../bytes.ts';
-import {
-  killAll,
-  killOnExit,
-  type ServedNode,
-  serve,
-  temporaryDirectory,
-} from '../../end_to_end/processes.ts';
-import { freePorts } from '../../free_ports.ts';
 import { ecKeys, privatePem, publicPem, writePrivateFile } from '../../security/jwt/jwt_lab.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { base64 } from '../../support/bytes.ts';
+import { freePorts } from '../../support/free_ports.ts';
+import { killAll, killOnExit, type ServedNode, serve, temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 import { Etcdctl } from './etcdctl.ts';
 
 const binaries = requireBinaries(['etcd', 'etcdctl']);

@@ -9,11 +9,11 @@
 // needs: etcdctl
 import { statSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../../binaries.ts';
-import { killAll, type ServedNode, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
-import { freePorts } from '../../free_ports.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { freePorts } from '../../support/free_ports.ts';
+import { killAll, type ServedNode, serve, temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 import { Etcdctl, type EtcdctlProcess, interrupt, ThreeNodeCluster, waitForOutput } from './etcdctl.ts';
 
 /** `etcdctl check perf` itself runs for one minute. */

@@ -4,11 +4,11 @@
  */
 // needs: etcdctl
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../../binaries.ts';
-import { killAll, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
-import { freePort, freePorts } from '../../free_ports.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { freePort, freePorts } from '../../support/free_ports.ts';
+import { killAll, serve, temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 import { Etcdctl, ThreeNodeCluster } from './etcdctl.ts';
 
 const binaries = requireBinaries(['etcdctl']);

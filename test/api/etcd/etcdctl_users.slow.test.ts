@@ -4,10 +4,10 @@
  */
 // needs: etcdctl
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../../binaries.ts';
-import { killAll } from '../../end_to_end/processes.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { killAll } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 import { Etcdctl, type EtcdctlProcess, interrupt, ThreeNodeCluster, waitForOutput } from './etcdctl.ts';
 
 const ROOT = ['--user', 'root:secret'];

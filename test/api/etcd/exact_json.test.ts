@@ -2,7 +2,7 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { parseExactJson } from '../../../src/api/etcd/gateway.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 test('parses 64-bit JSON integers as strings to keep their precision', () => {
   const id = '7587848390531044861';

@@ -6,7 +6,7 @@ import type { Http2Stream } from '../../../src/api/http2/stream.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import type { ByteStream } from '../../../src/foundation/streams/byte_stream.ts';
 import { listenTcp } from '../../../src/foundation/streams/net_streams.ts';
-import { testPorts } from '../../virtual_time.ts';
+import { testPorts } from '../../support/virtual_time.ts';
 
 export interface TestRequest {
   readonly stream: Http2Stream;

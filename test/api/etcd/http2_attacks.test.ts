@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import {
   type H2Server,
   literalBlock,

@@ -5,7 +5,7 @@
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2';
 import * as assert from 'uvu/assert';
 import type { Http2Connection } from '../../../src/api/http2/connection.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import {
   literalBlock,
   RawClient,

@@ -3,9 +3,9 @@
  * clients, at full speed.
  */
 import * as assert from 'uvu/assert';
-import { test } from '../../suite.ts';
-import { blockFor, useVirtualTime } from '../../virtual_time.ts';
-import { until } from '../../waiting.ts';
+import { test } from '../../support/suite.ts';
+import { blockFor, useVirtualTime } from '../../support/virtual_time.ts';
+import { until } from '../../support/waiting.ts';
 import {
   type H2Server,
   literalBlock,

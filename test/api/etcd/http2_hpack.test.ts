@@ -9,7 +9,7 @@ import {
   HeaderEncoder,
   maxDecodedBytes,
 } from '../../../src/api/http2/hpack.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const LIMITS = { maxTableBytes: 4096, maxListBytes: 16 * 1024 };
 const hex = (text: string): Buffer => Buffer.from(text.replace(/\s/g, ''), 'hex');

@@ -12,9 +12,9 @@ import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { connect } from '../../../src/client/connect.ts';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server/start_server.ts';
-import { base64 } from '../../bytes.ts';
-import { test } from '../../suite.ts';
-import { pending, until } from '../../waiting.ts';
+import { base64 } from '../../support/bytes.ts';
+import { test } from '../../support/suite.ts';
+import { pending, until } from '../../support/waiting.ts';
 
 /** The gateway response fields that these tests read. */
 interface Message {

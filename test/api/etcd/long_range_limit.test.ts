@@ -6,7 +6,7 @@ import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
 import type { Service } from '../../../src/service/service.ts';
 import type { RangePageRequest } from '../../../src/wire/messages/messages.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 /** Three pages of four records. */
 const service = {

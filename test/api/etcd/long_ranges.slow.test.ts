@@ -11,9 +11,9 @@ import { RangeRequest, RangeResponse } from '../../../src/api/etcd/messages/kv.t
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server/start_server.ts';
-import { base64 } from '../../bytes.ts';
-import { test } from '../../suite.ts';
-import { sleep } from '../../waiting.ts';
+import { base64 } from '../../support/bytes.ts';
+import { test } from '../../support/suite.ts';
+import { sleep } from '../../support/waiting.ts';
 
 const MIB = 1024 * 1024;
 const RECORDS = 80;

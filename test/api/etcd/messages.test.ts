@@ -17,7 +17,7 @@ import { fromJson, toJson, writeJson } from '../../../src/api/etcd/protobuf/json
 import { type GenericMessage, MessageType } from '../../../src/api/etcd/protobuf/message_type.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const require = createRequire(import.meta.url);
 const protoFolder = join(dirname(require.resolve('etcd3/package.json')), 'proto');

@@ -17,7 +17,7 @@ import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import { type Server, startServer } from '../../../src/server/start_server.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { FakeService } from '../fake_service.ts';
 
 async function withServer(

@@ -5,10 +5,10 @@ import { connect } from 'node:http2';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server/start_server.ts';
-import { temporaryDirectory } from '../../end_to_end/processes.ts';
-import { freePorts } from '../../free_ports.ts';
-import { test } from '../../suite.ts';
-import { turns, until } from '../../waiting.ts';
+import { freePorts } from '../../support/free_ports.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { turns, until } from '../../support/waiting.ts';
 
 const ANSWERED = 'answered';
 const NO_LEADER = 'etcdserver: no leader';

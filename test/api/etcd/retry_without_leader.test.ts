@@ -11,7 +11,7 @@ import { LazySignal } from '../../../src/api/lazy_signal.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import type { Ports } from '../../../src/foundation/ports.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 class Context extends LazySignal implements CallContext {
   readonly timeoutMs: number | undefined;

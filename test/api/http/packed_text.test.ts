@@ -4,8 +4,8 @@ import { BodyWriter } from '../../../src/api/http/body_writer.ts';
 import { PackedText } from '../../../src/api/http/packed_text.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 
 const MIB = 1024 * 1024;
 const CHARACTERS = ['a', '"', '\\', '\n', '\0', '\x1f', '\x7f', 'ÿ', '\u2028', '😀'];

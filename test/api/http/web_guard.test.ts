@@ -4,7 +4,7 @@
 import * as assert from 'uvu/assert';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../../src/api/http/exchange.ts';
 import { type WebGuardOptions, withOriginGuard } from '../../../src/api/http/web_guard.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const NODE = '10.0.0.5';
 

@@ -2,10 +2,10 @@
 // needs: nats-server
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/client/connect.ts';
-import { requireBinaries } from '../../binaries.ts';
-import { blocksOf } from '../../docs/blocks.ts';
-import { test } from '../../suite.ts';
-import { until } from '../../waiting.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { test } from '../../support/suite.ts';
+import { until } from '../../support/waiting.ts';
+import { blocksOf } from '../../system/docs/blocks.ts';
 import { NatsLab } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);

@@ -3,9 +3,9 @@
 import { createConnection } from 'node:net';
 import { createInbox } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../../binaries.ts';
-import { test } from '../../suite.ts';
-import { until } from '../../waiting.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { test } from '../../support/suite.ts';
+import { until } from '../../support/waiting.ts';
 import { NatsLab, SUBJECTS } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);

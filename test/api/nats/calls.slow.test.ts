@@ -7,9 +7,9 @@ import { storedKey } from '../../../src/kv/model/keyspace.ts';
 import { ByteWriter } from '../../../src/wire/bytes/varint.ts';
 import { readMembers, readStatus } from '../../../src/wire/client/client_admin_codec.ts';
 import { readGetResponse, readPage, writeScan } from '../../../src/wire/client/client_codec.ts';
-import { requireBinaries } from '../../binaries.ts';
-import { failureOf } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { failureOf } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
 import { getPayload, NatsLab, SUBJECTS, timeoutOnlyPayload } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);

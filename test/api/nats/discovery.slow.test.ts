@@ -3,8 +3,8 @@
 
 import { Svcm } from '@nats-io/services';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../../binaries.ts';
-import { test } from '../../suite.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { test } from '../../support/suite.ts';
 import { getPayload, NatsLab, SUBJECTS } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);

@@ -5,8 +5,8 @@
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../../binaries.ts';
-import { test } from '../../suite.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { test } from '../../support/suite.ts';
 import { NatsLab } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);

@@ -2,9 +2,9 @@
 // needs: nats-server
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/client/connect.ts';
-import { requireBinaries } from '../../binaries.ts';
-import { base64 } from '../../bytes.ts';
-import { test } from '../../suite.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { base64 } from '../../support/bytes.ts';
+import { test } from '../../support/suite.ts';
 import { NatsLab } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);

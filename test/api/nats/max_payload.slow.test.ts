@@ -7,8 +7,8 @@ import { ByteReader, ByteWriter } from '../../../src/wire/bytes/varint.ts';
 import { readStatus, readStatuses } from '../../../src/wire/client/client_admin_codec.ts';
 import { readPage, writeScan } from '../../../src/wire/client/client_codec.ts';
 import { readLogPage, writeLogPageRequest } from '../../../src/wire/client/log_page_codec.ts';
-import { requireBinaries } from '../../binaries.ts';
-import { test } from '../../suite.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { test } from '../../support/suite.ts';
 import { NatsLab, timeoutOnlyPayload } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);

@@ -7,9 +7,9 @@ import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import type { KvError } from '../../../src/foundation/errors.ts';
 import type { BusMessage, BusSubscription } from '../../../src/foundation/nats/bus.ts';
 import { subjectsOf } from '../../../src/foundation/nats/subjects.ts';
-import { MemoryBus } from '../../nats/memory_bus.ts';
-import { test } from '../../suite.ts';
-import { TestTime } from '../../test_time.ts';
+import { MemoryBus } from '../../foundation/nats/memory_bus.ts';
+import { test } from '../../support/suite.ts';
+import { TestTime } from '../../support/test_time.ts';
 
 const INBOX = 'inbox';
 const MIB = 1024 * 1024;

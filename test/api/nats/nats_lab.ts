@@ -9,8 +9,8 @@ import { writeGet } from '../../../src/wire/client/client_codec.ts';
 import { encodePut } from '../../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../../src/wire/error_codec.ts';
-import { NatsServer } from '../../nats/nats_server.ts';
-import { sleep } from '../../waiting.ts';
+import { NatsServer } from '../../support/nats_server.ts';
+import { sleep } from '../../support/waiting.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 
 export const SUBJECTS = subjectsOf('main');

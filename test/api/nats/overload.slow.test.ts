@@ -4,8 +4,8 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { readGetResponse } from '../../../src/wire/client/client_codec.ts';
-import { requireBinaries } from '../../binaries.ts';
-import { test } from '../../suite.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { test } from '../../support/suite.ts';
 import { getPayload, NatsLab, timeoutOnlyPayload } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);

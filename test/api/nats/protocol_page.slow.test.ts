@@ -11,9 +11,9 @@ import * as assert from 'uvu/assert';
 import { OPCODE_BY_CALL } from '../../../src/api/nats/call.ts';
 import { ROUTE_BY_CALL } from '../../../src/api/nats/json_calls.ts';
 import { connect as connectStore } from '../../../src/client/connect.ts';
-import { requireBinaries } from '../../binaries.ts';
-import { blocksOf, ROOT, textOf } from '../../docs/blocks.ts';
-import { test } from '../../suite.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { test } from '../../support/suite.ts';
+import { blocksOf, ROOT, textOf } from '../../system/docs/blocks.ts';
 import { NatsLab } from './nats_lab.ts';
 
 const PAGE = 'docs/internals/formats/nats_protocol.md';

@@ -9,9 +9,9 @@ import { KvError } from '../../../src/foundation/errors.ts';
 import { type BusMessage, isNoResponders } from '../../../src/foundation/nats/bus.ts';
 import { subjectsOf } from '../../../src/foundation/nats/subjects.ts';
 import { parseConfig } from '../../../src/foundation/settings/config.ts';
-import { MemoryBus } from '../../nats/memory_bus.ts';
-import { test } from '../../suite.ts';
-import { settled, TestTime } from '../../test_time.ts';
+import { MemoryBus } from '../../foundation/nats/memory_bus.ts';
+import { test } from '../../support/suite.ts';
+import { settled, TestTime } from '../../support/test_time.ts';
 import { FakeService } from '../fake_service.ts';
 import { timeoutOnlyPayload } from './nats_lab.ts';
 

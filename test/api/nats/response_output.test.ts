@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { ResponseOutput } from '../../../src/api/nats/responses.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 test('leaves no NATS response buffered when one is published during a flush', async () => {
   const budget = new ResponseBudget({ limitBytes: 2 ** 26, ports: realPorts() });

@@ -9,9 +9,9 @@ import { ByteReader, ByteWriter } from '../../../src/wire/bytes/varint.ts';
 import { readBatch, readPage, writeScan, writeWatch } from '../../../src/wire/client/client_codec.ts';
 import { readSnapshotHead } from '../../../src/wire/client/client_maintenance_codec.ts';
 import { decodeError } from '../../../src/wire/error_codec.ts';
-import { requireBinaries } from '../../binaries.ts';
-import { test } from '../../suite.ts';
-import { until } from '../../waiting.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { test } from '../../support/suite.ts';
+import { until } from '../../support/waiting.ts';
 import { NatsLab, SUBJECTS } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);

@@ -5,7 +5,7 @@ import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
 import { collection } from '../../../src/layers/collections.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 

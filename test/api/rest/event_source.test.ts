@@ -1,8 +1,8 @@
 /** Tests the watch route with a client that follows the HTML standard's rules for an EventSource. */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../../src/index.ts';
-import { failureOf } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { failureOf } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 

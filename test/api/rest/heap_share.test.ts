@@ -6,7 +6,7 @@ import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { tryParseJson } from '../../../src/foundation/stored_json.ts';
 import { heapLimitBytes } from '../../../src/storage/process_memory.ts';
 import { countJsonParts, isJsonByTokens, spanOfField } from '../../../src/wire/bytes/json_outline.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const USER_BYTES = Math.floor(heapLimitBytes() / 4);
 const api = { ports: realPorts() };

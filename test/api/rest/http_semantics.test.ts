@@ -5,8 +5,8 @@ import { connect } from 'node:http2';
 import type { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
-import { test } from '../../suite.ts';
-import { turns } from '../../waiting.ts';
+import { test } from '../../support/suite.ts';
+import { turns } from '../../support/waiting.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 
 const PAGE = 'https://app.example';

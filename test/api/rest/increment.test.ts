@@ -1,6 +1,6 @@
 /** Counters over REST. */
 import * as assert from 'uvu/assert';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 

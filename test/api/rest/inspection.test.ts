@@ -4,7 +4,7 @@ import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { queue } from '../../../src/layers/queue.ts';
 import { REPLICA_READER } from '../../../src/wire/client/log_page_codec.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 

@@ -3,8 +3,8 @@
  */
 // waits: for leases to end
 import * as assert from 'uvu/assert';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 

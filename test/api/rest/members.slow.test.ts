@@ -5,9 +5,9 @@
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server/start_server.ts';
-import { temporaryDirectory } from '../../end_to_end/processes.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 

@@ -4,8 +4,8 @@ import { ROUTES } from '../../../src/api/rest/routes.ts';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server/start_server.ts';
 import type { ServiceCall } from '../../../src/service/pipeline.ts';
-import { temporaryDirectory } from '../../end_to_end/processes.ts';
-import { test } from '../../suite.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
 import { RestClient } from './rest_client.ts';
 
 const TRACEPARENT = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`;

@@ -3,9 +3,9 @@ import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/client/connect.ts';
 import { open } from '../../../src/embedded/open.ts';
-import { killAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
-import { freePorts } from '../../free_ports.ts';
-import { test } from '../../suite.ts';
+import { freePorts } from '../../support/free_ports.ts';
+import { killAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
 import { RestClient } from './rest_client.ts';
 
 let node: ServedNode;

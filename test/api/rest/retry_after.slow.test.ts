@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { startServer } from '../../../src/server/start_server.ts';
-import { temporaryDirectory } from '../../end_to_end/processes.ts';
-import { test } from '../../suite.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
 import { startTestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 

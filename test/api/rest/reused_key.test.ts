@@ -4,9 +4,9 @@ import { messageOf } from '../../../src/foundation/errors.ts';
 import { decodeState, encodeState } from '../../../src/wire/state_codec.ts';
 import { httpOf } from '../../client/options/http_in_process.ts';
 import { type ClusterLab, type LabNode, withLab } from '../../node/cluster_lab.ts';
-import { test } from '../../suite.ts';
-import { useVirtualTime } from '../../virtual_time.ts';
-import { until } from '../../waiting.ts';
+import { test } from '../../support/suite.ts';
+import { useVirtualTime } from '../../support/virtual_time.ts';
+import { until } from '../../support/waiting.ts';
 
 useVirtualTime();
 

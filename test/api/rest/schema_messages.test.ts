@@ -5,7 +5,7 @@ import { ROUTES } from '../../../src/api/rest/routes.ts';
 import { jsonBody } from '../../../src/api/rest/routing/json_body.ts';
 import { parseParams } from '../../../src/api/rest/routing/route.ts';
 import { messageOf } from '../../../src/foundation/errors.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const VALUES = [null, true, -1, 1.5, 1e30, '', '?', {}, [], [null], [{}], [{ type: '?' }], [{ type: 'put' }]];
 

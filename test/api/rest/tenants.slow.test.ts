@@ -13,9 +13,9 @@ import {
   kvorum,
   reuseCommandProcess,
   temporaryDirectory,
-} from '../../end_to_end/processes.ts';
-import { test } from '../../suite.ts';
-import { until } from '../../waiting.ts';
+} from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { until } from '../../support/waiting.ts';
 import { makeOverdue } from '../overdue_schedule.ts';
 import { RestClient } from './rest_client.ts';
 

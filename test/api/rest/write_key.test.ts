@@ -1,7 +1,7 @@
 /** Tests that a write retried with the same `Idempotency-Key` is applied once. */
 import * as assert from 'uvu/assert';
 import { writeIdOf } from '../../../src/service/write_key.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 

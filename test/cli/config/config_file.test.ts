@@ -12,7 +12,7 @@ import { effectiveSettings } from '../../../src/cli/config/effective_settings.ts
 import { KvError } from '../../../src/foundation/errors.ts';
 import { readSecretFile } from '../../../src/foundation/private_file.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'kvorum-config-'));
 test.after(() => rmSync(directory, { recursive: true }));

@@ -18,7 +18,7 @@ import { errorsPage, settingsPage } from '../../../src/cli/config/reference_page
 import { readSettings } from '../../../src/cli/config/setting_options.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { parseConfig } from '../../../src/foundation/settings/config.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const directory = mkdtempSync(join(tmpdir(), 'kvorum-settings-'));
 test.after(() => rmSync(directory, { recursive: true }));

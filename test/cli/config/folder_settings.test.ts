@@ -15,9 +15,9 @@ import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { singleNodeIdentity } from '../../../src/node/directory/bootstrap.ts';
 import { writeIdentity } from '../../../src/node/directory/identity.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
-import { temporaryDirectory } from '../../end_to_end/processes.ts';
-import { failureOf, failureOfSync } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { failureOf, failureOfSync } from '../../support/outcomes.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
 
 function newFolder(): string {
   const folder = temporaryDirectory();

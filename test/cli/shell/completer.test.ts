@@ -5,8 +5,8 @@ import { createProgram } from '../../../src/cli/program.ts';
 import { complete } from '../../../src/cli/shell/completer.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { open, type Store } from '../../../src/index.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 
 let store: Store;
 

@@ -5,6 +5,7 @@ import { readdirSync, readFileSync, readlinkSync, statSync, writeFileSync } from
 import { stripVTControlCharacters } from 'node:util';
 import * as assert from 'uvu/assert';
 import { connect, type Store } from '../../../src/index.ts';
+import { freePorts } from '../../support/free_ports.ts';
 import {
   killAll,
   MEASURABLE_MAIN,
@@ -13,11 +14,10 @@ import {
   signal,
   temporaryDirectory,
   whenTestEnds,
-} from '../../end_to_end/processes.ts';
-import { freePorts } from '../../free_ports.ts';
-import { skipUnlessLinux } from '../../skip.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+} from '../../support/processes.ts';
+import { skipUnlessLinux } from '../../support/skip.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 
 const [CTRL_C, CTRL_D, UP] = ['\x03', '\x04', '\x1b[A'];
 const PROMPT = /kvorum> $/;

@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import * as assert from 'uvu/assert';
+import { freePorts } from '../../support/free_ports.ts';
 import {
   Command,
   killAll,
@@ -12,9 +13,8 @@ import {
   serve,
   temporaryDirectory,
   whenTestEnds,
-} from '../../end_to_end/processes.ts';
-import { freePorts } from '../../free_ports.ts';
-import { test } from '../../suite.ts';
+} from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
 
 const directory = temporaryDirectory();
 let node: ServedNode;

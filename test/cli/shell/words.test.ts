@@ -3,8 +3,8 @@ import { execFileSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
 import { isRecallable } from '../../../src/cli/shell/history.ts';
 import { splitLine } from '../../../src/cli/shell/words.ts';
-import { skipOnWindows } from '../../skip.ts';
-import { test } from '../../suite.ts';
+import { skipOnWindows } from '../../support/skip.ts';
+import { test } from '../../support/suite.ts';
 
 test('splits a line into the same words as sh when it has no expansions', () => {
   if (skipOnWindows('a POSIX shell')) return;

@@ -6,6 +6,7 @@
 import { execFile, spawn } from 'node:child_process';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
+import { freePorts } from '../../support/free_ports.ts';
 import {
   killAll,
   kvorum,
@@ -15,11 +16,10 @@ import {
   temporaryDirectory,
   UNMEASURED_MAIN,
   whenTestEnds,
-} from '../../end_to_end/processes.ts';
-import { freePorts } from '../../free_ports.ts';
-import { skipUnlessLinux } from '../../skip.ts';
-import { test } from '../../suite.ts';
-import { eventually } from '../../waiting.ts';
+} from '../../support/processes.ts';
+import { skipUnlessLinux } from '../../support/skip.ts';
+import { test } from '../../support/suite.ts';
+import { eventually } from '../../support/waiting.ts';
 
 const ENTER_ALT_SCREEN = '\x1b[?1049h';
 const LEAVE_ALT_SCREEN = '\x1b[?7h\x1b[?25h\x1b[?1049l';

@@ -5,7 +5,7 @@ import { oneLine } from '../../../src/foundation/observability/text_lines.ts';
 import { type ClusterSample, viewOf } from '../../../src/service/cluster_view.ts';
 import { memberHealthMetrics } from '../../../src/service/member_metrics.ts';
 import type { MemberInfo, NodeStatus } from '../../../src/wire/messages/messages.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const WIDE: Window = { columns: 200, rows: 40, hasColours: false };
 

@@ -11,12 +11,12 @@ import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import { connect } from '../../../src/index.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { startTestServer } from '../../api/conformance/one_server.ts';
-import { text } from '../../bytes.ts';
-import { freePorts } from '../../free_ports.ts';
 import { startSingleNode } from '../../node/single_node.ts';
-import { rejects, thrownBy } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
-import { turns } from '../../waiting.ts';
+import { text } from '../../support/bytes.ts';
+import { freePorts } from '../../support/free_ports.ts';
+import { rejects, thrownBy } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
+import { turns } from '../../support/waiting.ts';
 import { FaultyProxy } from '../faulty_proxy.ts';
 
 const HOUR_MS = 3_600_000;

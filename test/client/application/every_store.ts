@@ -3,7 +3,7 @@ import type { Store } from '../../../src/client/types/store_types.ts';
 import { connect, open, stringCodec } from '../../../src/index.ts';
 import { startTestServer, type TestServer } from '../../api/conformance/one_server.ts';
 import { NatsLab } from '../../api/nats/nats_lab.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 export type TextStore = Store<string, string, string>;
 type StoreTest = (title: string, run: (store: TextStore) => Promise<void>) => void;

@@ -2,10 +2,10 @@
 // needs: nats-server
 import * as assert from 'uvu/assert';
 import type { PageOptions, RevisionUpdate } from '../../../src/client/types/store_types.ts';
-import { requireBinaries } from '../../binaries.ts';
-import { codeOf, rejects } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
-import { until } from '../../waiting.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { codeOf, rejects } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
+import { until } from '../../support/waiting.ts';
 import { itemsOf } from '../options/world.ts';
 import { contentsOf, numbered, putAll, putNumbered, shown, testOnEveryStore } from './every_store.ts';
 

@@ -3,9 +3,9 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
 import { internalsOf } from '../../../src/client/internals.ts';
 import { jsonCodec, open, type Store } from '../../../src/index.ts';
-import { rejects } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
-import { until } from '../../waiting.ts';
+import { rejects } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
+import { until } from '../../support/waiting.ts';
 
 type Numbers = Store<number, number, string>;
 const numbers = () => open({ memory: true, keys: 'utf8', codec: jsonCodec<number>() });

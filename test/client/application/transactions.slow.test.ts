@@ -4,11 +4,11 @@ import * as assert from 'uvu/assert';
 import { transactionInternalsOf } from '../../../src/client/internals.ts';
 import type { Transaction } from '../../../src/client/types/store_types.ts';
 import { jsonCodec, open } from '../../../src/index.ts';
-import { requireBinaries } from '../../binaries.ts';
-import { rejects, thrownBy } from '../../outcomes.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
-import { until } from '../../waiting.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { rejects, thrownBy } from '../../support/outcomes.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
+import { until } from '../../support/waiting.ts';
 import { itemsOf } from '../options/world.ts';
 import {
   contentsOf,

@@ -9,8 +9,8 @@ import {
   type Tuple,
   tupleText,
 } from '../../../src/client/requests/tuples.ts';
-import { failureOfSync } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { failureOfSync } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
 
 const RUNS = { numRuns: 1_500, seed: 37 };
 const bytes = fc.array(fc.constantFrom(0, 1, 0xff), { maxLength: 3 }).map((all) => Uint8Array.from(all));

@@ -1,7 +1,7 @@
 /** Crosses one site with every word, and checks that no word is dropped. */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../../src/client/types/store_types.ts';
-import { thrownBy } from '../../outcomes.ts';
+import { thrownBy } from '../../support/outcomes.ts';
 import { SAMPLES, type Site } from './sites.ts';
 import { knownWords, ownName, warningsOf } from './words.ts';
 import { outcomeOf, startWorld, type World } from './world.ts';

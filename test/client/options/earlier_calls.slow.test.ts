@@ -6,10 +6,10 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import * as today from '../../../src/index.ts';
-import { temporaryDirectory } from '../../end_to_end/processes.ts';
-import { rejects } from '../../outcomes.ts';
 import { unpackProgram } from '../../releases/kept_program.ts';
-import { test } from '../../suite.ts';
+import { rejects } from '../../support/outcomes.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
 import { warningsOf } from './words.ts';
 import { itemsOf, LEASE, outcomeOf } from './world.ts';
 

@@ -7,8 +7,8 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connect, jsonCodec, open, type Server, silentLogger, startServer } from '../../../src/index.ts';
 import { tracing } from '../../../src/otel.ts';
-import { rejects } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { rejects } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
 import { knownWords, namesOf, ownName, WORDS, warningsOf } from './words.ts';
 import { fill } from './world.ts';
 

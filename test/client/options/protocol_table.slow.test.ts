@@ -12,9 +12,9 @@ import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { BusMessage } from '../../../src/foundation/nats/bus.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
-import { codeOf, codeOfSync, failureOf, rejects } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
-import { until } from '../../waiting.ts';
+import { codeOf, codeOfSync, failureOf, rejects } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
+import { until } from '../../support/waiting.ts';
 import { crossSite } from './crossing.ts';
 import { httpOf, type Send } from './http_in_process.ts';
 import { BODY_SITES } from './sites.ts';
@@ -139,7 +139,7 @@ for (const route of ROUTES)
       );
       // This store has no queue. api/rest/inspection.test.ts pages through some.
       if (route.path.startsWith('/v1/queues')) continue;
-      // It has no collection either. layers/collection_tools.slow.test.ts writes to one.
+      // It has no collection either. collection_tools.slow.test.ts writes to one.
       if (name === 'keepIndexes') continue;
       // Nor has it a rich value. cli/rich_values.slow.test.ts reads and writes one.
       if (name === 'plain' || name === 'keepTypes') continue;

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import type { KeyEntry } from '../../../src/client/types/store_types.ts';
 import type { Reader } from '../../../src/embedded/threads/reader.ts';
-import { rejects } from '../../outcomes.ts';
+import { rejects } from '../../support/outcomes.ts';
 import { SAMPLES } from './sites.ts';
 import { knownWords, ownName } from './words.ts';
 import { itemsOf, outcomeOf } from './world.ts';

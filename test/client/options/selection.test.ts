@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import type { KeySelection, ScanOptions } from '../../../src/client/types/store_types.ts';
 import { open } from '../../../src/index.ts';
-import { rejects } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { rejects } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
 import { fill, itemsOf, LEASE } from './world.ts';
 
 const keysOf = (entries: readonly { readonly key: string }[]): string =>

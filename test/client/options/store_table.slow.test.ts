@@ -4,8 +4,8 @@
  */
 import * as assert from 'uvu/assert';
 import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
-import { rejects } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { rejects } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
 import { crossSite } from './crossing.ts';
 import { SITES } from './sites.ts';
 import { PUBLIC_METHODS, PUBLIC_NAMES } from './words.ts';

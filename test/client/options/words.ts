@@ -1,7 +1,7 @@
 /** Collects the option names for the table tests, and finds those that a call knows. */
 import { readFileSync } from 'node:fs';
 import { vocabulary } from '../../../src/client/requests/vocabulary.ts';
-import { thrownBy } from '../../outcomes.ts';
+import { thrownBy } from '../../support/outcomes.ts';
 
 const ROOT = new URL('../../../../', import.meta.url);
 const TYPE_FILES = ['store', 'call', 'lease', 'auth', 'maintenance'].map(

@@ -6,12 +6,12 @@ import { KvError } from '../../../src/foundation/errors.ts';
 import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import type { JwtTokens } from '../../../src/security/jwt/jwt_port.ts';
 import { openJwtTokens } from '../../../src/security/jwt/jwt_tokens.ts';
-import { killAll, temporaryDirectory } from '../../end_to_end/processes.ts';
-import { RecordedLogger } from '../../recorded_logger.ts';
-import { skipOnWindows } from '../../skip.ts';
-import { test } from '../../suite.ts';
-import { TestTime } from '../../test_time.ts';
-import { eventually } from '../../waiting.ts';
+import { killAll, temporaryDirectory } from '../../support/processes.ts';
+import { RecordedLogger } from '../../support/recorded_logger.ts';
+import { skipOnWindows } from '../../support/skip.ts';
+import { test } from '../../support/suite.ts';
+import { TestTime } from '../../support/test_time.ts';
+import { eventually } from '../../support/waiting.ts';
 import { ecKeys, privatePem, publicPem, signedJwt, unsignedJwt, writePrivateFile } from './jwt_lab.ts';
 
 const directory = temporaryDirectory();

@@ -5,8 +5,8 @@ import { checkHistory } from '../../../src/sim/history/linearizability.ts';
 import { type HistoryEvent, type Operation, operationsOf } from '../../../src/sim/history/model/history.ts';
 import { canonical, type JsonValue } from '../../../src/sim/history/model/json_value.ts';
 import { CAS_REGISTER, KV, type Model, REGISTER } from '../../../src/sim/history/model/models.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { bruteForce, simulate } from './histories.ts';
 
 const RUNS = Number(process.env['KVORUM_CHECK_RUNS'] ?? 300);

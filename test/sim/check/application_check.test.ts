@@ -10,7 +10,7 @@ import {
   checkSerial,
   type MirrorLook,
 } from '../../../src/sim/history/guarantees/serial_check.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 type Values = Record<string, string>;
 

@@ -5,8 +5,8 @@ import { checkHistory } from '../../../src/sim/history/linearizability.ts';
 import type { HistoryEvent } from '../../../src/sim/history/model/history.ts';
 import type { JsonValue } from '../../../src/sim/history/model/json_value.ts';
 import type { Model } from '../../../src/sim/history/model/models.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { simulate } from './histories.ts';
 
 /**

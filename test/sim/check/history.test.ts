@@ -5,7 +5,7 @@ import { KvError } from '../../../src/foundation/errors.ts';
 import { checkHistory } from '../../../src/sim/history/linearizability.ts';
 import { parseHistory } from '../../../src/sim/history/model/history.ts';
 import { detectModel } from '../../../src/sim/history/model/models.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 /** Returns the error message for an invalid history or model. */
 function historyError(model: string | undefined, ...lines: readonly string[]): string {

@@ -3,7 +3,7 @@
 import * as assert from 'uvu/assert';
 import { ClockBounds } from '../../../src/sim/history/events/clock_bounds.ts';
 import { checkTtlPeriods, type TtlPeriod } from '../../../src/sim/history/guarantees/lease_check.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const ACCURATE_CLOCKS = new ClockBounds([1, 2, 3], []);
 

@@ -10,8 +10,8 @@ import { type Operation, operationsOf } from '../../../src/sim/history/model/his
 import type { JsonValue } from '../../../src/sim/history/model/json_value.ts';
 import { KV } from '../../../src/sim/history/model/models.ts';
 import { dependents, operationsFrom, startValues } from '../../../src/sim/history/search/shrink.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { bruteForce, type HistoryPlan, simulate } from './histories.ts';
 
 const RUNS = Number(process.env['KVORUM_CHECK_RUNS'] ?? 300);

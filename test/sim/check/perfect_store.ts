@@ -15,7 +15,7 @@ import type {
   StepResult,
   WatcherRecord,
 } from '../../../src/sim/history/events/observations.ts';
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 
 export interface PerfectRun {
   readonly operations: OperationRecord[];

@@ -5,8 +5,8 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { OperationRecord } from '../../../src/sim/history/events/observations.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { allViolations } from './all_checks.ts';
 import { type PerfectRun, perfectRun } from './perfect_store.ts';
 

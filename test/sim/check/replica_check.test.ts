@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import type { OperationRecord } from '../../../src/sim/history/events/observations.ts';
 import { checkReplicas } from '../../../src/sim/history/guarantees/replica_check.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { perfectRun } from './perfect_store.ts';
 
 const TEMPLATE = perfectRun(1, 1).operations[0]!;

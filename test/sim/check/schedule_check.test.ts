@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { checkNextRuns } from '../../../src/sim/history/guarantees/attempt_check.ts';
 import { checkSchedules } from '../../../src/sim/history/guarantees/schedule_check.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const next = (nextRunMs: number, lastRunMs?: number) => ({
   'schedule/s': { cron: '*/1 * * * * *', payload: 'w', nextRunMs, lastRunMs },

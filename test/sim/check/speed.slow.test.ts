@@ -8,8 +8,8 @@
 import * as assert from 'uvu/assert';
 import { checkHistory } from '../../../src/sim/history/linearizability.ts';
 import { type HistoryEvent, operationsOf } from '../../../src/sim/history/model/history.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { type HistoryPlan, simulate } from './histories.ts';
 
 const IS_FULL = process.env['KVORUM_FULL'] === '1';

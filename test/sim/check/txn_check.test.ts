@@ -9,8 +9,8 @@ import { type HistoryEvent, type Operation, operationsOf } from '../../../src/si
 import type { JsonValue } from '../../../src/sim/history/model/json_value.ts';
 import type { Model } from '../../../src/sim/history/model/models.ts';
 import { transactionsOf, txnModel } from '../../../src/sim/history/transactions/txn_history.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { bruteForce } from './histories.ts';
 
 const RUNS = Number(process.env['KVORUM_CHECK_RUNS'] ?? 200);

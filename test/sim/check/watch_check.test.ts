@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { EventHistory } from '../../../src/sim/history/events/event_history.ts';
 import type { EventSeen, WatcherRecord } from '../../../src/sim/history/events/observations.ts';
 import { checkWatches } from '../../../src/sim/history/guarantees/watch_check.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 type Batch = readonly [revision: number, ...events: (readonly [revision: number, key: string])[]];
 

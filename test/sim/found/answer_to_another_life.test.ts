@@ -9,7 +9,7 @@ import { PeerRpc } from '../../../src/node/peers/peer_rpc.ts';
 import { SeededRandom } from '../../../src/sim/core/seeded_random.ts';
 import { FRAME_RESPONSE, PEER_STATUS } from '../../../src/wire/peer_codec.ts';
 import type { Transport } from '../../../transports/transport.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 /** Returns a transport that records the frames sent. */
 function recordingTransport(sent: Uint8Array[]): Transport {

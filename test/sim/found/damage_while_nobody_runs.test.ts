@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import type { FaultStep } from '../../../src/sim/faults/fault_plan.ts';
 import { Hazards } from '../../../src/sim/faults/hazards.ts';
 import { World } from '../../../src/sim/world.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 function bitRotStep(id: number, node: number): FaultStep {
   return {

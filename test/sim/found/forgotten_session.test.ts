@@ -7,7 +7,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { World } from '../../../src/sim/world.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 function singleSessionWorld(seed: number): World {
   return new World({ seed, nodes: 1, config: { limits: { maxSessions: 1, sessionIdleMs: 1_000 } } });

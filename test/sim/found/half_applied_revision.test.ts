@@ -10,10 +10,10 @@ import type { StoredRecord } from '../../../src/foundation/record.ts';
 import { StateMachine } from '../../../src/kv/state_machine.ts';
 import { WatchHub } from '../../../src/kv/watch/watch_hub.ts';
 import { KEPT_RESULTS } from '../../../src/wire/commands/result_codec.ts';
-import { bytes } from '../../bytes.ts';
 import { key, keyName, LIMITS, put, remove, txn, write } from '../../kv/commands.ts';
 import { PlainEngine } from '../../kv/plain_engine.ts';
-import { test } from '../../suite.ts';
+import { bytes } from '../../support/bytes.ts';
+import { test } from '../../support/suite.ts';
 
 /** Keys that begin with x cannot be read. */
 class DamagedEngine extends PlainEngine {

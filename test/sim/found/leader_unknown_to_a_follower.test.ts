@@ -7,7 +7,7 @@
 
 import * as assert from 'uvu/assert';
 import { World } from '../../../src/sim/world.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 test('a node that was down when the current leader joined catches up and counts toward quorum', async () => {
   const world = new World({ seed: 1034, nodes: 3 });

@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert';
 import { damageDisk } from '../../../src/sim/faults/disk_damage.ts';
 import { describeDamages, findDamage } from '../../../src/sim/invariants/directory_check.ts';
 import { World } from '../../../src/sim/world.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const COMMON = { id: 0, atMs: 0, durationMs: 0, node: 1 };
 

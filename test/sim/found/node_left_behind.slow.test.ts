@@ -4,7 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import { type SimNode, World } from '../../../src/sim.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 async function withFollower(work: (world: World, follower: SimNode) => Promise<void>): Promise<void> {
   const world = new World({ seed: 8, nodes: 3 });

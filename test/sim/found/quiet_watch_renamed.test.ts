@@ -8,7 +8,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { World } from '../../../src/sim.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 for (const [changes, pauseMs] of [
   // Long enough for the watch to reauthenticate before the next change.

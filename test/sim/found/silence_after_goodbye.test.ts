@@ -7,7 +7,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { World } from '../../../src/sim/world.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 /**
  * Starts a write on an isolated leader, which sends a goodbye and then stops responding. Returns the write's

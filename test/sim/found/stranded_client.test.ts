@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { World } from '../../../src/sim/world.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 /** Adds a new member, then removes node `id` and powers it off. */
 async function replaceMember(world: World, id: number): Promise<void> {

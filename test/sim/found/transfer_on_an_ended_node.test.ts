@@ -8,7 +8,7 @@ import { KvError } from '../../../src/foundation/errors.ts';
 import { storedKey } from '../../../src/kv/model/keyspace.ts';
 import { World } from '../../../src/sim/world.ts';
 import { encodePut } from '../../../src/wire/commands/command_codec.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 test('a pending leadership transfer ends when its node stops', async () => {
   const world = new World({ seed: 3, nodes: 3 });

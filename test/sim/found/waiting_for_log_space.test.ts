@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { World } from '../../../src/sim/world.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 test('a leader waits for log space without busy-looping', async () => {
   const world = new World({ seed: 158, nodes: 1 });

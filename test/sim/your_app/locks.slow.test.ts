@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { KvError, type Store } from '../../../src/index.ts';
 import { World } from '../../../src/sim.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { addFenced, addNaively, type Sleep } from './locks.ts';
 
 type Add = (store: Store, owner: string, sleep: Sleep) => Promise<unknown>;

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { DurableMark } from '../../../src/storage/log/segments/durable_mark.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 test("reads the newest record of the log's synced position from either of its two slots", async () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-mark-'));

@@ -13,7 +13,7 @@ import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
 import { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
 import type { Durability } from '../../../src/storage/log/writer/segment_space.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };

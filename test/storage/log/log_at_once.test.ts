@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { contents, entries, entry, openLog, settle } from './log_fixture.ts';
 
 const OPTIONS = { durability: 'os' as const, segmentSizeBytes: 8192, preallocateBytes: 2048 };

@@ -10,8 +10,8 @@ import type { Entry, HardState } from '../../../src/raft/types.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES, type LossRule } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { entries, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
 /**

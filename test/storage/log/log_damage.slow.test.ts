@@ -11,7 +11,7 @@ import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
 import { HEADER_BYTES, recordBytes } from '../../../src/storage/log/segments/format.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, VirtualPorts } from './log_fixture.ts';
 
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };

@@ -8,8 +8,8 @@ import type { DiskFile } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
 import type { Durability } from '../../../src/storage/log/writer/segment_space.ts';
-import { failureOf } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { failureOf } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };

@@ -5,7 +5,7 @@ import type { Ports, TimerHandle } from '../../../src/foundation/ports.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { SegmentedLog, type SegmentedLogOptions } from '../../../src/storage/log/segmented_log.ts';
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 
 export const LOG_PATH = '/data/log';
 

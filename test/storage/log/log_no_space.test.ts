@@ -11,8 +11,8 @@ import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
 import type { Durability } from '../../../src/storage/log/writer/segment_space.ts';
-import { codeOf } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { codeOf } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
 const MIB = 1024 * 1024;

@@ -22,7 +22,7 @@ import {
   writeU64,
 } from '../../../src/storage/log/segments/format.ts';
 import { EntryPositions, TermRuns } from '../../../src/storage/log/segments/segment.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog } from './log_fixture.ts';
 
 test('keeps the log index correct when tens of thousands of entries are added and truncated', async () => {

@@ -3,8 +3,8 @@ import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { contents, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
 const OPTIONS = { segmentSizeBytes: 12_000, preallocateBytes: 512 };

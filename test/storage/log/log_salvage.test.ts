@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { ENTRY_NOOP, type Entry } from '../../../src/raft/types.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { salvageEntries } from '../../../src/storage/log/salvage.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { entries, entry, LOG_PATH, openLog } from './log_fixture.ts';
 
 /** After the segment header and a hard state. */

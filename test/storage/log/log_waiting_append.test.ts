@@ -7,8 +7,8 @@
 
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
-import { test } from '../../suite.ts';
-import { TestTime } from '../../test_time.ts';
+import { test } from '../../support/suite.ts';
+import { TestTime } from '../../support/test_time.ts';
 import { entry, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
 const MIB = 1024 * 1024;

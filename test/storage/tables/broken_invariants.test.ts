@@ -4,8 +4,8 @@ import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { readManifest } from '../../../src/storage/tables/format/manifest.ts';
 import { TableStore } from '../../../src/storage/tables/table_store.ts';
-import { failureOf } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { failureOf } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
 import { flushMemtable, openTestTree, PATH, records, stateAt } from './tree_lab.ts';
 
 test('refuses a flush whose applied index is below the durable one', async () => {

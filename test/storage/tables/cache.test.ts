@@ -11,8 +11,8 @@ import { memoryPlanOf, processMemory, StoreMemory } from '../../../src/storage/p
 import { BlockCache, ENTRY_BYTES, frameBytes } from '../../../src/storage/tables/lookup/block_cache.ts';
 import { ReadBudget } from '../../../src/storage/tables/lookup/block_source.ts';
 import { TableMemory, UNIT_BYTES } from '../../../src/storage/tables/lookup/table_memory.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 
 const MIB = 1024 * 1024;

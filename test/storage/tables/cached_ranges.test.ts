@@ -3,8 +3,8 @@ import * as assert from 'uvu/assert';
 import { compareRecords, keyAfter, type ScanRequest } from '../../../src/foundation/record.ts';
 import { RunPins } from '../../../src/storage/tables/merge/open_scan.ts';
 import { TableScanner } from '../../../src/storage/tables/merge/scan.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { formatRecords, RecordModel } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import {

@@ -13,9 +13,9 @@ import {
   runMerge,
 } from '../../../src/storage/tables/jobs/merge_job.ts';
 import { MergeMemoryPool } from '../../../src/storage/tables/merge/merge_memory.ts';
-import { bytes } from '../../bytes.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { bytes } from '../../support/bytes.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { formatRecords, plainRecord, randomKey, tombstone } from '../record_model.ts';
 import { DIRECTORY, MergeLab, randomHistory, referenceCompact } from './merge_lab.ts';
 import { BlockDecoder, readTable } from './table_kit.ts';

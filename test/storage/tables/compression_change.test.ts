@@ -3,8 +3,8 @@ import * as assert from 'uvu/assert';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
-import { bytes } from '../../bytes.ts';
-import { test } from '../../suite.ts';
+import { bytes } from '../../support/bytes.ts';
+import { test } from '../../support/suite.ts';
 import { plainRecord, runOf } from '../record_model.ts';
 import { stateAt } from '../trees/tree_checks.ts';
 

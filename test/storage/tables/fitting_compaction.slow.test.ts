@@ -7,8 +7,8 @@ import * as assert from 'uvu/assert';
 import type { Compaction, Merge } from '../../../src/storage/tables/compaction/compaction_picker.ts';
 import { fitToFreeSpace } from '../../../src/storage/tables/compaction/compaction_picker.ts';
 import { bytesOfTables } from '../../../src/storage/tables/format/levels.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { type Cell, OPTIONS, SimulatedStore } from './paper_store.ts';
 
 /**

@@ -16,8 +16,8 @@ import { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import { type TableInfo, type TableOptions, tablePath } from '../../../src/storage/tables/format/format.ts';
 import { type FlushOptions, runFlush } from '../../../src/storage/tables/jobs/flush_job.ts';
 import { buildTables } from '../../../src/storage/tables/writer/record_table_builder.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { formatRecords } from '../record_model.ts';
 import { BlockDecoder, edgeCaseRecords, type RecordShape, readTable } from './table_kit.ts';
 

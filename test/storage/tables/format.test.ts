@@ -25,8 +25,8 @@ import {
 } from '../../../src/storage/tables/format/index_section.ts';
 import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.ts';
 import { createWasmMemory, instantiateWasm } from '../../../src/storage/wasm_module.ts';
-import { test } from '../../suite.ts';
-import { anyKey } from '../memtable_model.ts';
+import { test } from '../../support/suite.ts';
+import { anyKey } from '../memtable/memtable_model.ts';
 import { unwrap } from './table_kit.ts';
 
 function problemOf<T>(decoded: Decoded<T>): string {

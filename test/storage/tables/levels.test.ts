@@ -11,8 +11,8 @@ import {
   type PlacedTable,
   spanOf,
 } from '../../../src/storage/tables/format/levels.ts';
-import { bytes } from '../../bytes.ts';
-import { test } from '../../suite.ts';
+import { bytes } from '../../support/bytes.ts';
+import { test } from '../../support/suite.ts';
 import { placedTable, tableInfo } from './placed_tables.ts';
 
 function levelsOf(lists: PlacedTable[][], flushSequence = 9): Levels {

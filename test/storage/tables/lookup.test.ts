@@ -6,8 +6,8 @@
 import * as assert from 'uvu/assert';
 import { compareRecords, type StoredRecord } from '../../../src/foundation/record.ts';
 import type { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { formatRecord } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import {

@@ -17,8 +17,8 @@ import {
   type TableFooter,
   tablePath,
 } from '../../../src/storage/tables/format/format.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { keyName, makeDisk, makeSet, recordOf, writeTable } from './set_lab.ts';
 import { unwrap } from './table_kit.ts';
 

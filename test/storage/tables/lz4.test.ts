@@ -5,8 +5,8 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { createWasmMemory, instantiateWasm } from '../../../src/storage/wasm_module.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 
 const MIB = 1024 * 1024;
 const memory = createWasmMemory(32 * MIB, 32 * MIB);

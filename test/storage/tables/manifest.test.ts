@@ -18,9 +18,9 @@ import {
   readManifest,
   replaceManifest,
 } from '../../../src/storage/tables/format/manifest.ts';
-import { bytes as bytesOf } from '../../bytes.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { bytes as bytesOf } from '../../support/bytes.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { placedTable } from './placed_tables.ts';
 
 function levelsOf(lists: PlacedTable[][], flushSequence = 5): Levels {

@@ -13,7 +13,7 @@ import {
   TableViews,
   UNIT_BYTES,
 } from '../../../src/storage/tables/lookup/table_memory.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 const MIB = 1024 * 1024;
 

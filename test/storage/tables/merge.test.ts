@@ -6,8 +6,8 @@ import { runsOf } from '../../../src/storage/tables/format/levels.ts';
 import { DONE, MergeCursor, MORE } from '../../../src/storage/tables/merge/merge_cursor.ts';
 import type { MergeBounds, TableSource } from '../../../src/storage/tables/merge/merge_input.ts';
 import { MergeMemory, MergeMemoryPool } from '../../../src/storage/tables/merge/merge_memory.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { formatRecords, plainRecord } from '../record_model.ts';
 import { MergeLab, randomHistory, referenceCompact } from './merge_lab.ts';
 

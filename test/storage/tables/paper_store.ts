@@ -11,7 +11,7 @@ import {
 } from '../../../src/storage/tables/compaction/compaction_picker.ts';
 import type { TableInfo } from '../../../src/storage/tables/format/format.ts';
 import { bytesOfTables, Levels, overlaps, spanOf } from '../../../src/storage/tables/format/levels.ts';
-import { bytes } from '../../bytes.ts';
+import { bytes } from '../../support/bytes.ts';
 import { tableInfo } from './placed_tables.ts';
 
 export const OPTIONS: CompactionOptions = {

@@ -21,8 +21,8 @@ import {
   Levels,
   type PlacedTable,
 } from '../../../src/storage/tables/format/levels.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { type Cell, OPTIONS, SimulatedStore } from './paper_store.ts';
 import { placedTable, tableInfo } from './placed_tables.ts';
 

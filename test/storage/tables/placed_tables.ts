@@ -1,7 +1,7 @@
 /** Fake tables (metadata without files) for tests of the levels, the manifest and the picker. */
 import type { TableInfo } from '../../../src/storage/tables/format/format.ts';
 import type { PlacedTable } from '../../../src/storage/tables/format/levels.ts';
-import { bytes } from '../../bytes.ts';
+import { bytes } from '../../support/bytes.ts';
 
 let lastNumber = 0;
 

@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { compactionRate, RateLimiter } from '../../../src/storage/tables/compaction/merge_rate.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 
 /** Returns the bytes that the limiter admits per second of virtual time. */

@@ -26,7 +26,7 @@ import { WorkerRunner } from '../../../src/storage/tables/jobs/worker_runner.ts'
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
 import { createWasmMemory } from '../../../src/storage/wasm_module.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { flushMemtable, keyOf, NEWEST, outcome, records, SMALL_SETTINGS, stateAt } from './tree_lab.ts';
 
 const OPTIONS = {

@@ -13,9 +13,9 @@ import {
   type VersionsRequest,
 } from '../../../src/foundation/record.ts';
 import { TableScanner } from '../../../src/storage/tables/merge/scan.ts';
-import { bytes } from '../../bytes.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { bytes } from '../../support/bytes.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { formatRecords, plainRecord, randomScan, randomVersions } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import { type History, type HistoryShape, MergeLab, randomHistory } from './merge_lab.ts';

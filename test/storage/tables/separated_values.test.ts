@@ -9,8 +9,8 @@ import { Levels } from '../../../src/storage/tables/format/levels.ts';
 import { readManifest, replaceManifest } from '../../../src/storage/tables/format/manifest.ts';
 import type { TablesTree, TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { formatRecords, plainRecord } from '../record_model.ts';
 import { flushMemtable, keyOf, NEWEST, openTestTree, outcome, PATH, stateAt } from './tree_lab.ts';
 

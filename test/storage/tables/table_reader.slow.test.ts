@@ -25,10 +25,10 @@ import {
 } from '../../../src/storage/tables/lookup/shared_descriptor.ts';
 import { DEFER_TO_MAIN, TableReader } from '../../../src/storage/tables/lookup/table_reader.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
-import { seeded } from '../../seeded.ts';
-import { skipUnlessLinux } from '../../skip.ts';
-import { test } from '../../suite.ts';
-import { sleep } from '../../waiting.ts';
+import { seeded } from '../../support/seeded.ts';
+import { skipUnlessLinux } from '../../support/skip.ts';
+import { test } from '../../support/suite.ts';
+import { sleep } from '../../support/waiting.ts';
 
 const SMALL_SETTINGS: Partial<TablesTreeSettings> = {
   blockSizeBytes: 512,

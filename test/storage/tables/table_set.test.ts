@@ -18,9 +18,9 @@ import { LookupScratch } from '../../../src/storage/tables/lookup/lookup_scratch
 import type { TableDamage } from '../../../src/storage/tables/lookup/open_table.ts';
 import { TableViews } from '../../../src/storage/tables/lookup/table_memory.ts';
 import type { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
-import { turns } from '../../waiting.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
+import { turns } from '../../support/waiting.ts';
 import { formatRecord } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import { keyName, Model, makeDisk, makeSet, OPTIONS, recordOf, SlowDisk, writeTable } from './set_lab.ts';

@@ -11,8 +11,8 @@ import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { InlineRunner, type JobRunner } from '../../../src/storage/tables/jobs/job_runner.ts';
 import type { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
-import { test } from '../../suite.ts';
-import { turns } from '../../waiting.ts';
+import { test } from '../../support/suite.ts';
+import { turns } from '../../support/waiting.ts';
 import { formatRecords, plainRecord, runOf, tombstone } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import {

@@ -15,7 +15,7 @@ import { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import type { JobRunner } from '../../../src/storage/tables/jobs/job_runner.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 import { formatRecords, plainRecord, RecordModel, runOf } from '../record_model.ts';
 
 export const NEWEST = Number.MAX_SAFE_INTEGER;

@@ -29,8 +29,8 @@ import {
 import { decodeIndex, IndexBuilder } from '../../../src/storage/tables/format/index_section.ts';
 import { type TableDamage, verifyTable } from '../../../src/storage/tables/verify_table.ts';
 import { buildTables } from '../../../src/storage/tables/writer/record_table_builder.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { BlockDecoder, edgeCaseRecords, readTable, unwrap } from './table_kit.ts';
 
 const MIB = 1024 * 1024;

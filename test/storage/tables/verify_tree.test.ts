@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { compareKeys } from '../../../src/foundation/record.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { Workload } from '../trees/crash_workload.ts';
 import { buildTreeImage } from '../trees/damage_harness.ts';
 import { TABLES_TREE } from '../trees/tables_subject.ts';

@@ -16,8 +16,8 @@ import { type TableInfo, type TableOptions, tablePath } from '../../../src/stora
 import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.ts';
 import { TableWriter } from '../../../src/storage/tables/writer/table_writer.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../../src/storage/wasm_module.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { formatRecords } from '../record_model.ts';
 import { BlockDecoder, edgeCaseRecords, readTable } from './table_kit.ts';
 

@@ -8,8 +8,8 @@ import { compareKeys, type StoredRecord } from '../../../src/foundation/record.t
 import { ADDED, BLOCK, DESCRIPTOR } from '../../../src/storage/tables/format/block_layout.ts';
 import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../../src/storage/wasm_module.ts';
-import { seeded } from '../../seeded.ts';
-import { test } from '../../suite.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
 import { formatRecord, formatRecords } from '../record_model.ts';
 import { BlockDecoder, edgeCaseRecords } from './table_kit.ts';
 

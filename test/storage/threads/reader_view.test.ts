@@ -11,8 +11,8 @@ import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { ControlReader, ControlWriter, MAX_LISTED } from '../../../src/storage/threads/control_block.ts';
 import { type MemoryMessage, MemtablePublisher } from '../../../src/storage/threads/memtable_publisher.ts';
 import { ReaderView } from '../../../src/storage/threads/reader_view.ts';
-import { codeOfSync } from '../../outcomes.ts';
-import { test } from '../../suite.ts';
+import { codeOfSync } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
 import { AsyncTree } from '../async_tree.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 

@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { ReaderPin, Reclaimer, reclamationWords } from '../../../src/storage/threads/reclamation.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 
 function createEpochs(readers: number) {
   const words = new Int32Array(new SharedArrayBuffer(4 * reclamationWords(readers)));

@@ -6,8 +6,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { timeBudgetMs } from '../../budget.ts';
-import { test } from '../../suite.ts';
+import { timeBudgetMs } from '../../support/budget.ts';
+import { test } from '../../support/suite.ts';
 import { spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';
 import { buildTreeImage, checkDamage, damagesOf } from './damage_harness.ts';

@@ -7,8 +7,8 @@
  */
 
 import * as assert from 'uvu/assert';
-import { scaledBudget } from '../../budget.ts';
-import { test } from '../../suite.ts';
+import { scaledBudget } from '../../support/budget.ts';
+import { test } from '../../support/suite.ts';
 import { Workload } from './crash_workload.ts';
 import { buildTreeImage, checkDamage, damagesOf, sampleOffsets } from './damage_harness.ts';
 import { DISK_PORT_SUBJECTS, selectedSubjects } from './subjects_here.ts';

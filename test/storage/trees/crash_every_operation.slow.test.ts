@@ -10,8 +10,8 @@
 
 import * as assert from 'uvu/assert';
 import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
-import { timeBudgetMs } from '../../budget.ts';
-import { test } from '../../suite.ts';
+import { timeBudgetMs } from '../../support/budget.ts';
+import { test } from '../../support/suite.ts';
 import { checkCrashPoint, checkFault, recordCrashPoints, spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';
 import { DISK_PORT_SUBJECTS, selectedSubjects } from './subjects_here.ts';

@@ -9,8 +9,8 @@
 import * as assert from 'uvu/assert';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
-import { scaledBudget } from '../../budget.ts';
-import { test } from '../../suite.ts';
+import { scaledBudget } from '../../support/budget.ts';
+import { test } from '../../support/suite.ts';
 import { checkCrashPoint, checkFault, recordCrashPoints, spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';
 import { DISK_PORT_SUBJECTS, selectedSubjects } from './subjects_here.ts';

@@ -11,7 +11,7 @@ import { KvError } from '../../../src/foundation/errors.ts';
 import { DiskError } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES, type LossRule } from '../../../src/storage/disk/memory_disk_nodes.ts';
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 import type { RecordModel } from '../record_model.ts';
 import type { Progress, Workload } from './crash_workload.ts';
 import { flushRecords } from './flush_runs.ts';

@@ -3,7 +3,7 @@
  * installs.
  */
 import type { StoredRecord } from '../../../src/foundation/record.ts';
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 import { RecordModel } from '../record_model.ts';
 import { flushRecords } from './flush_runs.ts';
 import { type WriteShape, writeRandom } from './random_records.ts';

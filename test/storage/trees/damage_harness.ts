@@ -9,7 +9,7 @@ import { copyRecord, type StoredRecord } from '../../../src/foundation/record.ts
 import type { Disk } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 import { formatRecord, type RecordModel } from '../record_model.ts';
 import type { Progress, Workload } from './crash_workload.ts';
 import { HarnessPorts } from './harness_ports.ts';

@@ -4,7 +4,7 @@
  * turn.
  */
 import type { Ports, TimerHandle } from '../../../src/foundation/ports.ts';
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 
 const STEP_MS = 0.02;
 

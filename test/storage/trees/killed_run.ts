@@ -18,7 +18,7 @@ import { parseArgs } from 'node:util';
 import { open, type Store } from '../../../src/index.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 import { problemOf, writeValue } from './checksummed_values.ts';
 
 const GIB = 2 ** 30;

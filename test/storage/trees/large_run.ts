@@ -17,7 +17,7 @@ import { FLAG_TOMBSTONE, keyAfter, type StoredRecord } from '../../../src/founda
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { CompactedRun } from '../../../src/storage/engine/engine_layers.ts';
 import { MemtablePool } from '../../../src/storage/memtable/memtable.ts';
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 import { problemOf, writeValue } from './checksummed_values.ts';
 import { availableSubjects } from './subjects_here.ts';
 import type { OpenTree, TreeSubject } from './tree_subject.ts';

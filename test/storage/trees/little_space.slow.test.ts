@@ -4,7 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { checkCrashPoint, recordCrashPoints, spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';
 import { runSeed } from './metamorphic_run.ts';

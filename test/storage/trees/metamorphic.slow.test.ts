@@ -4,8 +4,8 @@
  * KVORUM_TREE_MS sets the time budget per tree. KVORUM_TREE_SEED sets the first seed.
  */
 // needs: level-rocksdb
-import { firstSeed, timeBudgetMs } from '../../budget.ts';
-import { test } from '../../suite.ts';
+import { firstSeed, timeBudgetMs } from '../../support/budget.ts';
+import { test } from '../../support/suite.ts';
 import { runSeed } from './metamorphic_run.ts';
 import { availableSubjects } from './subjects_here.ts';
 

@@ -3,7 +3,7 @@
  * so a failing program can be shrunk by removing operations.
  */
 
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 import { WRITE_SHAPES, type WriteShape } from './random_records.ts';
 import { pick } from './tree_subject.ts';
 

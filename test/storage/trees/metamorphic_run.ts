@@ -4,7 +4,7 @@ import { KvError } from '../../../src/foundation/errors.ts';
 import { copyRecord, type StoredRecord } from '../../../src/foundation/record.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
 import type { TreeSnapshot } from '../../../src/storage/tree.ts';
-import { seeded } from '../../seeded.ts';
+import { seeded } from '../../support/seeded.ts';
 import { RecordModel } from '../record_model.ts';
 import { flushRecords } from './flush_runs.ts';
 import { type Operation, type ProgramSize, randomProgram, shrink } from './metamorphic_program.ts';

@@ -8,7 +8,7 @@
 // needs: level-rocksdb
 
 import * as assert from 'uvu/assert';
-import { test } from '../../suite.ts';
+import { test } from '../../support/suite.ts';
 import { type Operation, randomProgram, shrink } from './metamorphic_program.ts';
 import { runProgram, runSeed } from './metamorphic_run.ts';
 import { availableSubjects } from './subjects_here.ts';

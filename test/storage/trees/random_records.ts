@@ -3,7 +3,7 @@
  * revision. The shapes stress blocks, tables and merges.
  */
 import { FLAG_TOMBSTONE, type StoredRecord } from '../../../src/foundation/record.ts';
-import { bytes } from '../../bytes.ts';
+import { bytes } from '../../support/bytes.ts';
 import { type RecordModel, tombstone } from '../record_model.ts';
 
 export const WRITE_SHAPES = [

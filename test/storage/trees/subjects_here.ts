@@ -1,5 +1,5 @@
 /** Lists the tree implementations available on this machine. */
-import { loadOrSkip } from '../rocksdb_lab.ts';
+import { loadOrSkip } from '../rocksdb/rocksdb_lab.ts';
 import { SEPARATING_TREE, TABLES_TREE } from './tables_subject.ts';
 import { rocksDbSubject, type TreeSubject } from './tree_subject.ts';
 

@@ -16,7 +16,7 @@ import {
   type VersionsRequest,
 } from '../../../src/foundation/record.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
-import { bytes } from '../../bytes.ts';
+import { bytes } from '../../support/bytes.ts';
 import { formatRecord, formatRecords, RecordModel } from '../record_model.ts';
 import { keyNear } from './random_records.ts';
 

@@ -1,0 +1,266 @@
+/** Tests the continuous backup of an embedded store by restoring it. */
+import { once } from 'node:events';
+import { existsSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import * as assert from 'uvu/assert';
+import { ArchiveLease } from '../../../src/backup/archive/archive_lease.ts';
+import { DirectoryTarget } from '../../../src/backup/targets/directory_target.ts';
+import { type BackupOptions, open, type Store, stringCodec } from '../../../src/index.ts';
+import { rejects } from '../../support/outcomes.ts';
+import {
+  Command,
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  temporaryDirectory,
+} from '../../support/processes.ts';
+import { RecordedLogger } from '../../support/recorded_logger.ts';
+import { test } from '../../support/suite.ts';
+import { sleep, until } from '../../support/waiting.ts';
+import { participant } from './participants.ts';
+
+reuseCommandProcess();
+
+const LIMIT_MS = 30_000;
+const STATUS_POLL_MS = 200;
+const MIB = 1024 * 1024;
+
+function places(): { path: string; to: string } {
+  const directory = temporaryDirectory();
+  return { path: `${directory}/data`, to: `${directory}/backup` };
+}
+
+async function restored(to: string, key: string, ...more: string[]): Promise<string | undefined> {
+  const { path } = places();
+  const { status, stderr } = await kvorum(['restore', '--from', to, '--data', path, ...more]);
+  assert.is(status, 0, stderr);
+  await using store = await open({ path, codec: stringCodec });
+  return await store.get(key);
+}
+
+async function statusOf(to: string): Promise<{ ranges: { to: { revision: number } }[]; gaps: unknown[] }> {
+  return JSON.parse((await kvorum(['backup', 'status', '--to', to, '--json'])).stdout || '{"ranges":[]}');
+}
+
+async function archived(to: string, revision: number): Promise<void> {
+  const isArchived = async (): Promise<boolean> => {
+    await sleep(STATUS_POLL_MS);
+    return ((await statusOf(to)).ranges.at(-1)?.to.revision ?? 0) >= revision;
+  };
+  await until(isArchived, 'the backup', LIMIT_MS);
+}
+
+test('archives the last write when a short program ends without closing its store', async () => {
+  const { path, to } = places();
+  const encryptKeyFile = `${to}.key`;
+  writeFileSync(encryptKeyFile, 'ab'.repeat(32), { mode: 0o600 });
+  const backup = { to, compress: true, encryptKeyFile };
+  for (const shared of [false, true]) {
+    const program = await participant('put', { path, shared, backup });
+    const { status, stderr } = await program.ended;
+    assert.equal([status, stderr], [0, '']);
+    assert.is(await restored(to, 'by', '--encrypt-key-file', encryptKeyFile), String(program.pid));
+  }
+});
+
+test('warns that the backup waits for a takeover when the store is a guest', async () => {
+  const { path, to } = places();
+  const logger = new RecordedLogger();
+  const options = { path, shared: true, backup: { to } };
+  const warnings = () => logger.messagesAt('warn').filter((message) => message.includes('takeover'));
+  await using _owner = await open({ ...options, logger });
+  assert.is(warnings().length, 0);
+  await using _guest = await open({ ...options, logger });
+  assert.is(warnings().length, 1);
+  const warned = once(process, 'warning');
+  await using _withoutLogger = await open(options);
+  assert.is((await warned)[0].code, 'KVORUM_BACKUP_OF_GUEST');
+});
+
+test('goes on at once and without a gap when the owner is killed', async () => {
+  const { path, to } = places();
+  const backup = { to, logEveryMs: 50 };
+  const owner = await participant('stay', { path, backup });
+  const guest = await open({ path, shared: true, backup: { ...backup, keepMs: Number.POSITIVE_INFINITY } });
+  await archived(to, (await guest.put('a', 'first')).revision);
+  const { revision } = await guest.put('a', 'before');
+  await owner.stop('SIGKILL');
+  await archived(to, (await guest.put('a', 'after')).revision);
+  await Promise.all([guest.put('a', 'last'), guest.close()]);
+  const { ranges, gaps } = await statusOf(to);
+  assert.equal([ranges.length, gaps], [1, []]);
+  assert.is(await restored(to, 'a'), 'last');
+  assert.is(await restored(to, 'a', '--revision', String(revision)), 'before');
+});
+
+test('closes without an error when the last owner did not record its first snapshot', async () => {
+  const { path, to } = places();
+  const { release } = ArchiveLease.prototype;
+  // As a kill between the snapshot and the next renewal leaves the lease.
+  ArchiveLease.prototype.release = function (progress) {
+    return release.call(this, progress && { ...progress, snapshotIndex: 0 });
+  };
+  try {
+    await (await open({ path, backup: { to } })).close();
+  } finally {
+    ArchiveLease.prototype.release = release;
+  }
+  const logger = new RecordedLogger();
+  await (await open({ path, logger, backup: { to } })).close();
+  assert.equal(logger.messagesAt('error'), []);
+});
+
+test('follows the application across a restart when `backup start --data` runs beside it', async () => {
+  const { path, to } = places();
+  let store = await open({ path, shared: true });
+  const archiver = new Command(['backup', 'start', '--data', path, '--to', to, '--log-every', '50ms']);
+  await archived(to, (await store.put('a', 'first')).revision);
+  await store.close();
+  store = await open({ path });
+  await store.put('b', 'unshared');
+  await store.close();
+  store = await open({ path, shared: true });
+  await archived(to, (await store.put('a', 'second')).revision);
+  assert.is((await archiver.stop()).status, 0);
+  await store.close();
+  assert.is(await restored(to, 'b'), 'unshared');
+});
+
+/** Closes a store while each write of a slow object takes `putMs`. */
+async function closeWithSlowPuts(
+  isSlow: (name: string, bytes: Uint8Array) => boolean,
+  putMs: number,
+  write?: (store: Store, logger: RecordedLogger) => Promise<void>,
+): Promise<{ errors: string[]; to: string }> {
+  const { path, to } = places();
+  const logger = new RecordedLogger();
+  const { put } = DirectoryTarget.prototype;
+  const now = performance.now.bind(performance);
+  let skippedMs = 0;
+  let isClosing = false;
+  performance.now = () => now() + skippedMs;
+  DirectoryTarget.prototype.put = async function (name, bytes) {
+    if (isSlow(name, bytes)) {
+      await until(() => isClosing);
+      skippedMs += putMs;
+      // Lets `close` look at the clock.
+      await sleep(30);
+    }
+    return put.call(this, name, bytes);
+  };
+  try {
+    const store = await open({ path, logger, backup: { to, logEveryMs: 1 } });
+    await write?.(store, logger);
+    await store.put('a', 'last');
+    const closed = store.close();
+    isClosing = true;
+    await closed;
+  } finally {
+    DirectoryTarget.prototype.put = put;
+    performance.now = now;
+  }
+  return { errors: logger.messagesAt('error'), to };
+}
+
+function closeWithSlowLog(putMs: number): Promise<{ errors: string[]; to: string }> {
+  let newest = '';
+  const isSlow = (name: string, bytes: Uint8Array): boolean => {
+    // A merge of earlier segments runs beside the log, and would move the clock a second time.
+    if (bytes.length < MIB || name <= newest) return false;
+    newest = name;
+    return true;
+  };
+  return closeWithSlowPuts(isSlow, putMs, async (store, logger) => {
+    await until(() => logger.messagesAt('info').includes('archived a snapshot'), 'a snapshot', LIMIT_MS);
+    for (let count = 0; count < 8; count++) await store.put('large', new Uint8Array(MIB));
+  });
+}
+
+test('archives the last write when the first snapshot takes over 30 seconds at close', async () => {
+  const { errors, to } = await closeWithSlowPuts((name) => name.endsWith('.part'), 40_000);
+  assert.equal(errors, []);
+  assert.is(await restored(to, 'a'), 'last');
+});
+
+test('archives the last write when the log takes over 30 seconds at close', async () => {
+  const { errors, to } = await closeWithSlowLog(20_000);
+  assert.equal(errors, []);
+  assert.is(await restored(to, 'a'), 'last');
+});
+
+test('logs an error, and closes the store, when the backup makes no progress for 30 seconds', async () =>
+  assert.match((await closeWithSlowLog(40_000)).errors.join(), 'before its last writes are in the backup'));
+
+/** Replaces the backup with a file, which not even root can write to as a directory. */
+function takeAway(to: string): void {
+  renameSync(to, `${to}.away`);
+  writeFileSync(to, '');
+}
+
+test('logs an error, and closes the store, when the last writes cannot be archived', async () => {
+  const { path, to } = places();
+  const logger = new RecordedLogger();
+  const store = await open({ path, logger, backup: { to } });
+  await until(() => logger.messagesAt('info').includes('archived a snapshot'), 'a snapshot', LIMIT_MS);
+  takeAway(to);
+  await store.put('a', 'not archived');
+  await store.close();
+  assert.match(logger.messagesAt('error').join(), /the backup to .* has stopped/);
+  assert.not.match(logger.messagesAt('info').join(), 'archived everything');
+});
+
+test('exits with status 1 when `backup start` stops with writes that it cannot archive', async () => {
+  const { path, to } = places();
+  await using store = await open({ path, shared: true });
+  const archiver = new Command(['backup', 'start', '--data', path, '--to', to, '--log-every', '50ms']);
+  await until(() => archiver.stderr.includes('archived a snapshot'), 'a snapshot', LIMIT_MS);
+  takeAway(to);
+  await store.put('a', 'not archived');
+  await until(() => archiver.stderr.includes('cannot write to the archive'), 'a failed write', LIMIT_MS);
+  const { status, stderr } = await archiver.stop();
+  assert.is(status, 1);
+  assert.match(stderr, /the backup may be incomplete.*\n.*Check that the backup location/);
+});
+
+test('rejects an undefined key file instead of writing a plaintext backup', async () => {
+  const { path, to } = places();
+  await rejects(open({ path, backup: { to, encryptKeyFile: undefined as never } }), 'INVALID_ARGUMENT');
+});
+
+test('warns when the backup cannot be continued', async () => {
+  const { path, to } = places();
+  const encryptKeyFile = `${to}.key`;
+  writeFileSync(encryptKeyFile, 'ab'.repeat(32), { mode: 0o600 });
+  await (await open({ path, backup: { to, encryptKeyFile } })).close();
+  writeFileSync(encryptKeyFile, 'cd'.repeat(32));
+  const { stderr } = await (await participant('put', { path, backup: { to, encryptKeyFile } })).ended;
+  assert.match(stderr, /the backup to .* has stopped/);
+});
+
+test('opens with a warning when the backup location is unusable, and archives once it is usable', async () => {
+  const { path, to: obstacle } = places();
+  const to = `${obstacle}/inside`;
+  writeFileSync(obstacle, 'a file');
+  const logger = new RecordedLogger();
+  await (await open({ path, logger, backup: { to } })).close();
+  assert.match(logger.messagesAt('warn').join(), 'the backup location is unusable');
+  assert.match(logger.messagesAt('error').join(), 'before its last writes are in the backup');
+  const store = await open({ path, logger, codec: stringCodec, backup: { to } });
+  await store.put('colour', 'blue');
+  rmSync(obstacle);
+  await until(() => logger.messagesAt('info').includes('archiving'), 'the archiver', LIMIT_MS);
+  await store.close();
+  assert.is(await restored(to, 'colour'), 'blue');
+});
+
+test('refuses wrong backup options before it creates anything', async () => {
+  const { path, to } = places();
+  const wrong = [to, {}, { to: 's3:/bucket' }, { to: `${path}/b` }, { to, keepMs: 7 }, { to, keepms: 9_000 }];
+  for (const backup of wrong)
+    await rejects(open({ path, backup: backup as BackupOptions }), 'INVALID_ARGUMENT');
+  await rejects(open({ memory: true, backup: { to } }), 'INVALID_ARGUMENT');
+  assert.not.ok(existsSync(path) || existsSync(to));
+});
+
+test.after(killAll);
+
+test.run();

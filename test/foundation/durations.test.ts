@@ -1,0 +1,54 @@
+/** Tests the parsing of human-readable durations. */
+import * as assert from 'uvu/assert';
+import { formatDuration, parseDurationMs, parseRetentionMs } from '../../src/foundation/durations.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { test } from '../support/suite.ts';
+
+test('parses durations with a unit in any case, and defaults to milliseconds', () => {
+  const typed: readonly [text: string, ms: number][] = [
+    ['500ms', 500],
+    ['5s', 5_000],
+    ['5 S', 5_000],
+    [' 1.5h', 5_400_000],
+    ['10m', 600_000],
+    ['10min', 600_000],
+    ['2d', 172_800_000],
+    ['30000', 30_000],
+  ];
+  for (const [text, ms] of typed) assert.is(parseDurationMs('--ttl', text), ms, text);
+  assert.is(parseDurationMs('touch', '0', 0), 0);
+  for (const text of ['', '5x', '-5s', 's', '0', '1e3', '5s5', '9999999999999d']) {
+    assert.throws(
+      () => parseDurationMs('--ttl', text),
+      (error: unknown) => error instanceof KvError && error.message.includes('500ms, 5s, 10m or 2h'),
+      text,
+    );
+  }
+});
+
+test('reads the unit M as minutes, except in a retention period', () => {
+  assert.is(parseDurationMs('--ttl', '6M'), 360_000);
+  assert.throws(() => parseRetentionMs('--keep', '6M'), /minutes or months: write 6m or 180d/);
+  assert.equal([parseRetentionMs('--keep', '6MIN'), parseRetentionMs('--keep', '6MS')], [360_000, 6]);
+});
+
+test('rejects a retention period without a unit when it is below one day', () => {
+  for (const text of ['30', ' 0.5 ', '2592000'])
+    assert.throws(() => parseRetentionMs('--keep', text), /needs a unit/);
+  assert.equal(
+    [parseRetentionMs('--keep', '30d'), parseRetentionMs('--keep', '604800000')],
+    [2_592_000_000, 604_800_000],
+  );
+});
+
+test('formats durations without rounding', () => {
+  assert.equal([30, 1_000, 90_500, 5_400_000, 0].map(formatDuration), [
+    '30 ms',
+    '1 s',
+    '1 min 30 s 500 ms',
+    '1 h 30 min',
+    '0 ms',
+  ]);
+});
+
+test.run();

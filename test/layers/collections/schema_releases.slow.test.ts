@@ -1,0 +1,139 @@
+/**
+ * Runs `update` and `migrate` on the shapes of schema_shapes.ts. With `stored`, every result is right.
+ * Without it, a call may be refused, but only if 0.4.0 and 0.5.0 each get some call of that kind wrong.
+ */
+import { dirname, join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { inspect } from 'node:util';
+import * as assert from 'uvu/assert';
+import * as present from '../../../src/index.ts';
+import { collection } from '../../../src/layers/collections.ts';
+import { unpackProgram } from '../../releases/kept_program.ts';
+import { firstSeed, scaledBudget } from '../../support/budget.ts';
+import { failureIfAny, failureIfAnySync } from '../../support/outcomes.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
+import { clock, drawShape, mapped, NEW_STAMP, type Row, type Schemas, type Shape } from './schema_shapes.ts';
+
+const SHAPES = scaledBudget(360);
+const CALLS_OF_A_KIND = 6;
+/** A release that gets this many calls of a kind right counts as always right. */
+const CALLS_OF_A_RELEASE = 1_000;
+
+/** `writer` is the release of the application that has stored the record. */
+const KINDS = (['update', 'migrate'] as const).flatMap((call) =>
+  (['same', 'earlier', 'later'] as const).map((writer) => ({ call, writer })),
+);
+type Kind = (typeof KINDS)[number] & { shape: Shape; library: keyof Schemas; hasStored: boolean };
+
+async function start(release?: string) {
+  const folder = release && dirname(unpackProgram(release).index);
+  const load = (name: string) => import(pathToFileURL(join(folder!, name)).href);
+  const { open, richCodec }: typeof present = folder ? await load('index.js') : present;
+  const make: typeof collection = folder ? (await load('collections.js')).collection : collection;
+  const store = await open({ memory: true, codec: richCodec() });
+  return {
+    release,
+    rows: (prefix: string, options: object = {}) => make(store.withPrefix(prefix), 'rows', options),
+    [Symbol.asyncDispose]: () => store.close(),
+  };
+}
+type Program = Awaited<ReturnType<typeof start>>;
+
+const isRow = (value: unknown): value is Row =>
+  typeof value === 'object' && value !== null && !(value instanceof Date);
+
+function matches(found: unknown, expected: unknown): boolean {
+  if (expected === NEW_STAMP) return found !== undefined;
+  if (expected instanceof Date) return found instanceof Date && +found === +expected;
+  if (!isRow(found) || !isRow(expected)) return found === expected;
+  return Object.keys({ ...found, ...expected }).every((name) => matches(found[name], expected[name]));
+}
+
+function withoutLater(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(withoutLater);
+  if (!isRow(value)) return value;
+  const { later: _, ...known } = value;
+  return mapped(known, withoutLater);
+}
+
+let attempts = 0;
+
+/** Draws a record and a change, and makes the call. */
+async function attempt(program: Program, { shape, library, call, writer, hasStored }: Kind, round: number) {
+  clock.ticks = round % 2 === 0;
+  const draft = shape.draft(writer === 'later' ? 'later' : 'stored');
+  const before = shape.settle(shape.convert(draft), writer !== 'earlier');
+  const edit =
+    round % 6 === 5 ? { name: 'none', isValid: true, apply: (old: unknown) => old } : shape.edit(draft);
+  const converted = shape.convert(edit.apply(draft));
+  const expected = shape.settle(call === 'migrate' ? withoutLater(converted) : converted, true);
+  const change = hasStored ? () => structuredClone(converted) : edit.apply;
+
+  const prefix = `${++attempts}/`;
+  await program.rows(prefix).put(1, before);
+  const rows = program.rows(prefix, {
+    schema: shape.schema[library],
+    ...(hasStored && { stored: shape.stored[library] }),
+  });
+  const error = await failureIfAny(call === 'update' ? rows.update(1, change) : rows.migrate(change));
+  const after = await rows.get(1);
+  // An update need not tidy the lists of an earlier writer, but the sums must fit what it stores.
+  const mayStayUntidy = !hasStored && call === 'update' && writer === 'earlier';
+  const isExpected = () =>
+    matches(after, expected) ||
+    (mayStayUntidy &&
+      !failureIfAnySync(() => shape.settle(after, true)) &&
+      matches(after, shape.settle(after, false)) &&
+      matches(shape.settle(after, true), expected));
+  const isRefused = error?.code === 'SCHEMA_VIOLATION' && matches(after, before);
+  const isRight = edit.isValid ? error === undefined && isExpected() : isRefused;
+  const values = () => inspect({ before, expected, after }, { depth: 9, breakLength: 400, compact: 9 });
+  const about = () =>
+    `${call} ${edit.name} of ${shape.name}, ${writer} writer: ${error?.message}\n${values()}`;
+  return { isRight, isRefused, error, about };
+}
+
+async function isAlwaysRight(program: Program, kind: Kind): Promise<boolean> {
+  for (let round = 0; round < CALLS_OF_A_RELEASE; round++)
+    if (!(await attempt(program, kind, round)).isRight) return false;
+  return true;
+}
+
+function* kindsOf(library: keyof Schemas, hasStored: boolean) {
+  for (let seed = firstSeed(); seed < firstSeed() + SHAPES; seed++)
+    for (const kind of KINDS) yield { ...kind, seed, shape: drawShape(seeded(seed)), library, hasStored };
+}
+
+for (const library of ['zod', 'Valibot'] as const) {
+  test(`stores the right record when the collection has stored, with ${library}`, async () => {
+    await using program = await start();
+    for (const kind of kindsOf(library, true))
+      for (let round = 0; round < CALLS_OF_A_KIND; round++) {
+        const { isRight, about } = await attempt(program, kind, round);
+        if (!isRight) assert.unreachable(`seed ${kind.seed}: ${about()}`);
+      }
+  });
+
+  test(`stores the right record, or refuses what no release got right, with ${library} alone`, async () => {
+    await using program = await start();
+    await using fourth = await start('0.4.0');
+    await using fifth = await start('0.5.0');
+    const counts = { right: 0, refused: 0 };
+    for (const kind of kindsOf(library, false)) {
+      let refusal: string | undefined;
+      for (let round = 0; round < CALLS_OF_A_KIND; round++) {
+        const { isRight, isRefused, error, about } = await attempt(program, kind, round);
+        counts[isRight ? 'right' : 'refused']++;
+        if (isRight) continue;
+        refusal = `seed ${kind.seed}: ${about()}`;
+        assert.ok(isRefused && error!.message.includes('option stored'), refusal);
+      }
+      for (const earlier of refusal ? [fourth, fifth] : [])
+        assert.not.ok(await isAlwaysRight(earlier, kind), `${earlier.release} is always right; ${refusal}`);
+    }
+    assert.ok(counts.refused > 0 && counts.right > counts.refused, JSON.stringify(counts));
+  });
+}
+
+test.run();

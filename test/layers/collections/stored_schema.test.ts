@@ -1,0 +1,336 @@
+/** Tests the option `stored`, the fields that a schema does not know, and schemas without `stored`. */
+import { randomUUID } from 'node:crypto';
+import * as assert from 'uvu/assert';
+import * as v from 'valibot';
+import { z } from 'zod';
+import * as mini from 'zod/mini';
+import { open, richCodec } from '../../../src/index.ts';
+import { collection } from '../../../src/layers/collections.ts';
+import { rejects } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
+
+type Row = Record<string, unknown>;
+const cents = z.number().transform((euros) => euros * 100);
+const toDate = (text: string) => new Date(text);
+const NOON = new Date('2026-03-04T12:00:00Z');
+
+/** A collection whose record 1 another program has stored. */
+async function holding(record: unknown, options: object, name = 'rows') {
+  const store = await open({ memory: true, codec: richCodec() });
+  await collection(store, name).put(1, record);
+  const rows = collection<Row>(store, name, options);
+  return {
+    ...rows,
+    set: (fields: Row) => rows.update(1, (old) => ({ ...old, ...fields })),
+    migrated: () => rows.migrate((old) => old).then(() => rows.get(1)),
+    async refuses(call: Promise<unknown>) {
+      assert.match((await rejects(call, 'SCHEMA_VIOLATION')).message, 'the option stored');
+      assert.equal(await rows.get(1), record);
+    },
+    [Symbol.asyncDispose]: () => store.close(),
+  };
+}
+
+test('runs stored once in update, migrate and check, and the schema only in put', async () => {
+  const runs: string[] = [];
+  const noting = (name: string) => (row: { price: number }) =>
+    runs.push(name) && { ...row, tax: row.price / 10 };
+  const schema = z.object({ price: cents }).transform(noting('schema'));
+  await using rows = await holding(
+    {},
+    { schema, stored: z.object({ price: z.int() }).transform(noting('stored')) },
+  );
+  await rows.put(1, { price: 2 });
+  assert.equal(await rows.set({ price: 300 }), { price: 300, tax: 30 });
+  assert.equal(await rows.migrated(), { price: 300, tax: 30 });
+  assert.is((await rows.check({ schema: true })).found, 0);
+  assert.equal(await rows.update(2, () => ({ price: 50 })), { price: 50, tax: 5 });
+  assert.equal(runs, ['schema', 'stored', 'stored', 'stored', 'stored']);
+  await rejects(rows.set({ price: 0.5 }), 'SCHEMA_VIOLATION');
+});
+
+test('validates a put with stored when there is no other schema', async () => {
+  await using rows = await holding({ n: 'x' }, { stored: z.object({ n: z.int() }) });
+  await rejects(rows.put(2, { n: 'x' }), 'SCHEMA_VIOLATION');
+  assert.is((await rows.check({ schema: true })).found, 1);
+});
+
+test('warns once for a collection, and only when it has to infer', async () => {
+  const messages: string[] = [];
+  const note = (warning: Error & { code?: string }) =>
+    warning.code === 'KVORUM_NO_STORED_SCHEMA' && messages.push(warning.message);
+  const cases = {
+    settled: {
+      schema: z.object({
+        n: z.int(),
+        name: z.string().toLowerCase(),
+        role: z.string().default('a'),
+        note: z.string().optional(),
+      }),
+    },
+    described: { schema: z.object({ n: cents }), stored: z.object({ n: z.int() }) },
+    inferred: { schema: z.object({ n: cents, name: z.string() }) },
+  };
+  await new Promise(setImmediate);
+  process.on('warning', note);
+  for (const [name, options] of Object.entries(cases)) {
+    await using rows = await holding({ n: 100, name: 'a', later: 1 }, options, name);
+    for (const name of ['B', 'C']) await rows.set({ name });
+  }
+  await new Promise(setImmediate);
+  process.off('warning', note);
+  assert.is(messages.length, 1);
+  assert.match(messages[0]!, /"inferred".* stored/);
+});
+
+for (const option of ['schema', 'stored'])
+  test(`update keeps the fields that ${option} does not know with their items, and migrate removes them`, async () => {
+    const items = z.array(z.object({ n: z.int() })).transform((all) => all.toSorted((a, b) => a.n - b.n));
+    const [first, second] = [
+      { n: 1, later: 'a' },
+      { n: 2, later: 'b' },
+    ];
+    await using rows = await holding(
+      { items: [first, second], kept: NOON, edited: 1, deleted: 1 },
+      { [option]: z.object({ items }) },
+    );
+    assert.equal(
+      await rows.set({ items: [{ ...first, n: 3 }, second], edited: 2, deleted: undefined, added: 1 }),
+      {
+        items: [second, { n: 3, later: 'a' }],
+        kept: NOON,
+      },
+    );
+    assert.equal(await rows.migrated(), { items: [{ n: 2 }, { n: 3 }] });
+  });
+
+test('does not put back a field that the schema takes and drops', async () => {
+  const schema = z
+    .object({ password: z.string(), n: z.int() })
+    .transform(({ password, n }) => ({ n, length: password.length }));
+  await using rows = await holding({ password: 'secret', n: 1, later: 1 }, { schema });
+  assert.equal(await rows.set({ n: 2 }), { n: 2, length: 6, later: 1 });
+});
+
+test('refuses to give an unknown field to an item that it cannot recognize', async () => {
+  const merged = z
+    .array(z.object({ n: z.int() }))
+    .transform((all) => [{ n: all.reduce((sum, { n }) => sum + n, 0) }]);
+  await using rows = await holding({ items: [{ n: 1, later: 1 }] }, { stored: z.object({ items: merged }) });
+  const error = await rejects(rows.set({ items: [{ n: 1, later: 1 }, { n: 2 }] }), 'SCHEMA_VIOLATION');
+  assert.match(error.message, 'items.0.later: is unknown');
+});
+
+const byRank = <T extends { rank: number }>(all: T[]) => all.toSorted((a, b) => a.rank - b.rank);
+for (const [library, schema] of Object.entries({
+  zod: z.object({ steps: z.array(z.object({ rank: z.int(), done: z.boolean() })).transform(byRank) }),
+  Valibot: v.object({
+    steps: v.pipe(v.array(v.object({ rank: v.number(), done: v.boolean() })), v.transform(byRank)),
+  }),
+}))
+  test(`keeps the items of a list whole when ${library} sorts it for the first time`, async () => {
+    const steps = [
+      { rank: 2, done: true },
+      { rank: 1, done: false },
+    ];
+    await using rows = await holding({ steps }, { schema });
+    assert.equal(await rows.migrated(), { steps: steps.toReversed() });
+  });
+
+test('keeps a stamp at whichever reading the clock ticks', async () => {
+  for (const ageMs of [0, 5_000])
+    for (let tickAt = 0; tickAt < 10; tickAt++) {
+      let readings = 0;
+      const schema = z
+        .object({ n: z.int() })
+        .transform((row) => ({ ...row, at: +NOON + Number(readings++ >= tickAt) }));
+      await using rows = await holding({ n: 1, at: +NOON - ageMs }, { schema });
+      assert.equal(await rows.set({ n: 2 }), { n: 2, at: +NOON - ageMs }, `${ageMs} ${tickAt}`);
+    }
+});
+
+test('migrate keeps a stamp in milliseconds, renews a stale total, and refuses a stamp in days', async () => {
+  const adding = (more: (n: number) => Row) => ({
+    schema: z.object({ n: z.int() }).transform(({ n }) => ({ n, ...more(n) })),
+  });
+  await using fine = await holding(
+    { n: 1, at: 1.6e12, total: 5 },
+    adding((n) => ({ at: Date.now(), total: 2 * n })),
+  );
+  assert.equal(await fine.migrated(), { n: 1, at: 1.6e12, total: 2 });
+  await using coarse = await holding(
+    { n: 1, day: '2020-01-01' },
+    adding(() => ({ day: new Date().toJSON().slice(0, 10) })),
+  );
+  await coarse.refuses(coarse.migrated());
+});
+
+test('refuses only the change that a total depends on when its other input is not stored', async () => {
+  const schema = z
+    .object({ hours: z.int(), rate: z.int(), note: z.string() })
+    .transform(({ rate, ...rest }) => ({ ...rest, pay: rest.hours * rate }));
+  await using rows = await holding({ hours: 2, note: '', pay: 60 }, { schema });
+  await rows.refuses(rows.set({ hours: 3 }));
+  assert.equal(await rows.set({ note: 'a' }), { hours: 2, note: 'a', pay: 60 });
+  assert.equal(await rows.set({ hours: 3, rate: 10 }), { hours: 3, note: 'a', pay: 30 });
+});
+
+test('keeps a renamed field, and refuses to lose a change of it', async () => {
+  const schema = z
+    .object({ nick_name: z.string().optional(), n: z.int() })
+    .transform(({ nick_name, n }) => ({ nick: nick_name, n }));
+  await using rows = await holding({ nick: 'a', n: 1 }, { schema });
+  await rows.refuses(rows.set({ nick: 'b' }));
+  await rows.set({ n: 2 });
+  assert.equal(await rows.migrated(), { nick: 'a', n: 2 });
+});
+
+for (const [library, schema] of Object.entries({
+  zod: z.object({ at: z.string().transform(toDate).optional().catch(undefined), n: z.int() }),
+  Valibot: v.object({
+    at: v.fallback(v.optional(v.pipe(v.string(), v.transform(toDate))), undefined),
+    n: v.number(),
+  }),
+}))
+  test(`erases neither a caught date nor a new one, with ${library}`, async () => {
+    await using rows = await holding({ at: NOON, n: 1 }, { schema });
+    await rows.refuses(rows.set({ at: new Date(5) }));
+    await rows.set({ n: 2 });
+    assert.equal(await rows.migrated(), { at: NOON, n: 2 });
+  });
+
+test('refuses to drop a required key of a record', async () => {
+  await using rows = await holding({ a: 100, b: 200 }, { schema: z.record(z.enum(['a', 'b']), cents) });
+  await rows.refuses(rows.update(1, () => ({ a: 100 })));
+});
+
+test('refuses to rename the keys of a record a second time', async () => {
+  await using rows = await holding(
+    { 'x-a': 1 },
+    {
+      schema: z.record(
+        z.string().transform((key) => `x-${key}`),
+        z.int(),
+      ),
+    },
+  );
+  await rows.refuses(rows.set({ b: 2 }));
+});
+
+test('refuses to keep a random value when the function gives an input that it may come from', async () => {
+  const schema = z
+    .object({ password: z.string() })
+    .transform(({ password }) => ({ hash: randomUUID() + password }));
+  await using rows = await holding({ hash: 'old' }, { schema });
+  await rows.refuses(rows.set({ password: 'new' }));
+  assert.match(String((await rows.update(1, () => ({ password: 'new' })))!['hash']), /new$/);
+});
+
+test('updates a record when a part of its zod schema is from zod/mini', async () => {
+  const schema = z.object({ price: cents, home: mini.object({ tags: mini.array(mini.string()) }) });
+  await using rows = await holding({ price: 200, home: { tags: [] } }, { schema });
+  assert.equal(await rows.set({ home: { tags: ['a'] } }), { price: 200, home: { tags: ['a'] } });
+});
+
+test('keeps unknown fields with their items when the schema sorts and numbers them', async () => {
+  const steps = z
+    .array(z.object({ rank: z.int(), at: z.int() }))
+    .transform((all) => byRank(all).map((step, at) => ({ ...step, at })));
+  const [first, second] = [
+    { rank: 1, at: 0, later: 'a' },
+    { rank: 2, at: 1, later: 'b' },
+  ];
+  await using rows = await holding({ steps: [first, second] }, { stored: z.object({ steps }) });
+  assert.equal(await rows.set({ steps: [{ ...first, rank: 3 }, second] }), {
+    steps: [
+      { ...second, at: 0 },
+      { ...first, rank: 3, at: 1 },
+    ],
+  });
+});
+
+test('keeps the unknown fields of an object that the function moves', async () => {
+  const [list, tasks] = [z.array(z.object({ n: z.int() })), [{ n: 1, later: 'a' }]];
+  await using rows = await holding(
+    { open: tasks, done: [] },
+    { schema: z.object({ open: list, done: list }) },
+  );
+  assert.equal(await rows.set({ open: [], done: tasks }), { open: [], done: tasks });
+});
+
+test('does not put back the old name of a field that a preprocess renames', async () => {
+  const stored = z.preprocess(
+    (row: Row) => ({ title: row['name'], ...row }),
+    z.object({ title: z.string() }),
+  );
+  await using rows = await holding({ name: 'a', later: 1 }, { stored });
+  assert.equal(await rows.set({}), { title: 'a', later: 1 });
+});
+
+test('refuses to transform twice when the schema itself is given as stored', async () => {
+  const schema = z.object({ price: cents });
+  await using rows = await holding({ price: 100 }, { schema, stored: schema });
+  await rows.refuses(rows.set({}));
+});
+
+test('keeps a converted part of a tuple, and a list that the schema has reversed', async () => {
+  const schema = z.object({
+    line: z.tuple([cents, z.int()]),
+    log: z.array(z.int()).transform((all) => all.toReversed()),
+  });
+  await using rows = await holding({ line: [100, 1], log: [2, 1] }, { schema });
+  await rows.set({ line: [100, 2] });
+  assert.equal(await rows.migrated(), { line: [100, 2], log: [2, 1] });
+});
+
+test('adds a required field when the library takes a function for an object, as ArkType does', async () => {
+  const validate = (row: Row) =>
+    'unit' in row ? { value: { paid: false, ...row } } : { issues: [{ path: ['unit'], message: 'missing' }] };
+  await using rows = await holding(
+    { n: 1 },
+    { schema: { '~standard': { version: 1, vendor: 'own', validate } } },
+  );
+  assert.equal(await rows.set({ unit: 'EUR' }), { n: 1, unit: 'EUR', paid: false });
+});
+
+test('refuses to transform an object again that the function moves to another list', async () => {
+  const [list, lines] = [z.array(z.object({ price: cents })), [{ price: 100 }]];
+  await using rows = await holding(
+    { open: lines, paid: [] },
+    { schema: z.object({ open: list, paid: list }) },
+  );
+  await rows.refuses(rows.set({ open: [], paid: lines }));
+});
+
+test('renews a time stamp when the schema itself is given as stored', async () => {
+  let nowMs = +NOON;
+  const schema = z.object({}).transform(() => ({ updatedAt: ++nowMs }));
+  await using rows = await holding({ updatedAt: nowMs }, { schema, stored: schema });
+  assert.equal(await rows.set({}), { updatedAt: +NOON + 1 });
+});
+
+test('keeps a caught date when a migration switches a plain union', async () => {
+  const date = z.string().transform(toDate);
+  const at = date.catch(new Date(0));
+  const schema = z.union([z.object({ at, due: date }), z.object({ at, n: z.int() })]);
+  await using rows = await holding({ at: NOON, due: NOON }, { schema });
+  await rows.migrate((old) => ({ at: old['at'], n: 1 }));
+  assert.equal(await rows.get(1), { at: NOON, n: 1 });
+});
+
+test('leaves no rejection unhandled when an asynchronous transform fails on a sample', async () => {
+  const schema = z.object({ n: z.int(), code: z.string().optional() }).transform(async ({ n, code }) => {
+    if (code !== undefined && code !== 'known') throw new Error('no such code');
+    return { n, off: code ? 5 : 0 };
+  });
+  await using rows = await holding({ n: 1, off: 5 }, { schema });
+  const unhandled: unknown[] = [];
+  const note = (error: unknown) => unhandled.push(error);
+  process.on('unhandledRejection', note);
+  const updated = await rows.set({ n: 2 });
+  await new Promise(setImmediate);
+  process.off('unhandledRejection', note);
+  assert.equal([updated, unhandled], [{ n: 2, off: 5 }, []]);
+});
+
+test.run();

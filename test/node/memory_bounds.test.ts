@@ -1,0 +1,47 @@
+/** Tests the bounds on concurrent reads and on the garbage of buffers. */
+import * as assert from 'uvu/assert';
+import { collectBuffers } from '../../src/cli/buffer_collector.ts';
+import { ByteSemaphore } from '../../src/foundation/byte_semaphore.ts';
+import { test } from '../support/suite.ts';
+import { turns } from '../support/waiting.ts';
+
+test('starts tasks in order and within the limit, also when one fails or exceeds it', async () => {
+  const semaphore = new ByteSemaphore(10);
+  const totals: number[] = [];
+  let running = 0;
+  const task = async (bytes: number): Promise<void> => {
+    running += bytes;
+    totals.push(running);
+    await turns(1);
+    running -= bytes;
+    if (bytes === 4) throw new Error('failed');
+  };
+  await Promise.allSettled([4, 5, 20, 1].map((bytes) => semaphore.run(bytes, () => task(bytes))));
+  assert.equal(totals, [4, 9, 20, 1]);
+});
+
+test('collects when buffers exceed a fifth of the limit, but not again for those that stay alive', () => {
+  let [live, garbage, collections] = [0, 0, 0];
+  let check = (): void => undefined;
+  const collect = (): void => {
+    garbage = 0;
+    collections++;
+  };
+  collectBuffers({ bufferBytes: () => live + garbage, collect }, 400, (_, run) => (check = run));
+  const steps = [
+    [0, 80, 0],
+    [0, 81, 1],
+    [200, 0, 2],
+    [200, 25, 2],
+    [200, 26, 3],
+    [0, 0, 3],
+    [0, 81, 4],
+  ] as const;
+  for (const step of steps) {
+    [live, garbage] = step;
+    check();
+    assert.is(collections, step[2]);
+  }
+});
+
+test.run();

@@ -1,7 +1,0 @@
-/** Repeatable random numbers. */
-import { SeededRandom } from './raft/random.ts';
-
-/** Returns a generator of numbers in [0, 1). The same seed yields the same numbers. */
-export function seeded(seed: number): () => number {
-  return new SeededRandom(seed).next;
-}

@@ -1,0 +1,80 @@
+/**
+ * Tests that a memtable that sorts keys in batches returns the same results as one that sorts on every put.
+ */
+import * as fc from 'fast-check';
+import * as assert from 'uvu/assert';
+import { Memtable } from '../../../src/storage/memtable/memtable.ts';
+import { test } from '../../support/suite.ts';
+
+const memtable = (defersOrder: boolean) => new Memtable({ sizeBytes: 1 << 20, build: 'debug', defersOrder });
+const put = (to: Memtable, key: Uint8Array, revision: number, value = key) =>
+  to.put(key, value, revision, 1, 1, 0, 0, 0n, 0);
+
+test('includes all earlier puts in every ordered read of the memtable', () => {
+  const [deferred, eager] = [memtable(true), memtable(false)];
+  const key = fc.uint8Array({ minLength: 1, maxLength: 3, max: 7 });
+  const page = {
+    revision: 1e9,
+    limit: 1e6,
+    maxBytes: 1e9,
+    keysOnly: false,
+    start: new Uint8Array(0),
+    end: undefined,
+  };
+  const reads = [
+    (from: Memtable, start: Uint8Array) => from.scan({ ...page, start, reverse: false }),
+    (from: Memtable, start: Uint8Array) => from.scan({ ...page, start, reverse: true }),
+    (from: Memtable, end: Uint8Array) => from.scan({ ...page, end, reverse: true }),
+    (from: Memtable, key: Uint8Array) =>
+      from.versions({ ...page, after: { key, modRevision: 1e9 }, minRevision: 0, maxRevision: 1e9 }),
+    (from: Memtable) => [...from.records()],
+  ];
+  const step = fc.tuple(
+    fc.array(key, { minLength: 1, maxLength: 40, size: 'max' }),
+    fc.constantFrom(...reads),
+  );
+  fc.assert(
+    fc.property(fc.array(step), (steps) => {
+      let revision = 0;
+      for (const [keys, read] of steps) {
+        for (const one of keys) {
+          put(deferred, one, ++revision);
+          put(eager, one, revision);
+        }
+        assert.equal(read(deferred, keys[0]!), read(eager, keys[0]!));
+      }
+      // The reset must forget a key that is not linked yet.
+      put(deferred, Uint8Array.of(0, 9), ++revision);
+      deferred.reset();
+      eager.reset();
+    }),
+  );
+});
+
+test('returns memtable keys in order when they exceed one batch', () => {
+  const table = memtable(true);
+  const keys = Array.from({ length: 30_000 }, (_, i) => `k${(i * 7919) % 30_000}`);
+  for (const [i, key] of keys.entries()) put(table, Buffer.from(key), i + 1);
+  assert.equal(
+    [...table.records()].map(({ key }) => Buffer.from(key).toString()),
+    keys.toSorted(),
+  );
+});
+
+test('returns aligned copies of values that stay valid after the memtable is released', () => {
+  const table = memtable(true);
+  const source = Uint8Array.from({ length: 100_000 }, (_, i) => i % 251);
+  const values = [0, 1, 100, 2048, 2049, 32_768, 32_769, 99_000].map((length, i) =>
+    source.subarray(i, i + length),
+  );
+  const copies = values.map((value, i) => {
+    put(table, Uint8Array.of(i), i + 1, value);
+    return table.getCopy(Uint8Array.of(i))!;
+  });
+  table.reset();
+  put(table, Uint8Array.of(1), 1, new Uint8Array(300_000));
+  assert.equal(copies, values);
+  for (const copy of copies) assert.is(copy.byteOffset % 8, 0);
+});
+
+test.run();

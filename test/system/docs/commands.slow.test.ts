@@ -1,0 +1,113 @@
+/**
+ * Runs every shell command in the documentation verbatim against a node.
+ *
+ * Addresses in the pages are replaced with unused loopback addresses. Long-running commands move to the
+ * background after their first output.
+ */
+// needs: etcdctl, nats-server, curl, jq, openssl, redis-server
+import * as assert from 'uvu/assert';
+import { requireBinaries } from '../../support/binaries.ts';
+import { killAll } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { blocksOf, PAGES } from './blocks.ts';
+import { type PageSetting, runPage, skipUnlessPagesRun } from './page_shell.ts';
+
+interface Setting extends PageSetting {
+  /** Why the commands of the page are not run here. */
+  readonly skip?: string;
+}
+
+const ONE_NODE: Setting = { before: ['kvorum serve --data ./one'] };
+const SETTINGS: Readonly<Record<string, Setting>> = {
+  'README.md': { skip: 'readme.slow.test.ts walks it' },
+  'docs/operations/backup_and_restore.md': {
+    before: [
+      'kvorum serve --data ./one; openssl rand -hex 32 > backup.key; chmod 600 backup.key; mkdir backup bucket',
+    ],
+    replace: { '/mnt/backup': './backup', 's3://my-bucket': './bucket' },
+  },
+  'docs/reference/configuration.md': { before: ['printf "node:\\n  historyHours: 24\\n" > kvorum.yaml'] },
+  'docs/getting_started.md': { replace: { './kvorum ': 'kvorum ' } },
+  'docs/guide/import_and_export.md': ONE_NODE,
+  'docs/guide/from_redis.md': {
+    before: [
+      'kvorum serve --data ./one; in_background redis redis-server --bind 127.0.0.1 --protected-mode no; until grep -q Ready redis.out; do sleep 0.05; done',
+    ],
+  },
+  'docs/guide/queues.md': {
+    before: [`kvorum serve --data ./one; kvorum queue add mails '{}' --id a/b`],
+    after: `[ "$(grep -c ann sent.txt)" = 1 ]; kvorum queue get mails a/b | jq -e '.attempts > 0 and .state != "active"'; ! kvorum queue get mails welcome-ann || false`,
+  },
+  'docs/guide/transactions.md': ONE_NODE,
+  'docs/guide/leases_and_locks.md': {
+    before: ['kvorum serve --data ./one; printf "#!/bin/sh\\n" > nightly.sh; chmod +x nightly.sh'],
+  },
+  'docs/reference/rest.md': ONE_NODE,
+  'docs/security/authentication.md': { skip: 'security.slow.test.ts walks it' },
+  'docs/security/stolen.md': {
+    before: [
+      `kvorum certs init --host 127.0.0.1; kvorum certs client ann; kvorum certs client bob
+export KVORUM_CERTS_DIR=certs
+KVORUM_AUTH_TOKEN=simple kvorum serve --data ./one --client-cert-auth optional
+kvorum auth enable --add-root; kvorum user add ann --password-stdin; kvorum user add bob --password-stdin
+rest() { curl -s --cacert certs/ca.pem "https://HOST:PORT/v1/$@"; }
+status() { rest "$@" -o /dev/null -w '%{http_code}' || true; }
+token=$(rest login -X POST -u bob:secret | jq -er .token)
+certificate='--cert certs/client-ann.pem --key certs/client-ann-key.pem'
+[ "$(status users/ann $certificate)" = 200 ]`,
+      '[ "$(status users/ann -u ann:secret)" = 200 ]',
+      '[ "$(status users/bob -H "Authorization: Bearer $token")" = 200 ]',
+    ],
+    after: `[ "$(status users/bob -H "Authorization: Bearer $token")" = 401 ]
+[ "$(status users/ann -u "ann:$(cat new-password)")" = 200 ]
+[ "$(status users/ann -u ann:secret)" = 401 ]
+for _ in $(seq 100); do [ "$(status users/ann $certificate)" = 200 ] || break; sleep 0.1; done
+[ "$(status users/ann $certificate)" != 200 ]
+kvorum audit show one/audit | grep authRotate`,
+  },
+  'docs/operations/disaster_recovery.md': { skip: 'disasters.slow.test.ts walks it' },
+  'docs/operations/coming_from_etcd.md': { skip: 'transfer/etcd/kubernetes.slow.test.ts walks it' },
+  'docs/operations/growing.md': { skip: 'growing.slow.test.ts walks it' },
+  'docs/operations/kubernetes.md': { skip: 'needs a cluster: test/system/deploy/ runs its pods without one' },
+  'docs/operations/monitoring.md': ONE_NODE,
+  'docs/operations/membership.md': {
+    before: [
+      'kvorum serve --data ./one --listen 10.0.0.1:7400 --peer-listen 10.0.0.1:7401; export KVORUM_ENDPOINTS=10.0.0.1:7400',
+      'kvorum serve --data ./node-3 --listen 10.0.0.3:7400 --peer-listen 10.0.0.3:7401 --join 10.0.0.1:7400; stop node-3',
+    ],
+  },
+  'docs/operations/nats.md': { before: ['', 'stop one', 'export KVORUM_ENDPOINTS=10.0.0.1:7400'] },
+  'docs/operations/deploy.md': {
+    before: [
+      'founders 2 3',
+      '',
+      'kvorum put a b; kvorum snapshot save backup.snap; stop one; stop two; stop kvorum; rm -r /var/lib/kvorum; kvorum serve --data /var/lib/kvorum; kvorum put a 1; kvorum put b 2; stop kvorum; damage /var/lib/kvorum/log/*',
+    ],
+  },
+};
+
+const canRun =
+  requireBinaries(['etcdctl', 'nats-server', 'curl', 'jq', 'openssl', 'redis-server']) !== undefined &&
+  !(await skipUnlessPagesRun());
+/** Pages mostly wait for their nodes, so several run concurrently, each on its own addresses. */
+const lanes: Promise<void>[] = Array.from({ length: 3 }, () => Promise.resolve());
+for (const page of canRun ? PAGES : []) {
+  const blocks = blocksOf(page).filter(({ language }) => language === 'sh');
+  if (blocks.length === 0 || SETTINGS[page]?.skip !== undefined) continue;
+  const ran = lanes.shift()!.then(() => runPage(page, blocks, SETTINGS[page]));
+  // The page's own test reports the failure.
+  lanes.push(ran.catch(() => undefined));
+  test(`runs the commands of ${page}`, () => ran);
+}
+
+test('every code block in the manual names its language', () => {
+  const unnamed = PAGES.flatMap(blocksOf).filter(({ language }) => language === '');
+  assert.equal(
+    unnamed.map(({ page, line }) => `${page}:${line}`),
+    [],
+  );
+});
+
+test.after(killAll);
+
+test.run();

@@ -1,0 +1,29 @@
+/**
+ * An operations drill that replays a year's incidents in minutes, with real processes. Three nodes of an
+ * earlier release get a rolling upgrade, TLS and an audit log while clients place orders. Prometheus monitors
+ * them, and backups go to an object store. Then a prefix is deleted by mistake, and the cluster loses its
+ * quorum.
+ *
+ * Invariant: every acknowledged order exists at the end.
+ *
+ *     node build/test/system/drill/main.js [--small] [--report FILE]
+ */
+import { parseArgs } from 'node:util';
+import { drill } from './drill.ts';
+import { Report } from './report.ts';
+
+const { values } = parseArgs({
+  options: { small: { type: 'boolean', default: false }, report: { type: 'string', default: 'drill.md' } },
+});
+const report = new Report((line) => console.log(line));
+try {
+  await drill(report, { small: values.small });
+} catch {
+  // The report already contains the error.
+  process.exitCode = 1;
+} finally {
+  report.write(values.report);
+}
+console.log(`\nThe report: ${values.report}`);
+console.log(`${report.passed} passed, ${report.failed} failed`);
+process.exit();

@@ -1,0 +1,96 @@
+/** Installs the packed file under Node 26, into a project whose tools have native parts. */
+// needs: node26
+import { cpSync, existsSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { VERSION } from '../../../src/foundation/version.ts';
+import { requireBinaries } from '../../support/binaries.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
+import { test } from '../../support/suite.ts';
+import { PAGES, ROOT, textOf } from '../docs/blocks.ts';
+import { INSTALL_LINE, installLineFor, UserShell } from './user_shell.ts';
+
+const SOURCES = [
+  'assembly',
+  'scripts',
+  'src',
+  'transports',
+  'package.json',
+  'package-lock.json',
+  'tsconfig.json',
+];
+const BUILT = ['src', 'transports', 'steps', 'wasm', 'esm', 'commonjs', 'types'].map(
+  (name) => `build/${name}`,
+);
+
+const programs = requireBinaries(['node26']);
+
+/** Packing builds, which must not touch the files that other tests run. */
+function builtClone(): string {
+  const clone = temporaryDirectory();
+  for (const path of [...SOURCES, ...BUILT]) cpSync(join(ROOT, path), join(clone, path), { recursive: true });
+  symlinkSync(join(ROOT, 'node_modules'), join(clone, 'node_modules'));
+  return clone;
+}
+
+test('every page installs a clone with the same line, which has no flags', () => {
+  assert.match(INSTALL_LINE, /^npm install [^-\s]\S*$/);
+  const lines = PAGES.flatMap((page) => textOf(page).match(/^npm install .*\.\.\/kvorum.*/gm) ?? []);
+  assert.ok(lines.length > 1);
+  assert.equal([...new Set(lines)], [INSTALL_LINE]);
+});
+
+test('the shell of these tests reports a compiler whose failure was ignored', async () => {
+  assert.match(await new UserShell().run('g++ || true', ROOT).catch(String), 'g++ was started');
+});
+
+test("the README's line installs the packed file without a compiler, and keeps other packages whole", async () => {
+  const shell = new UserShell(programs!.node26);
+  const clone = builtClone();
+  const project = temporaryDirectory();
+  assert.match(await shell.run('node --version', project), /^v26\./);
+  await shell.run(`npm init -y; npm install --save-dev typescript@7 rollup@4; npm pack ${clone}`, project);
+  assert.is(readFileSync(join(clone, 'package.json'), 'utf8'), textOf('package.json'));
+
+  await shell.run(installLineFor(`./kvorum-${VERSION}.tgz`), project);
+  writeFileSync(join(project, 'tool.ts'), 'export const sum: number = 1 + 2;');
+  assert.match(await shell.run('npx --no tsc tool.ts && npx --no rollup tool.js', project), 'sum = 1 + 2');
+  await shell.checkReadmeProgram(project);
+
+  assert.not.ok(existsSync(join(project, 'node_modules', 'level-rocksdb')));
+  const { scripts } = JSON.parse(readFileSync(join(project, 'node_modules/kvorum/package.json'), 'utf8'));
+  assert.equal(
+    ['preinstall', 'install', 'postinstall', 'prepare'].filter((name) => name in scripts),
+    [],
+  );
+});
+
+test('leaves package.json as it was when npm pack fails', async () => {
+  const shell = new UserShell(programs!.node26);
+  const clone = builtClone();
+  const stampOf = () => statSync(join(clone, 'package.json')).mtimeMs;
+  const before = stampOf();
+  const pack = 'npm pack --pack-destination out';
+  assert.match(await shell.run(pack, clone).catch(String), 'ENOENT');
+  assert.is(readFileSync(join(clone, 'package.json'), 'utf8'), textOf('package.json'));
+
+  const packed = await shell.run(`mkdir out; ${pack} >&2; tar -xzOf out/*.tgz package/package.json`, clone);
+  const manifest = JSON.parse(textOf('package.json'));
+  const { prepare: _, ...scripts } = manifest.scripts;
+  assert.equal(JSON.parse(packed), { ...manifest, scripts });
+  assert.is(stampOf(), before, 'package.json was written, so a killed pack could leave it changed');
+});
+
+test('installs the build tools for npm pack when an .npmrc has allow-scripts', async () => {
+  const clone = temporaryDirectory();
+  for (const path of ['package.json', 'package-lock.json', 'scripts'])
+    cpSync(join(ROOT, path), join(clone, path), { recursive: true });
+  const project = temporaryDirectory();
+  writeFileSync(join(project, 'package.json'), '{}');
+  writeFileSync(join(project, '.npmrc'), 'allow-scripts=a-tool\n');
+  // Offline and with an empty cache, the installation gets as far as its first download.
+  const pack = `npm pack --offline --cache ${temporaryDirectory()} ${clone}`;
+  assert.match(await new UserShell(programs!.node26).run(pack, project).catch(String), 'ENOTCACHED');
+});
+
+if (programs !== undefined) test.run();
