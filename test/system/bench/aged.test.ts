@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
-import { openPhases } from '../../../bench/aged/phases.ts';
-import { medianRounds } from '../../../bench/aged/run.ts';
-import { BARS } from '../../../bench/bars.ts';
+import { openPhases } from '../../../bench/cases/aged/phases.ts';
+import { medianRounds } from '../../../bench/cases/aged/run.ts';
+import { BARS } from '../../../bench/harness/bars.ts';
 import { test } from '../../support/suite.ts';
 
 test('measures every aged case that has a target, with its processor time and memory', async () => {

@@ -1,8 +1,8 @@
 /** Tests the application benchmark's key distribution, and that all stores pass every step's checks. */
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { ORDERED_STORES } from '../../../bench/applications/stores.ts';
-import { Application, zipfian } from '../../../bench/applications/workloads.ts';
+import { ORDERED_STORES } from '../../../bench/cases/applications/stores.ts';
+import { Application, zipfian } from '../../../bench/cases/applications/workloads.ts';
 import { temporaryDirectory } from '../../support/processes.ts';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';

@@ -3,7 +3,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { BARS, type Bar, evaluateBar } from '../../../bench/bars.ts';
+import { BARS, type Bar, evaluateBar } from '../../../bench/harness/bars.ts';
 import { test } from '../../support/suite.ts';
 
 const put = (peer: string, opsPerSecond: number) => ({ peer, case: 'put', opsPerSecond });

@@ -1,7 +1,7 @@
 /** Tests that the benchmark comparison tells a difference between two versions from noise. */
 import * as assert from 'uvu/assert';
-import { compareRounds } from '../../../bench/compare.ts';
-import { pairedRatio } from '../../../bench/paired_ratio.ts';
+import { compareRounds } from '../../../bench/harness/compare.ts';
+import { pairedRatio } from '../../../bench/harness/paired_ratio.ts';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
 

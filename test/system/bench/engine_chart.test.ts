@@ -1,8 +1,8 @@
 /** Tests that the chart is well-formed XML for any input and that bar lengths match the values. */
 
 import * as assert from 'uvu/assert';
-import { drawChart, escapeXml, LogScale, shortNumber } from '../../../bench/engine/chart.ts';
-import type { BenchResult } from '../../../bench/result.ts';
+import { drawChart, escapeXml, LogScale, shortNumber } from '../../../bench/cases/engine/chart.ts';
+import type { BenchResult } from '../../../bench/harness/result.ts';
 import { test } from '../../support/suite.ts';
 import { assertWellFormed } from './well_formed.ts';
 

@@ -4,8 +4,14 @@
  */
 
 import * as assert from 'uvu/assert';
-import { Dataset, KEY_BYTES, type KeyKind, KeySet, makeEngineValues } from '../../../bench/engine/data.ts';
-import { VALUE_BYTES } from '../../../bench/load.ts';
+import {
+  Dataset,
+  KEY_BYTES,
+  type KeyKind,
+  KeySet,
+  makeEngineValues,
+} from '../../../bench/cases/engine/data.ts';
+import { VALUE_BYTES } from '../../../bench/harness/load.ts';
 import { test } from '../../support/suite.ts';
 
 const COUNT = 1_234;

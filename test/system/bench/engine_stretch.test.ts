@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { overlapMs } from '../../../bench/engine/gc.ts';
+import { overlapMs } from '../../../bench/cases/engine/gc.ts';
 import {
   type Operation,
   scaleRate,
@@ -12,8 +12,8 @@ import {
   timeOperations,
   toResult,
   toTimedRun,
-} from '../../../bench/engine/timed_run.ts';
-import { LatencyHistogram } from '../../../bench/latency.ts';
+} from '../../../bench/cases/engine/timed_run.ts';
+import { LatencyHistogram } from '../../../bench/harness/latency.ts';
 import { test } from '../../support/suite.ts';
 
 const NO_TIME_LIMIT = Number.POSITIVE_INFINITY;

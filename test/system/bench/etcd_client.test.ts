@@ -5,7 +5,7 @@
 import { createServer, type Http2Server, type ServerHttp2Stream } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import * as assert from 'uvu/assert';
-import { EtcdClient, encodeMessage, findField } from '../../../bench/etcd_client.ts';
+import { EtcdClient, encodeMessage, findField } from '../../../bench/peers/etcd_client.ts';
 import { test } from '../../support/suite.ts';
 
 test("the benchmark's etcd client encodes and decodes gRPC protobuf fields", () => {

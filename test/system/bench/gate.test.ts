@@ -1,14 +1,14 @@
 /** Tests how the gate on speed reads callgrind's dumps and judges the counts. */
 import { readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { parseDump } from '../../../bench/counts/callgrind.ts';
+import { parseDump } from '../../../bench/gate/callgrind.ts';
 import {
   findLosses,
   findWrittenLosses,
   judgeFragmentation,
   referenceSchema,
-} from '../../../bench/counts/judge.ts';
-import { CACHE } from '../../../bench/counts/protocol.ts';
+} from '../../../bench/gate/judge.ts';
+import { CACHE } from '../../../bench/gate/protocol.ts';
 import { test } from '../../support/suite.ts';
 
 const PUT = { instructions: 20_000, heapBytes: 700, writes: 1, reads: 0, syncs: 0, clocks: 2 };
@@ -69,7 +69,7 @@ test("sums a dump's system calls by kind, without those of callees", () => {
 });
 
 test('has a well-formed reference', () => {
-  const text = readFileSync(new URL('../../../../bench/counts/reference.json', import.meta.url), 'utf8');
+  const text = readFileSync(new URL('../../../../bench/gate/reference.json', import.meta.url), 'utf8');
   assert.ok(referenceSchema.safeParse(JSON.parse(text)).success);
 });
 

@@ -1,7 +1,7 @@
 /** Tests that histogram percentiles are within 1.6 % of the exact sample percentiles. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { LatencyHistogram, median } from '../../../bench/latency.ts';
+import { LatencyHistogram, median } from '../../../bench/harness/latency.ts';
 import { test } from '../../support/suite.ts';
 
 test('estimates latency percentiles within 1.6% or 0.1 µs of the exact value', () => {

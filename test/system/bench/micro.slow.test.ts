@@ -1,9 +1,9 @@
 /** Runs the microbenchmarks briefly. Each checks its own results, and fails if one is wrong. */
 // needs: nats-server
 import * as assert from 'uvu/assert';
-import { BARS } from '../../../bench/bars.ts';
-import { run } from '../../../bench/micro/run.ts';
-import type { BenchOptions, BenchResult } from '../../../bench/result.ts';
+import { run } from '../../../bench/cases/micro/run.ts';
+import { BARS } from '../../../bench/harness/bars.ts';
+import type { BenchOptions, BenchResult } from '../../../bench/harness/result.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';

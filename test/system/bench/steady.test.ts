@@ -2,10 +2,10 @@
 import { tmpdir } from 'node:os';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
-import { drawRates } from '../../../bench/steady/chart.ts';
-import { groupCommit } from '../../../bench/steady/group_commit.ts';
-import { dueTimesMs, holdLoad, ratesBetween } from '../../../bench/steady/held_load.ts';
-import { isWarm } from '../../../bench/warm_up.ts';
+import { drawRates } from '../../../bench/cases/steady/chart.ts';
+import { groupCommit } from '../../../bench/cases/steady/group_commit.ts';
+import { dueTimesMs, holdLoad, ratesBetween } from '../../../bench/cases/steady/held_load.ts';
+import { isWarm } from '../../../bench/harness/warm_up.ts';
 import { test } from '../../support/suite.ts';
 
 const LOAD = { seconds: 0.02, valueBytes: 100, directory: tmpdir(), pids: [process.pid] };

@@ -70,7 +70,7 @@ npm() {
     'run limits'*) shift 3; "$NODE" "$ROOT/build/test/system/largest_requests/main.js" "$@" --help ;;
     'run operator'*) shift 3; "$NODE" "$ROOT/build/test/system/operator/main.js" "$@" --seeds 1 ;;
     'run bench'*) shift 2; "$NODE" "$ROOT/build/bench/main.js" "$@" --help ;;
-    'run gate'*) shift 2; "$NODE" "$ROOT/build/bench/counts/main.js" "$@" --help ;;
+    'run gate'*) shift 2; "$NODE" "$ROOT/build/bench/gate/main.js" "$@" --help ;;
     *) echo "no such command in the pages: npm $*"; return 1 ;;
   esac
 }
