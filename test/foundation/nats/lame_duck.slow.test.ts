@@ -33,7 +33,10 @@ async function clusterConfigs(extra = ''): Promise<{ configs: string[]; monitor:
   };
 }
 
-async function countOf(monitor: string, name: 'connections' | 'routes'): Promise<number> {
+async function countOf(
+  monitor: string,
+  name: 'connections' | 'total_connections' | 'routes',
+): Promise<number> {
   return ((await (await fetch(`${monitor}/varz`)).json()) as Record<typeof name, number>)[name];
 }
 
@@ -101,7 +104,8 @@ if (binaries !== undefined) {
   });
 
   test('stays on the only NATS server until it closes, then reconnects with one subscription', async () => {
-    const server = await NatsServer.start(binary, GRACE);
+    const monitor = `127.0.0.1:${(await freePorts(1))[0]}`;
+    const server = await NatsServer.start(binary, `${GRACE}\nhttp: "${monitor}"`);
     const bus = new NatsBus({ servers: [server.address], name: 'test', ports: realPorts() });
     const received: string[] = [];
     bus.subscribe('*', ({ subject }) => void received.push(subject));
@@ -118,9 +122,21 @@ if (binaries !== undefined) {
       await until(() => !bus.connected, 'the disconnect');
       await server.start();
       await until(() => bus.connected, 'the reconnect');
-      await echo('after');
-      await bus.flush();
-      assert.equal(received, ['before', 'after']);
+      // The bus may still move to a second connection. Meanwhile, a message may arrive twice (bus.ts).
+      const connectionsEver = () => countOf(`http://${monitor}`, 'total_connections');
+      let subject = 'after';
+      await until(async () => {
+        const before = await connectionsEver();
+        if ((await countOf(`http://${monitor}`, 'connections')) !== 1) return false;
+        subject += '_';
+        await echo(subject);
+        await bus.flush();
+        return (await connectionsEver()) === before;
+      }, 'a message outside a move');
+      assert.equal(
+        received.filter((one) => one === 'before' || one === subject),
+        ['before', subject],
+      );
     } finally {
       await bus.close();
       await server.stop();
