@@ -194,18 +194,15 @@ scenario('refuses keepIndexes only for a record that the heap cannot hold', asyn
   await save(5, '{"a":1}', 200);
 });
 
-const MAX_WAVES = 6;
-
 /**
  * Ann sends a wave of requests at once, of which some may be put off. All of Bob's must succeed meanwhile.
- * @param minRounds What he must make in one wave. It is short if most are put off, so another may follow.
+ * fair_turns.test.ts tests the order in which they are served.
  */
 async function flood(
   store: Store,
   rest: RestClient,
   count: number,
   requestOf: (at: number) => [path: string, options?: RequestInit],
-  minRounds = 1,
 ): Promise<void> {
   await queue(store, 'bob').schedule('s', 1, { everyMs: HOUR_MS });
   await collection(store, 'bob', { indexes: { a: {} } }).ready();
@@ -223,41 +220,31 @@ async function flood(
     return { headers: { authorization: `Bearer ${token}` } };
   };
   const [ann, bob] = [await as('ann'), await as('bob')];
-  const wave = async (): Promise<number> => {
-    let isOver = false;
-    const statuses = Promise.all(
-      Array.from({ length: count }, async (_, at) => {
-        const [path, options] = requestOf(at);
-        const response = await rest.request(path, { ...options, ...ann });
-        await response.body?.pipeTo(new WritableStream());
-        return response.status;
-      }),
-    ).finally(() => {
-      isOver = true;
-    });
-    const body = JSON.stringify({ a: 1, text: 'x'.repeat(150_000) });
-    let rounds = 0;
-    const others = async (): Promise<void> => {
-      while (!isOver) {
-        rounds++;
-        assert.is((await rest.json('queues/bob/schedules', bob)).schedules.length, 1);
-        await rest.json(saving(['collection', 'bob', 'record', 1]), { method: 'PUT', body, ...bob });
-      }
-    };
-    const [all] = await Promise.all([statuses, others()]);
-    assert.equal(
-      [...new Set(all)].filter((status) => status !== 429),
-      [200],
-    );
-    return rounds;
+  let isOver = false;
+  const statuses = Promise.all(
+    Array.from({ length: count }, async (_, at) => {
+      const [path, options] = requestOf(at);
+      const response = await rest.request(path, { ...options, ...ann });
+      await response.body?.pipeTo(new WritableStream());
+      return response.status;
+    }),
+  ).finally(() => {
+    isOver = true;
+  });
+  const body = JSON.stringify({ a: 1, text: 'x'.repeat(150_000) });
+  const others = async (): Promise<void> => {
+    while (!isOver) {
+      assert.is((await rest.json('queues/bob/schedules', bob)).schedules.length, 1);
+      await rest.json(saving(['collection', 'bob', 'record', 1]), { method: 'PUT', body, ...bob });
+    }
   };
-  let most = 0;
-  for (let at = 0; at < MAX_WAVES && most < minRounds; at++) most = Math.max(most, await wave());
-  assert.ok(most >= minRounds, `the other user had at most ${most} rounds`);
+  const [all] = await Promise.all([statuses, others()]);
+  assert.equal(
+    [...new Set(all)].filter((status) => status !== 429),
+    [200],
+  );
 }
 
-/** A starved user gets an answer only at the start and at the end of a wave. */
-const MIN_ROUNDS = 3;
 const failure = { error: 'x'.repeat(39_000), failedAtMs: 1 };
 
 scenario('serves another user during 200 listings of large schedules', async (store, rest) => {
@@ -265,13 +252,13 @@ scenario('serves another user during 200 listings of large schedules', async (st
   await putMany(store, 100, (at) => ['queue', 'ann', 'schedule', `s${at}`], schedule);
   const end = JSON.stringify({ outcome: 'dead', ...failure });
   await putMany(store, 100, (at) => ['queue', 'ann', 'ran', `s${at}`], end);
-  await flood(store, rest, 200, () => ['queues/ann/schedules'], MIN_ROUNDS);
+  await flood(store, rest, 200, () => ['queues/ann/schedules']);
 });
 
 scenario('serves another user during 200 listings of maximal dead jobs', async (store, rest) => {
   await putMany(store, 100, (at) => ['queue', 'ann', 'dead', `j${at}`], JSON.stringify(failure));
   await putMany(store, 100, (at) => ['queue', 'ann', 'notes', `j${at}`], JSON.stringify({ failure }));
-  await flood(store, rest, 200, () => ['queues/ann/jobs?state=dead&limit=100'], MIN_ROUNDS);
+  await flood(store, rest, 200, () => ['queues/ann/jobs?state=dead&limit=100']);
 });
 
 scenario('serves another user during 40 saves of 8 MB with keepIndexes', async (store, rest) => {

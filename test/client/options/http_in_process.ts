@@ -6,6 +6,7 @@ import { type HttpResponse, splitUrl } from '../../../src/api/http/exchange.ts';
 import { restApi } from '../../../src/api/rest/rest_api.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
+import type { Identity } from '../../../src/service/identity.ts';
 import { maxRequestValues } from '../../../src/wire/bytes/request_size.ts';
 import type { World } from './world.ts';
 
@@ -16,8 +17,11 @@ export interface Sent {
 /** Resolves with the body, which grows if it is a stream. Rejects with a KvError for a status from 400 on. */
 export type Send = (method: string, url: string, sent?: Sent) => Promise<{ readonly text: string }>;
 
-export function httpOf({ service, limits }: Pick<World, 'service' | 'limits'>) {
-  const ports = realPorts();
+export function httpOf(
+  { service, limits }: Pick<World, 'service' | 'limits'>,
+  ports = realPorts(),
+  identity?: Identity,
+) {
   const onError = (error: unknown): never => {
     throw error;
   };
@@ -31,7 +35,7 @@ export function httpOf({ service, limits }: Pick<World, 'service' | 'limits'>) {
     onError,
     maxValues: maxRequestValues(limits),
   });
-  const handler = restApi({ service, limits, ports, others, onError });
+  const handler = restApi({ service, limits, ports, identity, others, onError });
   const hangUps: (() => void)[] = [];
   const send: Send = (method, url, { body = '', headers = {} } = {}) =>
     new Promise((resolve, reject) => {
