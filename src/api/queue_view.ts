@@ -15,7 +15,7 @@ import { invalidArgument, shortened } from '../foundation/errors.ts';
 import { copyWithValue, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
 import type { TurnShare } from '../foundation/turn_share.ts';
 import { userKey } from '../kv/model/keyspace.ts';
-import { spanOfField } from '../wire/bytes/json_outline.ts';
+import { spanOfField } from '../wire/bytes/json_scanner.ts';
 import { fitsSection, MAX_STATE_BYTES } from '../wire/queue/record_sizes.ts';
 import { MAX_SCHEDULE_BYTES } from '../wire/queue/schedule_rule.ts';
 import { MAX_PAYLOAD_LENGTH } from './queue_names.ts';

@@ -16,6 +16,7 @@
 import { messageOf } from '../../foundation/errors.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { MAX_VALUE_BYTES } from '../../kv/model/limits.ts';
+import { fieldsOf, itemsIn, skipSpace, sourceOf, valueEnd } from '../../wire/bytes/json_scanner.ts';
 import {
   badLine,
   COLUMNS_HINT,
@@ -34,7 +35,6 @@ import {
   type RecordParser,
 } from '../record_parser.ts';
 import type { TransferRecord } from '../records.ts';
-import { fieldsOf, itemsIn, skipSpace, sourceOf, valueEnd } from './json_scanner.ts';
 import { ETCDCTL, ETCDCTL_START, type MongoId, mongoIdOf, type Tool, toolOf } from './other_tools.ts';
 import { lineEndsIn } from './text_input.ts';
 
@@ -67,7 +67,7 @@ function isMap(text: string, isLast: boolean): boolean | undefined {
   if (next === undefined && !isLast && text.length <= MAX_RECORD_LENGTH) return undefined;
   // Read as a record, an invalid object is reported before any of it is imported.
   if (end <= MAX_VALUE_BYTES && tryParseJson(Buffer.from(text.slice(start, end))) === undefined) return false;
-  const fields = new Map(fieldsOf(text));
+  const fields = new Map(Array.from(fieldsOf(text), ([name, value]) => [name, value]));
   const isRecord = ['key', 'value'].every((name) => fields.has(`"${name}"`) || fields.has(`"${name}Base64"`));
   return !isRecord && !/^\{\s*"\$(oid|uuid|binary|type)"/.test(fields.get('"_id"') ?? '');
 }

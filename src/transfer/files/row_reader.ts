@@ -1,5 +1,6 @@
 /** Turns the cells of a table's row into a record, as the header and the choice of columns say. */
 import type { KvError } from '../../foundation/errors.ts';
+import { itemsIn } from '../../wire/bytes/json_scanner.ts';
 import {
   badLine,
   COLUMNS_HINT,
@@ -16,7 +17,6 @@ import {
 } from '../record_parser.ts';
 import type { TransferRecord } from '../records.ts';
 import { fromCopyCell } from './copy_text.ts';
-import { itemsIn } from './json_scanner.ts';
 import { EXPORT_COLUMNS, fromCell, fromRecordCell } from './table_cells.ts';
 import { isBlank, NAMELESS } from './table_header.ts';
 

@@ -1,43 +1,24 @@
-/** Looks at JSON text without parsing it, which could take 30 times its size. The text may be any bytes. */
-const [QUOTE, COMMA, COLON, BACKSLASH] = [0x22, 0x2c, 0x3a, 0x5c];
+/** Measures and checks JSON without parsing it, which could take 30 times its size. It may be any bytes. */
+export const [QUOTE, COMMA, COLON, BACKSLASH] = [0x22, 0x2c, 0x3a, 0x5c];
 /** With this bit set, square brackets equal braces. */
-const [BRACE_BIT, OPENING, CLOSING] = [0x20, 0x7b, 0x7d];
+export const [BRACE_BIT, OPENING, CLOSING] = [0x20, 0x7b, 0x7d];
 
-function endOfString(bytes: Uint8Array, start: number): number {
+/** Returns the offset of the closing quote, or one beyond the bytes. */
+export function endOfString(bytes: Uint8Array, start: number): number {
   let at = start + 1;
   while (at < bytes.length && bytes[at] !== QUOTE) at += bytes[at] === BACKSLASH ? 2 : 1;
   return at;
 }
 
 /** Counts the objects, arrays, field names and items. A parser allocates memory for each of them. */
-export function countJsonParts(bytes: Uint8Array): number {
+export function countJsonParts(bytes: Uint8Array, withNames = true): number {
   let parts = 0;
   for (let at = 0; at < bytes.length; at++) {
     const byte = bytes[at]!;
     if (byte === QUOTE) at = endOfString(bytes, at);
-    else if (byte === COMMA || byte === COLON || (byte | BRACE_BIT) === OPENING) parts++;
+    else if (byte === COMMA || (byte === COLON && withNames) || (byte | BRACE_BIT) === OPENING) parts++;
   }
   return parts;
-}
-
-/** Finds the value of a field of the outermost object. REQUIRES: the name is ASCII, and needs no escapes. */
-export function spanOfField(bytes: Uint8Array, name: string): [start: number, end: number] | undefined {
-  let [depth, start, isNamed] = [0, 0, false];
-  for (let at = 0; at < bytes.length; at++) {
-    const byte = bytes[at]!;
-    if (byte === QUOTE) {
-      const first = at + 1;
-      at = endOfString(bytes, at);
-      isNamed =
-        depth === 1 &&
-        at - first === name.length &&
-        String.fromCharCode(...bytes.subarray(first, at)) === name;
-    } else if ((byte | BRACE_BIT) === OPENING) depth++;
-    else if (depth > 1) depth -= Number((byte | BRACE_BIT) === CLOSING);
-    else if (start > 0 && (byte === COMMA || (byte | BRACE_BIT) === CLOSING)) return [start, at];
-    else if (byte === COLON && isNamed) start = at + 1;
-  }
-  return undefined;
 }
 
 const SPACE = ' \t\n\r';

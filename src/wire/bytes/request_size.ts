@@ -3,6 +3,7 @@
  * would let one request fill the heap.
  */
 import { KvError } from '../../foundation/errors.ts';
+import { BRACE_BIT, CLOSING, COLON, COMMA, endOfString, OPENING, QUOTE } from './json_outline.ts';
 
 /** The limit of operations applies to each of a transaction's comparisons and two branches. */
 const ITEMS_PER_OPERATION = 3;
@@ -15,9 +16,7 @@ const MAX_JSON_DEPTH = 100;
 const MAX_OBJECT_FIELDS = 1_024;
 /** A number with this many digits may not fit in a double. */
 const LONG_NUMBER_DIGITS = 16;
-const [QUOTE, COMMA, COLON, BACKSLASH, LINE_FEED, ZERO, NINE] = [0x22, 0x2c, 0x3a, 0x5c, 0x0a, 0x30, 0x39];
-/** With this bit set, square brackets equal braces. */
-const [BRACE_BIT, OPENING, CLOSING] = [0x20, 0x7b, 0x7d];
+const [LINE_FEED, ZERO, NINE] = [0x0a, 0x30, 0x39];
 
 interface TxnLimits {
   readonly maxTxnOperations: number;
@@ -54,9 +53,8 @@ export function measureJson(bytes: Uint8Array, maxValues: number): boolean {
     const byte = bytes[at]!;
     digits = byte >= ZERO && byte <= NINE ? digits + 1 : 0;
     if (digits === LONG_NUMBER_DIGITS) hasLongNumber = true;
-    if (byte === QUOTE) {
-      for (at++; at < bytes.length && bytes[at] !== QUOTE; at++) if (bytes[at] === BACKSLASH) at++;
-    } else if ((byte | BRACE_BIT) === CLOSING) depth = Math.max(0, depth - 1);
+    if (byte === QUOTE) at = endOfString(bytes, at);
+    else if ((byte | BRACE_BIT) === CLOSING) depth = Math.max(0, depth - 1);
     else if ((byte | BRACE_BIT) === OPENING) {
       if (++depth > MAX_JSON_DEPTH)
         throw new KvError('INVALID_ARGUMENT', `JSON body nesting exceeds ${MAX_JSON_DEPTH} levels`);

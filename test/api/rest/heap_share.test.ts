@@ -5,7 +5,8 @@ import { withHeapShare } from '../../../src/api/rest/routing/heap_share.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { tryParseJson } from '../../../src/foundation/stored_json.ts';
 import { heapLimitBytes } from '../../../src/storage/process_memory.ts';
-import { countJsonParts, isJsonByTokens, spanOfField } from '../../../src/wire/bytes/json_outline.ts';
+import { countJsonParts, isJsonByTokens } from '../../../src/wire/bytes/json_outline.ts';
+import { spanOfField } from '../../../src/wire/bytes/json_scanner.ts';
 import { test } from '../../support/suite.ts';
 
 const USER_BYTES = Math.floor(heapLimitBytes() / 4);
@@ -97,12 +98,13 @@ test('accepts by tokens exactly what JSON.parse accepts', () => {
 test('finds a field of the outermost object when strings and inner objects look like it', () => {
   const found = (text: string): string | undefined => {
     const span = spanOfField(Buffer.from(text), 'p');
-    return span && text.slice(...span);
+    return span && Buffer.from(text).toString('utf8', ...span);
   };
   for (const p of [1, 'p', '",}\\', { p: [1, { q: '}' }], r: 2 }, []])
-    for (const object of [{ p }, { a: { p: 0 }, b: 'p', c: '"p":', p, d: 1 }])
+    for (const object of [{ p }, { a: { p: 0 }, b: 'p', é: '€', c: '"p":', p, d: 1 }])
       assert.is(found(JSON.stringify(object)), JSON.stringify(p));
-  for (const text of ['', '["p",1]', '{"a":{"p":1}}', '{"p":[1', '{"p":"']) assert.is(found(text), undefined);
+  for (const text of ['', '["p",1]', '[{"p":1}]', '{"a":{"p":1}}', '{"p":[1', '{"p":"'])
+    assert.is(found(text), undefined);
   assert.is(countJsonParts(Buffer.from('{"a":[1,"{,\\":"]}')), 4);
 });
 

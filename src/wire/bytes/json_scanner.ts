@@ -1,8 +1,9 @@
 /** Finds where the values of JSON text begin and end, without checking or parsing them. */
+import { bufferOf } from '../../foundation/byte_views.ts';
+import { BACKSLASH, BRACE_BIT, CLOSING, COMMA, countJsonParts, OPENING, QUOTE } from './json_outline.ts';
 
-const [QUOTE, COMMA, BACKSLASH] = [0x22, 0x2c, 0x5c];
-const opens = (code: number): boolean => code === 0x7b || code === 0x5b;
-const closes = (code: number): boolean => code === 0x7d || code === 0x5d;
+const opens = (code: number): boolean => (code | BRACE_BIT) === OPENING;
+const closes = (code: number): boolean => (code | BRACE_BIT) === CLOSING;
 const isSpace = (code: number): boolean => code === 0x20 || code === 0x0a || code === 0x0d || code === 0x09;
 
 export function skipSpace(text: string, from: number): number {
@@ -39,25 +40,19 @@ export function valueEnd(text: string, start: number): number {
 }
 
 /** Counts the items and fields of a value at all depths, which decide the memory that parsing it takes. */
-export function itemsIn(value: string): number {
-  let count = 0;
-  for (let at = 0; at >= 0 && at < value.length; ) {
-    const code = value.charCodeAt(at);
-    if (code === COMMA || opens(code)) count++;
-    at = code === QUOTE ? stringEnd(value, at) : at + 1;
-  }
-  return count;
-}
+export const itemsIn = (value: string): number => countJsonParts(Buffer.from(value), false);
 
 /** Yields the source of each field's name and value, as far as the object's text has them whole. */
-export function* fieldsOf(object: string): Generator<readonly [name: string, value: string]> {
+export function* fieldsOf(
+  object: string,
+): Generator<readonly [name: string, value: string, valueAt: number]> {
   for (let at = skipSpace(object, object.indexOf('{') + 1); object.charCodeAt(at) === QUOTE; ) {
     const nameEnd = stringEnd(object, at);
     if (nameEnd < 0) return;
     const start = skipSpace(object, skipSpace(object, nameEnd) + 1);
     const end = valueEnd(object, start);
     if (end < 0) return;
-    yield [object.slice(at, nameEnd), object.slice(start, end)];
+    yield [object.slice(at, nameEnd), object.slice(start, end), start];
     const after = skipSpace(object, end);
     if (object.charCodeAt(after) !== COMMA) return;
     at = skipSpace(object, after + 1);
@@ -69,4 +64,14 @@ export function sourceOf(object: string, name: string): string {
   let source = '';
   for (const [one, value] of fieldsOf(object)) if (JSON.parse(one) === name) source = value;
   return source;
+}
+
+/** Finds the value of a field of the outermost object. REQUIRES: the name is ASCII, and needs no escapes. */
+export function spanOfField(bytes: Uint8Array, name: string): [start: number, end: number] | undefined {
+  // In Latin-1, the offsets in the text are those of the bytes.
+  const text = bufferOf(bytes).toString('latin1');
+  if (text[skipSpace(text, 0)] !== '{') return undefined;
+  const quoted = `"${name}"`;
+  for (const [one, value, start] of fieldsOf(text)) if (one === quoted) return [start, start + value.length];
+  return undefined;
 }
