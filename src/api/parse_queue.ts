@@ -8,8 +8,8 @@
  * - A request whose client has gone leaves the queue at once, because no budget counts its body any more.
  */
 
-import { LONG_STEP_MS, pauseIfLong } from '../foundation/long_step.ts';
 import type { Ports, Timers } from '../foundation/ports.ts';
+import { nextTurn, pauseIfLong } from '../foundation/turns.ts';
 import { clientGoneError } from './lazy_signal.ts';
 
 interface Steps<Decoded, Result> {
@@ -42,8 +42,9 @@ export function parseInTurn<Decoded, Result>(
       let startedMs = clock.monotonicMs();
       try {
         const decoded = steps.decode();
-        if (clock.monotonicMs() - startedMs >= LONG_STEP_MS) {
-          await pauseIfLong(ports, startedMs);
+        const pause = pauseIfLong(ports, startedMs);
+        if (pause !== undefined) {
+          await pause;
           startedMs = clock.monotonicMs();
         }
         // If the client disconnected during the pause, the abort handler has rejected the promise.
@@ -52,7 +53,7 @@ export function parseInTurn<Decoded, Result>(
         reject(error);
       }
       steps = undefined;
-      await new Promise<void>((resolve) => timers.afterIo(resolve));
+      await nextTurn(timers);
       await pauseIfLong(ports, startedMs);
     };
     queueEnds.set(timers, (queueEnds.get(timers) ?? Promise.resolve()).then(run));

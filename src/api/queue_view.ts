@@ -13,7 +13,7 @@ import type { Channel } from '../client/types/channel.ts';
 import { bufferOf } from '../foundation/byte_views.ts';
 import { invalidArgument, shortened } from '../foundation/errors.ts';
 import { copyWithValue, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
-import type { TurnShare } from '../foundation/turn_share.ts';
+import type { TurnShare } from '../foundation/turns.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { spanOfField } from '../wire/bytes/json_scanner.ts';
 import { fitsSection, MAX_STATE_BYTES } from '../wire/queue/record_sizes.ts';

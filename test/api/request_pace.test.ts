@@ -1,6 +1,7 @@
 /** Tests how many requests a connection may start in a turn of the event loop. */
 import * as assert from 'uvu/assert';
 import { RequestPace } from '../../src/api/request_pace.ts';
+import { nextTurn } from '../../src/foundation/turns.ts';
 import { test } from '../support/suite.ts';
 import { TestTime } from '../support/test_time.ts';
 
@@ -35,7 +36,7 @@ test('never splits the batches of a client that sends a part of the allowance in
     for (; count < 100 && !pace.isSpent; count++) pace.spend();
     counts.push(count);
     time.nowMs += 8;
-    await new Promise<void>((resolve) => ports.timers.afterIo(resolve));
+    await nextTurn(ports.timers);
   }
   assert.equal(counts, [32, 64, ...Array(38).fill(100)]);
 });

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
-import { TurnShare } from '../../src/foundation/turn_share.ts';
+import { TurnShare } from '../../src/foundation/turns.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';

@@ -21,6 +21,7 @@ import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import { below } from '../../foundation/tuple_layout.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
 import type { Declaration } from './indexes.ts';
 import { bytesOf, CollectionKeys, type KeyRange, type RecordId } from './keys.ts';
@@ -229,7 +230,7 @@ export class CollectionContext {
         if (!batchSize.halveFor(error, size, ['CONFLICT', ...halvesOn])) throw error;
       }
       // An embedded store answers within the call, and would leave no time for other work.
-      if (!this.core.isRemote) await new Promise<void>((resolve) => timers.afterIo(resolve));
+      if (!this.core.isRemote) await nextTurn(timers);
     }
   }
 

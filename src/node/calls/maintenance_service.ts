@@ -7,6 +7,7 @@
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { Alarm, AlarmCommand, CommandResult } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -190,7 +191,7 @@ export class MaintenanceService {
           );
         at += chunk.length;
         yield chunk;
-        await new Promise<void>((resolve) => timers.afterIo(resolve));
+        await nextTurn(timers);
       }
     } finally {
       claim.release();

@@ -8,6 +8,7 @@
 import { refusalError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import { keyAfter } from '../../foundation/record.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { CommandResult, QuotaLimits } from '../../kv/model/command.ts';
 import { prefixEnd } from '../../kv/model/keyspace.ts';
 import { type QuotaState, quotaBytes } from '../../kv/quotas.ts';
@@ -150,7 +151,7 @@ export class QuotaCounter {
       const last = page.records.at(-1);
       if (!page.more || last === undefined) break;
       start = keyAfter(last.key);
-      await new Promise<void>((resolve) => timers.afterIo(resolve));
+      await nextTurn(timers);
     }
     if (isLeader()) await propose(encodeCommand({ type: 'quotaCounted', prefix, revision, bytes, keys }));
   }

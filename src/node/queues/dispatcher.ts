@@ -14,6 +14,7 @@ import { BatchSize } from '../../foundation/batch_size.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { LinkedMap } from '../../foundation/linked_map.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { WatchHandle } from '../../service/service.ts';
@@ -243,7 +244,7 @@ export class Dispatcher {
     let isPaused = false;
     while (this.#hasWork) {
       // Gathers the calls of this turn, and keeps an embedded worker from starving the event loop.
-      await new Promise<void>((resolve) => timers.afterIo(resolve));
+      await nextTurn(timers);
       const calls = this.#takeCalls();
       try {
         if (calls.length > 0) isPaused = await this.#step(calls);

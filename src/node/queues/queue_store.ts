@@ -8,6 +8,7 @@ import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { keyAfter, type StoredRecord } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { Compare, OperationResult, TxnOp } from '../../kv/model/command.ts';
 import { maxTxnBytes } from '../../wire/commands/operation_codec.ts';
 import {
@@ -184,7 +185,7 @@ export class QueueStore {
   }
 
   async #yield(): Promise<void> {
-    await new Promise<void>((resolve) => this.#replicator.timers.afterIo(resolve));
+    await nextTurn(this.#replicator.timers);
     this.#replicator.checkOpen();
   }
 

@@ -13,6 +13,7 @@
 import { isCorruptionError } from '../../foundation/errors.ts';
 import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
 import type { Clock, Timers } from '../../foundation/ports.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { ApplyContext, Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
@@ -256,7 +257,7 @@ export class Applier {
         const nowMs = clock.monotonicMs();
         if (startedMs === 0) startedMs = nowMs;
         else if (nowMs - startedMs > SLICE_MS) {
-          return this.#waitFor(new Promise((resolve) => timers.afterIo(resolve)));
+          return this.#waitFor(nextTurn(timers));
         }
       }
     }

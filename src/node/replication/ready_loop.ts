@@ -15,6 +15,7 @@ import type { Transport } from '../../../transports/transport.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import { elapsedMs, type Moment, momentOf } from '../../foundation/moment.ts';
 import type { Clock, TimerHandle, Timers } from '../../foundation/ports.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import { wasRemoved } from '../../raft/configuration.ts';
@@ -210,7 +211,7 @@ export class ReadyLoop {
   yieldIfNeeded(): Promise<void> | undefined {
     if (this.#options.batching === 'io' || this.#reads++ < READS_BETWEEN_IO) return undefined;
     this.#reads = 0;
-    return new Promise((resolve) => this.#options.timers.afterIo(resolve));
+    return nextTurn(this.#options.timers);
   }
 
   tick(): void {

@@ -17,6 +17,7 @@
 import { corruptFile, hasCode, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { sleep } from '../../foundation/sleep.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { NodeId, SnapshotChunk } from '../../raft/types.ts';
 import { IncomingSnapshot, type SnapshotKey } from '../../storage/snapshot/incoming_snapshot.ts';
 import { OFFER_BYTES } from '../../storage/snapshot/outgoing_snapshot.ts';
@@ -271,7 +272,7 @@ export class SnapshotInstaller {
     for (;;) {
       this.#beginSwitchover();
       // Entries that Raft has accepted reach the log in the next turn.
-      await new Promise<void>((resolve) => timers.afterIo(resolve));
+      await nextTurn(timers);
       incoming.throwIfAborted();
       if (raft.commitIndex >= index || (log.term(index) !== term && raft.role !== 'leader')) return;
       this.#endSwitchover();

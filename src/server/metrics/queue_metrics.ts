@@ -15,7 +15,7 @@ import { createStore } from '../../client/store.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Metrics } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import { TurnShare } from '../../foundation/turn_share.ts';
+import { TurnShare } from '../../foundation/turns.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import type { QueueActivity } from '../../node/queues/activity.ts';
 

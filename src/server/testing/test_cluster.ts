@@ -20,6 +20,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import { canServeReads } from '../probes.ts';
 import type { TestCluster, TestClusterOptions, TestConnectOptions } from './cluster_types.ts';
@@ -177,7 +178,7 @@ class Cluster implements TestCluster {
     this.#members.clear();
     await Promise.all([...closed, ...stopped]);
     // The streams take one more turn to close.
-    await new Promise<void>((resolve) => this.#ports.timers.afterIo(resolve));
+    await nextTurn(this.#ports.timers);
   }
 
   #named(ids: readonly number[]): TestNode[] {

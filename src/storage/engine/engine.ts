@@ -27,6 +27,7 @@ import {
 } from '../../foundation/record.ts';
 import type { StorageConfig } from '../../foundation/settings/config.ts';
 import { sleep } from '../../foundation/sleep.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { Memtable, MemtablePool } from '../memtable/memtable.ts';
 import type { MemtablePublisher } from '../threads/memtable_publisher.ts';
 import { type ReclaimOptions, type Tree, type TreeSnapshot, VERSION_OVERHEAD_BYTES } from '../tree.ts';
@@ -306,9 +307,7 @@ export class StorageEngine implements Engine {
     const mayPeek = request.meter === undefined || request.meter.isForMemory === true;
     const merge = new ScanMerge(request, this.#dead, mayPeek);
     return this.#scan(merge, (round) =>
-      merge.takeYield()
-        ? new Promise<void>((resolve) => this.#timers.afterIo(resolve)).then(() => this.#scanTree(round))
-        : this.#scanTree(round),
+      merge.takeYield() ? nextTurn(this.#timers).then(() => this.#scanTree(round)) : this.#scanTree(round),
     );
   }
 

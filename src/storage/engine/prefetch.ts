@@ -34,6 +34,7 @@ import {
   type StoredRecord,
   valueLengthOf,
 } from '../../foundation/record.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import type { Tree } from '../tree.ts';
 import type { Layers } from './engine_layers.ts';
 import type { Engine, IndexRange, KeyVersion, LoadRange, LoadRequest } from './engine_port.ts';
@@ -438,9 +439,7 @@ function yielding(source: Scanner, timers: Timers, nextLimit: () => number): Sca
     scan: (request) =>
       pages++ === 0
         ? source.scan(request)
-        : new Promise<void>((resolve) => timers.afterIo(resolve)).then(() =>
-            source.scan({ ...request, limit: nextLimit() }),
-          ),
+        : nextTurn(timers).then(() => source.scan({ ...request, limit: nextLimit() })),
   };
 }
 

@@ -7,6 +7,7 @@
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { compareKeys, liveRecord, type StoredRecord, valueLengthOf } from '../../foundation/record.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import { type Tree, VERSION_OVERHEAD_BYTES } from '../tree.ts';
 import type { CountsFile } from './counts_file.ts';
 import { EarlierHistory, HistoryCounts, type SavedHistory } from './history_counts.ts';
@@ -173,7 +174,7 @@ export class SpaceKeeper {
         newer = record;
       }
       more = page.more;
-      await new Promise<void>((resolve) => this.#ports.timers.afterIo(resolve));
+      await nextTurn(this.#ports.timers);
     }
   }
 }

@@ -21,9 +21,9 @@ import type {
   StoredRecord,
   VersionsRequest,
 } from '../../foundation/record.ts';
+import { TimeSlice } from '../../foundation/turns.ts';
 import type { Disk } from '../disk/disk.ts';
 import { SerialLock } from '../serial_lock.ts';
-import { TimeSlice } from '../time_slice.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
 import { type Generation, GenerationFiles } from './generation.ts';
 import { HashList, hashOf, KeyFilter } from './key_filter.ts';

@@ -12,6 +12,7 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import { type Disk, DiskError } from '../disk/disk.ts';
 import type { ReclaimOptions, SpaceNeed, TreeSpace } from '../tree.ts';
 import {
@@ -261,7 +262,7 @@ export class Compactor implements TreeSpace {
 
   async #run(): Promise<void> {
     // Yield, so that picking does not run in the caller's event loop turn.
-    await new Promise<void>((resolve) => this.#options.ports.timers.afterIo(resolve));
+    await nextTurn(this.#options.ports.timers);
     const { store, pickerOptions, damaged } = this.#options;
     while (this.#pauseCount === 0 && store.failure === undefined && !this.#hasCaughtUpEnough) {
       if (store.levels.values.size > 0 && !(await this.#measureSpace())) break;

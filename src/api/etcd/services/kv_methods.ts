@@ -8,6 +8,7 @@ import { BatchSize } from '../../../foundation/batch_size.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
+import { nextTurn } from '../../../foundation/turns.ts';
 import type { CommandResult, DeleteResult } from '../../../kv/model/command.ts';
 import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
@@ -337,7 +338,7 @@ export class LongRange {
       yield page;
       if (page.rest === undefined) return;
       request = { ...request, ...readAt, ...page.rest, revision: page.revision };
-      await new Promise<void>((resolve) => this.#ports.timers.afterIo(resolve));
+      await nextTurn(this.#ports.timers);
     }
   }
 }
@@ -424,7 +425,7 @@ async function splitRange(
     keys += page.seen;
     remaining = page.rest;
     if (keys >= maxKeys) return [{ key: range.key, end: remaining.key }, remaining];
-    await new Promise<void>((resolve) => ports.timers.afterIo(resolve));
+    await nextTurn(ports.timers);
   }
 }
 

@@ -11,7 +11,6 @@ import * as z from 'zod';
 import { decodeTuple, encodeTuple } from '../../../client/requests/tuples.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { hasCode, invalidArgument } from '../../../foundation/errors.ts';
-import { pauseIfLong } from '../../../foundation/long_step.ts';
 import {
   compareKeys,
   earlierKey,
@@ -20,6 +19,7 @@ import {
   type StoredRecord,
 } from '../../../foundation/record.ts';
 import { sleep } from '../../../foundation/sleep.ts';
+import { pauseIfLong } from '../../../foundation/turns.ts';
 import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { WatchHandle } from '../../../service/service.ts';
 import { storeAs } from '../routing/caller_store.ts';

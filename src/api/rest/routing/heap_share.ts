@@ -12,7 +12,7 @@ import { MARK } from '../../../client/stored_value.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
-import { TurnShare } from '../../../foundation/turn_share.ts';
+import { TurnShare } from '../../../foundation/turns.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { callHeap, heapShareBytes } from '../../../storage/process_memory.ts';
 import { countJsonParts } from '../../../wire/bytes/json_outline.ts';

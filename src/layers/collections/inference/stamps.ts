@@ -5,6 +5,7 @@
  */
 import { typeName } from '../../../client/codecs.ts';
 import type { Ports } from '../../../foundation/ports.ts';
+import { nextTurn } from '../../../foundation/turns.ts';
 import { isAlike, isSame, partAt, partOf, partsOf, patternOf } from '../record_parts.ts';
 import type { Cell } from './cells.ts';
 import { timeOf } from './values.ts';
@@ -57,8 +58,7 @@ export class Stamps {
   async #nextTick(): Promise<void> {
     const { clock, timers } = this.#ports;
     const startMs = clock.wallMs();
-    for (let turns = 0; turns < MAX_TURNS && clock.wallMs() === startMs; turns++)
-      await new Promise<void>((resolve) => timers.afterIo(resolve));
+    for (let turns = 0; turns < MAX_TURNS && clock.wallMs() === startMs; turns++) await nextTurn(timers);
   }
 
   /**

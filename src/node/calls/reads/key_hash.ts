@@ -23,6 +23,7 @@ import {
   keyAfter,
   type StoredRecord,
 } from '../../../foundation/record.ts';
+import { nextTurn } from '../../../foundation/turns.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 
@@ -84,7 +85,7 @@ export async function hashRange(
     // The hash ignores a key's older versions below the compact revision, so skip them unread.
     const modRevision = last.modRevision <= compactRevision ? 1 : last.modRevision;
     after = { key: new Uint8Array(last.key), modRevision };
-    await new Promise<void>((resolve) => timers.afterIo(resolve));
+    await nextTurn(timers);
   }
 }
 

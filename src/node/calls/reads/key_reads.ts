@@ -14,7 +14,7 @@ import {
   type ScanPage,
   type StoredRecord,
 } from '../../../foundation/record.ts';
-import { TurnShare } from '../../../foundation/turn_share.ts';
+import { TurnShare } from '../../../foundation/turns.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import type {

@@ -13,6 +13,7 @@ import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../../foundation/record.ts';
 import { Slab, VALUE_SLAB_BYTES } from '../../../foundation/slab.ts';
+import { nextTurn } from '../../../foundation/turns.ts';
 import { recordBytes } from '../../../kv/model/limits.ts';
 import {
   isCounted,
@@ -24,7 +25,6 @@ import {
 import type { Bounds, RangeCounts } from '../../../kv/ranges/range_counts.ts';
 import type { CallOptions, ResponseMemory, ResponseReservation, Service } from '../../../service/service.ts';
 import { heapShareBytes } from '../../../storage/process_memory.ts';
-import { TimeSlice } from '../../../storage/time_slice.ts';
 import type {
   RangePageRequest,
   RangePageResponse,
@@ -193,7 +193,6 @@ export class RangeReads {
     deadlineMs: number,
     hold: ResponseReservation | undefined,
   ): Promise<number | MemoryWait> {
-    let slice: TimeSlice | undefined;
     const reverse = scansReverse(request);
     const fullScan = needsFullScan(request);
     // A read of the latest state reports the scanned revision, so that a watch started from it misses
@@ -247,8 +246,7 @@ export class RangeReads {
       [level, revision, minRevision, atTimeMs] = ['eventual', shown, 0, undefined];
       if (reverse) to = lastKey;
       else from = keyAfter(lastKey);
-      slice ??= new TimeSlice(this.#ports);
-      await slice.yieldToIo();
+      await nextTurn(this.#ports.timers);
       if (this.#ports.clock.monotonicMs() > deadlineMs) {
         throw new KvError('TIMEOUT', 'the range read timed out');
       }

@@ -12,6 +12,7 @@ import { asError, isCorruptionError, KvError } from '../../../foundation/errors.
 import type { TimerHandle, Timers } from '../../../foundation/ports.ts';
 import { keyAfter, type ScanPage } from '../../../foundation/record.ts';
 import type { NodeConfig } from '../../../foundation/settings/config.ts';
+import { nextTurn } from '../../../foundation/turns.ts';
 import { MAX_KEY_BYTES } from '../../../kv/model/limits.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import { WatchHistoryCollector } from '../../../kv/watch/watch_history.ts';
@@ -237,8 +238,8 @@ export class Watches {
   /** Resumes one watcher at a time. Two turns pass before each, because answers leave in the first. */
   #resumeLater(id: number): void {
     this.#lastDeferred = this.#lastDeferred.then(async () => {
-      await this.#yieldToIo();
-      await this.#yieldToIo();
+      await nextTurn(this.#options.timers);
+      await nextTurn(this.#options.timers);
       this.#hub.resume(id);
     });
   }
@@ -261,7 +262,7 @@ export class Watches {
 
   async #catchUpAll(): Promise<void> {
     // Yield first, so that `start` returns its handle before any event is delivered.
-    await this.#yieldToIo();
+    await nextTurn(this.#options.timers);
     for (;;) {
       const lagging = this.#hub.lagging();
       if (lagging.length === 0) return;
@@ -329,7 +330,7 @@ export class Watches {
       const isKeyDone = last.modRevision < fromRevision;
       if (isKeyDone) start = keyAfter(last.key);
       after = isKeyDone ? undefined : { key: new Uint8Array(last.key), modRevision: last.modRevision };
-      await this.#yieldToIo();
+      await nextTurn(this.#options.timers);
       if (this.#closed) return;
     }
     await this.#awaitInstall();
@@ -348,10 +349,6 @@ export class Watches {
   async #awaitInstall(): Promise<void> {
     for (let wait = this.#options.pendingInstall(); wait !== undefined; wait = this.#options.pendingInstall())
       await wait;
-  }
-
-  #yieldToIo(): Promise<void> {
-    return new Promise((resolve) => this.#options.timers.afterIo(resolve));
   }
 }
 

@@ -10,9 +10,9 @@
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
+import { TimeSlice } from '../../../foundation/turns.ts';
 import type { Disk } from '../../disk/disk.ts';
 import type { MemoryTail } from '../../memtable/touch_pages.ts';
-import { TimeSlice } from '../../time_slice.ts';
 import type { WasmMemory } from '../../wasm_module.ts';
 import type { TableInfo, TableOptions } from '../format/format.ts';
 import type { KeySpan } from '../format/levels.ts';

@@ -25,6 +25,7 @@ import {
   type VersionsRequest,
   withLength,
 } from '../../../foundation/record.ts';
+import { nextTurn } from '../../../foundation/turns.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import { FLAG_SEPARATED, handleLength, isSeparated } from '../format/handle.ts';
 import { ReadBudget } from '../lookup/block_source.ts';
@@ -275,7 +276,7 @@ export class TableScanner {
     if (this.#closed) throw new KvError('CLOSED', 'cannot read SSTables: the store is closed');
     if (!this.#isWarm()) return input.fillAsync();
     if (scan.budgetBytes <= 0)
-      return new Promise<void>((resolve) => this.#ports.timers.afterIo(resolve)).then(() => {
+      return nextTurn(this.#ports.timers).then(() => {
         scan.budgetBytes = SLICE_BYTES;
         return this.#fill(scan, input);
       });
