@@ -383,6 +383,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'wrong-handle-after-rewrite',
     what: 'The handles of values that a merge has moved name the table that they came from.',
     file: 'table_output.ts',
+    // A shorter run seldom has a merge that moves values.
+    ops: 2_000,
     by: ['directory after a crash'],
     settings: { kinds: ['crash', 'stop'], config: SEPARATING },
     edits: [
@@ -397,7 +399,11 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     what: 'A new segment of the log is written to before its name is synced: a power loss takes it with all that was acknowledged in it.',
     file: 'segment_space.ts',
     by: ['durability', 'directory after a crash'],
-    settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
+    // Removing a segment syncs the directory too, so the log keeps them all.
+    settings: {
+      kinds: ['powerCutAt', 'crash', 'powerCutAfter'],
+      config: { storage: { segmentSizeBytes: 2 ** 16, logRetainBytes: 2 ** 26 } },
+    },
     edits: [
       {
         find: 'await awaitSync(disk.syncDirectory(path)); if (!segment.isRecycled)',
