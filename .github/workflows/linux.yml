@@ -15,7 +15,7 @@ permissions:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     # .ci/run installs Debian 12's packages as root. Tests mount small disks and create network namespaces,
     # and wait for killed processes to be reaped. RocksDB's tests need Node 20, and .ci/run installs Node 26.
     container:

@@ -50,7 +50,7 @@ Without options: the quick files that take under 3 s and need no other program, 
   --record           store the durations of the files that pass in test/support/runner/seconds.json
   --jobs N           processes at a time (2)`;
 const HOW_TO_RUN_THE_REST =
-  'more tests: `npm test -- --all` (about 20 minutes, needs other programs) or `npm test -- --full` (hours)';
+  'more tests: `npm test -- --all` (20 to 40 minutes, needs other programs) or `npm test -- --full` (hours)';
 
 /** The limits only end a file that hangs, so they leave room for a slow and busy machine. */
 const QUICK_LIMIT_MS = 180_000;
