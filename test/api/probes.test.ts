@@ -6,6 +6,7 @@ import * as assert from 'uvu/assert';
 import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';
 import { probePage } from '../../src/api/probes/probe_pages.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { shortageMetrics } from '../../src/service/snapshot_space.ts';
 import { test } from '../support/suite.ts';
 import { SAMPLE_ALARM } from './fake_maintenance.ts';
 import { FakeService } from './fake_service.ts';
@@ -46,6 +47,21 @@ test('reports live but not ready until all startup steps finish', async () => {
   assert.equal(await failingChecks(life, '/readyz'), []);
   for (const path of ['/startupz/unheard_of', '/readyz/startup/more', '/constructor', '/'])
     assert.is(await failingChecks(life, path), undefined, path);
+});
+
+test('names the missing disk space when a start waits for a snapshot that does not fit', async () => {
+  const service = new FakeService();
+  const life = new NodeLifecycle();
+  life.opened(service);
+  const reason = async (path: string): Promise<string> => (await probePage(life, path, QUERY))!.body;
+  assert.match(await reason('/startupz'), 'log_replay failed: replaying the log');
+  const metrics = shortageMetrics({ neededBytes: 26 * 2 ** 20, missingBytes: 9 * 2 ** 20 });
+  const status = { ...service.status(), metrics };
+  service.status = () => status;
+  for (const path of ['/startupz', '/readyz/startup'])
+    assert.match(await reason(path), /failed: node \d+ has no disk space for a snapshot: .* free 9 MiB more/);
+  life.started();
+  assert.equal(await failingChecks(life, '/startupz'), []);
 });
 
 test('liveness fails only on a node failure, not without a leader, on a full disk or at shutdown', async () => {

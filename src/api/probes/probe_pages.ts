@@ -38,7 +38,7 @@ const serializableRead = requireService((service) => readFailure(service, 'event
 const PROBES: Readonly<Record<string, Checks>> = {
   livez: { node_failure: ({ failure }) => failure },
   readyz: {
-    startup: ({ step }) => (step === undefined ? undefined : START_STEPS[step]),
+    startup: ({ step, service }) => (step === undefined ? undefined : describeStep(step, service)),
     shutdown: ({ isStopping }) => (isStopping ? 'the node is shutting down' : undefined),
     data_corruption: requireService(corruptionProblem),
     disk: requireService((service) => {
@@ -72,9 +72,14 @@ export function probePage(
     : reportChecks(lifecycle, `${name}/${one}`, Object.fromEntries(single), query);
 }
 
-function startFailure({ step }: NodeLifecycle, checkedStep: StartStep): string | undefined {
+/** A start that waits for disk space does not end by itself, so the remedy replaces the step's message. */
+function describeStep(step: StartStep, service: Service | undefined): string {
+  return (service && snapshotNotes([service.status()])[0]) ?? START_STEPS[step];
+}
+
+function startFailure({ step, service }: NodeLifecycle, checkedStep: StartStep): string | undefined {
   if (step === undefined || STEPS.indexOf(checkedStep) < STEPS.indexOf(step)) return undefined;
-  return checkedStep === step ? START_STEPS[step] : `waiting for startup step ${step}`;
+  return checkedStep === step ? describeStep(step, service) : `waiting for startup step ${step}`;
 }
 
 /** Checks this node for corruption. An alarm for another node does not make this one unready. */
