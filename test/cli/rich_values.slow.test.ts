@@ -135,6 +135,21 @@ test('keeps the types when exported rows are edited and imported over their reco
   deepStrictEqual([await rows.get('a'), await rows.count('at', AT)], [{ id: 'a', at: AT, n: 8n }, 1]);
 });
 
+test('warns when imported rows take a type from their records', async () => {
+  const rows = collection(server.server.store, 'losses', { codec });
+  await rows.putMany(['a', 'b', 'c'].map((id) => ({ id, value: { id, at: AT } })));
+  const file = join(temporaryDirectory(), 'rows.csv');
+  writeFileSync(file, 'id,at\na,2026-05-01\nb,soon\nc,never\n');
+  const run = (...flags: string[]) =>
+    cli('import', file, '--collection', 'losses', '--key-column', 'id', ...flags);
+  const warning = /records that lose a type: 2; in the record "b", "at" was a date/;
+  assert.not.match((await run()).stderr, 'lose a type');
+  assert.match(JSON.parse((await run('--overwrite', '--dry-run', '--json')).stdout).warning ?? '', warning);
+  const { status, stderr } = await run('--overwrite');
+  assert.match(stderr, warning);
+  assert.equal([status, await rows.get('b')], [0, { id: 'b', at: 'soon' }]);
+});
+
 test('brings back a damaged record byte for byte when a whole export is imported', async () => {
   const { store } = server.server;
   await collection(store, 'kept', { codec, indexes: { at: {} } }).put(1, { at: AT });

@@ -102,7 +102,7 @@ export async function runImport(
     } finally {
       stopListening();
       const [warning, notes, isComplete] = [
-        source.warning?.(),
+        warningOf(writer, source),
         notesOf(writer, source),
         ending === 'complete',
       ];
@@ -211,4 +211,10 @@ function summary(
   const faster = from === undefined && records > 0 ? `; --skip ${records} saves checking those` : '';
   const remedy = `${ending === 'failed' ? 'mend the error below, and then ' : ''}run it again to go on${faster}`;
   return [...lines, `stopped after ${counted(records, 'records')}${dryRun ? '' : `: ${remedy}`}`];
+}
+
+function warningOf({ loader }: RecordWriter, source: RecordSource): string | undefined {
+  const { records, first } = loader.typeLosses;
+  const loss = records > 0 && `records that lose a type: ${records}; ${oneLine(first)}`;
+  return [source.warning?.(), loss].filter(Boolean).join('; ') || undefined;
 }

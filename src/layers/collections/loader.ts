@@ -92,6 +92,8 @@ export class Loader {
   /** The first of the refused records. */
   refusals: { readonly item: Item; readonly error: KvError }[] = [];
   refused = 0;
+  /** How many edited records have a part that lost its type, and the first such loss. */
+  readonly typeLosses = { records: 0, first: '' };
   /** The revision of the last write. */
   revision = 0;
   readonly revisions = new Set<number>();
@@ -199,6 +201,7 @@ export class Loader {
         hintOf: (name) => target.hintOf(id, name),
       };
     });
+    const lossOf: (string | undefined)[] = [];
     const outcomes = await context.plan(tx, (plan, reads) => {
       const indexes = indexesOf(context, reads);
       const results = items.map((item, at): Outcome => {
@@ -210,7 +213,9 @@ export class Loader {
           const before = item.written === 'edit' ? reads.read(nameOf(item.key))?.value : undefined;
           const isChecked =
             !item.written || (before === undefined && changes[at]!.stored?.value !== undefined);
-          const { bytes } = isChecked ? { bytes: item.value } : edited(before, item.value);
+          const edit = isChecked ? undefined : edited(before, item.value);
+          const bytes = edit?.bytes ?? item.value;
+          lossOf[at] = edit?.losses[0] && `in the record ${id.json}, ${edit.losses[0]}`;
           if (bytes !== changes[at]!.stored?.bytes)
             changes[at] = { ...changes[at]!, stored: storedOf(bytes) };
         } catch (error) {
@@ -245,7 +250,12 @@ export class Loader {
       if (this.#isDryRun) plan.reset();
       return results;
     });
-    return () => outcomes;
+    return () => {
+      for (const [at, loss] of lossOf.entries())
+        if (loss && outcomes[at] === 'written' && this.typeLosses.records++ === 0)
+          this.typeLosses.first = loss;
+      return outcomes;
+    };
   }
 
   async #others(target: Target, tx: Tx, items: readonly Item[]): Promise<(revision: number) => Outcome[]> {
