@@ -25,6 +25,10 @@ export interface ValueRule {
   /** The allowed values, for error messages. */
   readonly allowed: string;
   accepts(value: unknown): boolean;
+  /** The call gets undefined in place of null. */
+  readonly dropsNull?: boolean;
+  /** Earlier releases lack the option and ignore names that resemble it, so those are no misspellings. */
+  readonly isLateAddition?: boolean;
   /** Returns what to use, with a warning, for a value that is not accepted. Undefined is the default. */
   repair?(value: unknown): unknown;
 }
@@ -152,7 +156,8 @@ export class KnownOptions<T extends object = object> {
       const meant = synonyms.words.find((word) => this.#rules.has(word));
       found = { shown, topic: synonyms.topic, meant, remedy: synonyms.remedy };
     } else {
-      const meant = name.length < MIN_MISSPELLED_LENGTH ? undefined : findSimilarWord(shown, this.names);
+      const words = this.names.filter((_, at) => !this.#ruleList[at]!.isLateAddition);
+      const meant = name.length < MIN_MISSPELLED_LENGTH ? undefined : findSimilarWord(shown, words);
       found = { shown, topic: synonymsOf(meant ?? '')?.topic, meant, remedy: undefined };
     }
     if (this.#unknownNames === undefined || this.#unknownNames.size >= MAX_REMEMBERED_NAMES)
@@ -190,7 +195,7 @@ export class KnownOptions<T extends object = object> {
       let at = 0;
       while (at < names.length && names[at] !== name) at++;
       const rule = this.#ruleList[at];
-      if (rule === undefined || (rule !== ANY && !isAllowed(rule, (options as Fields)[name]))) return false;
+      if (rule === undefined || (rule !== ANY && !isUsable(rule, (options as Fields)[name]))) return false;
       count++;
     }
     return count === Object.getOwnPropertyNames(options).length;
@@ -221,6 +226,7 @@ export class KnownOptions<T extends object = object> {
   }
 
   #allowedValue(name: string, rule: ValueRule, value: unknown, strict: boolean | undefined): unknown {
+    if (value === null && rule.dropsNull) return undefined;
     if (isAllowed(rule, value)) return value;
     const problem = `${name} of ${this.#call} is ${describe(value)}, allowed: ${rule.allowed}`;
     const repaired = strict || rule.repair === undefined ? value : rule.repair(value);
@@ -284,6 +290,9 @@ export function withDeferredError<T>(open: () => AsyncIterable<T>): AsyncIterabl
 const NOT_OPTIONS = [AbortSignal, Date, RegExp, Promise, URL, ArrayBuffer];
 
 const isAllowed = (rule: ValueRule, value: unknown): boolean => value === undefined || rule.accepts(value);
+
+const isUsable = (rule: ValueRule, value: unknown): boolean =>
+  !(value === null && rule.dropsNull) && isAllowed(rule, value);
 
 /** Also recognizes the `Object.prototype` of another realm, as in a test runner's sandbox. */
 const isRootPrototype = (owner: object | null): boolean =>

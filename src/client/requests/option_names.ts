@@ -68,6 +68,7 @@ const numberIn = (value: unknown): number | undefined =>
 /** Takes a negative number, too: callers pass the time left until a deadline, and get one attempt. */
 export const TIMEOUT: ValueRule = {
   ...rule('milliseconds', (value) => typeof value === 'number' && !Number.isNaN(value)),
+  dropsNull: true,
   repair: numberIn,
 };
 /** No connection can be made in no time. */
@@ -82,6 +83,7 @@ export const wholeFrom = (min: number): ValueRule => ({
 });
 export const SIGNAL: ValueRule = {
   ...objectWith('an AbortSignal', 'aborted'),
+  dropsNull: true,
   // Takes the signal of an AbortController.
   repair: (value) => propertyOf(value, 'signal'),
 };
@@ -331,7 +333,8 @@ export const MAINTENANCE_CALLS: Readonly<Record<keyof StoreMaintenance, Signatur
   compact: [_, new KnownOptions('compact', { physical: FLAG, ...CALL }, ['effect'])],
   reclaim: [
     new KnownOptions<ReclaimOptions>('reclaim', {
-      keepHistory: FLAG,
+      // An empty value must not pass for the default, which cannot be undone.
+      keepHistory: { allowed: 'true, false', accepts: (value) => typeof value === 'boolean' },
       onProgress: rule('a function', (value) => typeof value === 'function'),
       ...CALL,
     }),

@@ -89,7 +89,11 @@ export const wholeRulesOf = ({
 export const OPTIONS = {
   queue: new KnownOptions<QueueOptions>('queue', { ...RULES, codec: LAYER_CODEC }),
   setRules: new KnownOptions<QueueRules>('setRules', RULES),
-  enqueue: new KnownOptions<EnqueueOptions & CallOptions>('enqueue', { ...JOB, ...CALL }),
+  enqueue: new KnownOptions<EnqueueOptions & CallOptions>('enqueue', {
+    ...JOB,
+    signal: { ...CALL.signal, isLateAddition: true },
+    timeoutMs: { ...CALL.timeoutMs, isLateAddition: true },
+  }),
   enqueueInTransaction: new KnownOptions<EnqueueOptions>('enqueue', JOB),
   allJobs: new KnownOptions<CallOptions>('enqueueMany', CALL),
   enqueueMany: new KnownOptions<JobToEnqueue<unknown>>('a job of enqueueMany', { payload: ANY, ...JOB }),
