@@ -1,7 +1,7 @@
 /** The state that a store shares with its views for other codecs: channel, limits and last seen revision. */
 
 import { KvError } from '../foundation/errors.ts';
-import type { Ports, Timers } from '../foundation/ports.ts';
+import type { Ports } from '../foundation/ports.ts';
 import type { MaybePromise } from '../foundation/record.ts';
 import { PutMemory } from '../foundation/slab.ts';
 import type { Command, CommandResult, TxnCommand, WriteCommand } from '../kv/model/command.ts';
@@ -40,8 +40,6 @@ const DEFAULT_TIMEOUT_MS = 5_000;
 export interface StoreOptions extends SessionOptions {
   readonly channel: Channel;
   readonly limits: StoreLimits;
-  /** Timers that a test's fake ones do not stop. They end a deadlock between calls. */
-  readonly realTimers?: Pick<Timers, 'after'>;
   /** Called by `close` in place of the channel's `close`, which it must call. */
   readonly close?: () => Promise<void>;
 }
@@ -112,7 +110,7 @@ export class StoreCore implements ReadSource {
     this.isRemote = options.channel.needsSession;
     this.limits = options.limits;
     this.ports = options.ports;
-    this.order = new WriteOrder(options.ports, options.timeoutMs ?? DEFAULT_TIMEOUT_MS, options.realTimers);
+    this.order = new WriteOrder(options.ports, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
     this.closeChannel = options.close ?? (() => this.channel.close());
   }
 

@@ -18,7 +18,7 @@ import { createStore } from '../client/store.ts';
 import type { Channel } from '../client/types/channel.ts';
 import type { AnyKey, ReadCallOptions, Store } from '../client/types/store_types.ts';
 import { closeOnExit, keepProcessAlive } from '../foundation/close_on_exit.ts';
-import type { Clock, TimerHandle } from '../foundation/ports.ts';
+import type { Clock } from '../foundation/ports.ts';
 import { realPorts, unrefPorts } from '../foundation/real_ports.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../kv/model/keyspace.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
@@ -46,16 +46,6 @@ export interface StoreParts {
   readonly clock?: Clock | undefined;
 }
 
-/** The fake timers of test frameworks replace `setTimeout`, but not the scheduler. */
-function afterRealTime(delayMs: number, run: () => void): TimerHandle {
-  const { scheduler } = process.getBuiltinModule('node:timers/promises');
-  const controller = new AbortController();
-  const { signal } = controller;
-  const end = (): void => void (signal.aborted || run());
-  scheduler.wait(delayMs, { signal }).then(end, end);
-  return { cancel: () => controller.abort() };
-}
-
 export function storeView(settings: OpenSettings, parts: StoreParts): AnyStore {
   const { config, withKeyForm } = settings;
   const { codec, strict, tracer } = settings.options;
@@ -69,7 +59,6 @@ export function storeView(settings: OpenSettings, parts: StoreParts): AnyStore {
     channel: tracedChannel(channel, tracer),
     limits: { ...config.limits, strict },
     ports,
-    realTimers: { after: afterRealTime },
     maxSessionResults: config.limits.maxSessionResults,
     close: () => {
       unregister();

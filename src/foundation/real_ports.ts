@@ -1,7 +1,7 @@
 /** The production implementation of `Ports`: the system clock, Node.js timers and real randomness. */
 
 import { performance } from 'node:perf_hooks';
-import type { Ports } from './ports.ts';
+import type { Ports, TimerHandle } from './ports.ts';
 import { MAX_TIMER_MS } from './ports.ts';
 
 const resolvedPromise = Promise.resolve();
@@ -25,6 +25,17 @@ export function unrefPorts(): Ports {
   return { ...ports, timers: { ...ports.timers, afterIo }, background: true };
 }
 
+/** Test frameworks replace `setTimeout`, and node:test `scheduler.wait` too, but not on its prototype. */
+function afterRealTime(delayMs: number, run: () => void): TimerHandle {
+  const { scheduler } = process.getBuiltinModule('node:timers/promises');
+  const { wait = scheduler.wait }: Partial<typeof scheduler> = Object.getPrototypeOf(scheduler);
+  const controller = new AbortController();
+  const { signal } = controller;
+  const end = (): void => void (signal.aborted || run());
+  wait.call(scheduler, delayMs, { signal }).then(end, end);
+  return { cancel: () => controller.abort() };
+}
+
 function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): Ports {
   // Periodic work outlives a test's fake timers, so it stays with the timers that are in force now.
   const { setInterval, clearInterval } = globalThis;
@@ -36,6 +47,7 @@ function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): P
         const timer = configureTimer(setTimeout(run, Math.max(0, Math.min(delayMs, MAX_TIMER_MS))));
         return { cancel: () => clearTimeout(timer) };
       },
+      afterRealTime,
       every(intervalMs, run) {
         const timer = configureTimer(setInterval(run, intervalMs));
         return { cancel: () => clearInterval(timer) };

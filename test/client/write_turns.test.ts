@@ -19,7 +19,8 @@ function setUp() {
     return { cancel: () => void timers.delete(run) };
   };
   const clock = { wallMs: () => time.nowMs, monotonicMs: () => time.nowMs };
-  const order = new WriteOrder({ ...realPorts(), clock }, 5_000, { after });
+  const holdTimers = { ...realPorts().timers, afterRealTime: after };
+  const order = new WriteOrder({ ...realPorts(), clock, timers: holdTimers }, 5_000);
   let release = (): void => undefined;
   const gate = new Promise<void>((resolve) => (release = resolve));
   const update = (key: string, change: () => Promise<unknown>) =>

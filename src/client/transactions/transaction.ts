@@ -97,6 +97,7 @@ export function runUpdate<In, Out, K, V extends In | undefined>(
   const stored = storedKeyOf(key, limits);
   checkChange(change);
   let unseen = order.lastPlainWrite;
+  const wasSeen = unseen && order.hasEnded(unseen);
   return order.run({ keys: [nameOf(stored)] }, options, (left, turn) => {
     const work = async (attempt: Attempt): Promise<V> => {
       const tx = new BufferedTransaction(attempt, { core, form, limits: core.limits });
@@ -104,7 +105,7 @@ export function runUpdate<In, Out, K, V extends In | undefined>(
         return await tx.update(userKey(stored), (old) => order.callOut(turn, () => change(old)), { ttlMs });
       } finally {
         // The read may have passed an earlier put, and without a commit nothing would compare it.
-        if (unseen !== undefined && attempt.writes.size === 0) {
+        if (unseen !== undefined && attempt.writes.size === 0 && !(await wasSeen)) {
           await withSignalAndTimeout(left, false, core.ports.timers, () => order.afterPlainWrites(unseen));
           unseen = undefined;
           attempt.isOutdated ||= (await attempt.changedKeys()).length > 0;

@@ -91,10 +91,12 @@ export class WriteOrder {
   #followsUntilMs = 0;
   #onDrained: (() => void) | undefined;
 
-  constructor(ports: Ports, defaultTimeoutMs: number, holdTimers: Pick<Timers, 'after'> = ports.timers) {
+  constructor(ports: Ports, defaultTimeoutMs: number) {
     this.#ports = ports;
     this.#defaultTimeoutMs = defaultTimeoutMs;
-    this.#holdTimers = holdTimers;
+    // These end a deadlock between calls, so they must run under fake timers too.
+    const { afterRealTime } = ports.timers;
+    this.#holdTimers = afterRealTime === undefined ? ports.timers : { after: afterRealTime };
   }
 
   /** The number of entries that it keeps. */
@@ -151,6 +153,14 @@ export class WriteOrder {
   async afterPlainWrites(last = this.lastPlainWrite): Promise<void> {
     await Promise.allSettled([last]);
     if (this.lastPlainWrite === last) this.lastPlainWrite = undefined;
+  }
+
+  /** Resolves to whether the plain write had already ended at this call. */
+  async hasEnded(write: Promise<unknown>): Promise<boolean> {
+    // The write's caller gets its error.
+    const hasEnded = (await Promise.race([write, NONE]).catch(() => undefined)) !== NONE;
+    if (hasEnded && this.lastPlainWrite === write) this.lastPlainWrite = undefined;
+    return hasEnded;
   }
 
   /** Calls a function of the application, which may make calls that wait for this turn. */
