@@ -14,7 +14,7 @@ import { invalidArgument } from '../../foundation/errors.ts';
 import { hasProperty, propertyOf } from '../../foundation/is_object.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { type CollectionContext, evenIfFull, FULL, type Tx } from './context.ts';
-import { KeptArgument } from './kept_argument.ts';
+import { KeptArguments } from './kept_argument.ts';
 import { RecordId } from './keys.ts';
 import type { Change } from './rules.ts';
 import { stoppedAt } from './stopped_at.ts';
@@ -55,7 +55,7 @@ export async function writeMany<Item>(
   if (!LISTS.includes(typeName(items))) return writeBatches(context, items, call, undefined);
   const list = [...(items as Iterable<Item>)];
   if (list.some(isPromised)) return writeBatches(context, list, call, undefined);
-  const kept = list.map((item) => new KeptArgument(item));
+  const kept = new KeptArguments(list);
   const ids: RecordId[] = [];
   try {
     for (const item of list) ids.push(RecordId.checked(call.idOf(item)));
@@ -66,15 +66,11 @@ export async function writeMany<Item>(
   try {
     return await context.core.order.run(context.scopeOf(joined, ids), options, (left, turn) => {
       hasStarted = true;
-      return writeBatches(context, valuesOf(kept), call, { turn, left });
+      return writeBatches(context, kept, call, { turn, left });
     });
   } catch (error) {
     throw hasStarted ? error : stoppedAt(error, name, ids[0], 0);
   }
-}
-
-function* valuesOf<Item>(kept: readonly KeptArgument<Item>[]): Generator<Item> {
-  for (const { value } of kept) yield value;
 }
 
 /** @param held The turn on all ids, and the options that its wait has left for the first batch. */

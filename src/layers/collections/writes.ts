@@ -16,7 +16,7 @@ import { isObject } from '../../foundation/is_object.ts';
 import { compareKeys, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import { type CollectionContext, evenIfFull, type Tx } from './context.ts';
 import type { IndexBuilder } from './index_builder.ts';
-import { KeptArgument } from './kept_argument.ts';
+import { KeptArguments } from './kept_argument.ts';
 import { bytesOf, type RecordId } from './keys.ts';
 import { type Items, writeMany } from './many.ts';
 import { readRecords } from './matches.ts';
@@ -81,8 +81,8 @@ export class Writes {
     const output = this.#validator.output(value);
     if (!(output instanceof Promise)) return output;
     const settled = Promise.allSettled([output]);
-    const kept = new KeptArgument(value);
-    return settled.then(() => (Object.is(kept.value, value) ? output : this.#validator.output(kept.value)));
+    const kept = new KeptArguments([value]);
+    return settled.then(() => (Object.is(kept.at(0), value) ? output : this.#validator.output(kept.at(0))));
   }
 
   #put(joined: Tx | undefined, change: Change, options: Condition & CallOptions): Promise<unknown> {
