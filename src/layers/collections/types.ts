@@ -172,6 +172,8 @@ export interface CollectionCalls<
     ids: Many<IdArgument<RecordId> | { readonly id: IdArgument<RecordId>; readonly value: unknown }>,
     options?: Call,
   ): Promise<{ readonly deleted: number }>;
+  /** The form with ids only, which `Parameters` and typed mocks see. */
+  deleteMany(ids: Many<IdArgument<RecordId>>, options?: Call): Promise<{ readonly deleted: number }>;
   /** Counts what `find` returns for a value, or `findRange` for bounds. */
   count<Name extends Index, Given = never>(
     index: Name,

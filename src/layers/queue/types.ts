@@ -170,10 +170,8 @@ export interface Queue<T> {
   enqueue(payload: T, options?: EnqueueOptions & CallOptions): Promise<string>;
   /** Like `enqueue`, and tells what became of the job if its id was taken. */
   add(payload: T, options?: EnqueueOptions & CallOptions): Promise<AddResult>;
-  /** Adds all of the jobs or none, and returns their ids. */
-  enqueueMany(jobs: readonly JobToEnqueue<T>[], options?: CallOptions): Promise<string[]>;
-  /** The form for `batches.map(enqueueMany)`. */
-  enqueueMany(jobs: readonly JobToEnqueue<T>[]): Promise<string[]>;
+  /** Adds all of the jobs or none, and returns their ids. It ignores the index that `map` passes. */
+  enqueueMany(jobs: readonly JobToEnqueue<T>[], options?: CallOptions | PropertyKey): Promise<string[]>;
   in(tx: AnyTransaction): QueueInTransaction<T>;
   /** Claims a job, or returns undefined if there is none within `waitMs`. */
   claim(options?: ClaimOptions): Promise<Job<T> | undefined>;

@@ -11,6 +11,7 @@ const ROOT = fileURLToPath(new URL('../../../../', import.meta.url));
 const HEAD = [
   `import type { AnyStore, KeyEntry, RangeOptions, ScanOptions, Store } from ${JSON.stringify(join(ROOT, 'build/src/client.js'))};`,
   `import { type Collection, collection, type FindRangeOptions, type IndexOptions } from ${JSON.stringify(join(ROOT, 'build/src/layers/collections.js'))};`,
+  `import { type Queue, queue } from ${JSON.stringify(join(ROOT, 'build/src/layers/queue.js'))};`,
   `import { z } from ${JSON.stringify(join(ROOT, 'node_modules/zod/index.js'))};`,
   'declare const store: Store;',
   'interface User { email: string; age: number; home?: { city: string }; lines: { n: number }[]; boss?: User }',
@@ -21,6 +22,10 @@ const HEAD = [
   "const own = { prefix: 'p/', requestId: 7 };",
 ];
 const ACCEPTED = [
+  '(jobs: Queue<User>): Queue<User> => ({ ...jobs, enqueueMany: (...args) => jobs.enqueueMany(...args) });',
+  "[[{ payload: 1 }]].map(queue(store, 'q').enqueueMany);",
+  'async (ids: Parameters<typeof users.deleteMany>[0]) => { for await (const id of ids) users.delete(id); };',
+  '({ ...users, deleteMany: (...args) => users.deleteMany(...args) }) satisfies typeof users;',
   "store.scan('p/', { limit: 1, reverse: true });",
   "store.scan({ key: 'a', sortOrder: 'descend', minModRevision: 1 });",
   'store.scan(own);',
