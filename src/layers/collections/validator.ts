@@ -11,10 +11,11 @@ import type { StoreCore } from '../../client/store_core.ts';
 import { startsAsWrapper } from '../../client/stored_value.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
+import { Warnings } from '../../foundation/warnings.ts';
 import { Inference } from './inference/inference.ts';
-import { isSameButForTimes } from './inference/values.ts';
+import { isSameButForTimes, renewedTimes } from './inference/values.ts';
 import { isSame } from './record_parts.ts';
-import { type Outcome, outputOf, pathOf, type Result, tryRun, validate } from './schema_runs.ts';
+import { type Outcome, outputOf, pathOf, type Result, type Run, tryRun, validate } from './schema_runs.ts';
 import type { SchemaIssue, StandardSchema } from './types.ts';
 import { withUnknownFields } from './unknown_fields.ts';
 
@@ -24,6 +25,7 @@ type Schemas = { readonly [Name in 'schema' | 'stored']: StandardSchema | undefi
 const MAX_SHOWN_ISSUES = 5;
 const NOT_SETTLED =
   'the option stored is the schema itself, which changes its own output: describe the stored form';
+const warnings = new Warnings('KVORUM_NO_STORED_SCHEMA');
 /** Reads JSON too, so a program without the codec can read what another release has written with it. */
 export const RECORD_CODEC = richCodec<unknown>();
 const { decode } = checkedCodec(RECORD_CODEC);
@@ -99,10 +101,25 @@ export class Validator {
     const output = outcome.result.value;
     if (this.#isGivenTwice && !isSameButForTimes(outputOf(await tryRun(outcome.run, output)), output))
       throw this.#violation([{ message: NOT_SETTLED }]);
+    if (this.#isGivenTwice) await this.#warnOfRenewal(outcome.run, old);
     if (isMigration) return output;
     const complete = await withUnknownFields(schema, outcome.run, { stored, input, output });
     if (complete.issues) throw this.#violation(complete.issues, outcome.remedy);
     return complete.value;
+  }
+
+  /** A renewed time is right for an `updatedAt` and wrong for a `createdAt`, so it cannot be refused. */
+  async #warnOfRenewal(run: Run, old: Stored): Promise<void> {
+    const subject = `renewal ${this.#collection}`;
+    if (warnings.isSilent(subject)) return;
+    const [path] = renewedTimes(decodeRecord(old), outputOf(await tryRun(run, decodeRecord(old))));
+    if (path === undefined) return;
+    warnings.warnOnce(
+      subject,
+      `the option stored of the collection ${JSON.stringify(this.#collection)} is the schema itself, which ` +
+        `renews the time in ${path.join('.') || 'the value'} at every update and migrate: to keep that time, ` +
+        'give stored a schema of the records as they are stored',
+    );
   }
 
   /** Returns why a record is not as the schema would store it, if so. */

@@ -309,6 +309,27 @@ test('renews a time stamp when the schema itself is given as stored', async () =
   assert.equal(await rows.set({}), { updatedAt: +NOON + 1 });
 });
 
+test('warns when the schema itself, given as stored, renews a time', async () => {
+  const messages: string[] = [];
+  const note = ({ message }: Error) => message.includes('renews') && messages.push(message);
+  const row = z.object({ n: z.int() });
+  const schemas = {
+    stamped: row.transform(({ n }) => ({ n, at: +NOON + 5 })),
+    derived: row.transform(({ n }) => ({ n, at: +NOON + n })),
+    defaulted: row.extend({ at: z.int().default(Date.now) }),
+  };
+  await new Promise(setImmediate);
+  process.on('warning', note);
+  for (const [name, schema] of Object.entries(schemas)) {
+    await using rows = await holding({ n: 0, at: +NOON, later: 1 }, { schema, stored: schema }, name);
+    for (const n of [1, 2]) await rows.set({ n });
+  }
+  await new Promise(setImmediate);
+  process.off('warning', note);
+  assert.is(messages.length, 1);
+  assert.match(messages[0]!, /"stamped".* renews the time in at /);
+});
+
 test('keeps a caught date when a migration switches a plain union', async () => {
   const date = z.string().transform(toDate);
   const at = date.catch(new Date(0));

@@ -1,6 +1,6 @@
 /** What single values tell about the transform that has made them. */
 import { typeName } from '../../../client/codecs.ts';
-import { isAlike, isSame, partOf, partsOf } from '../record_parts.ts';
+import { isAlike, isSame, type Path, partOf, partsOf } from '../record_parts.ts';
 
 /** The years 2001 to 2286. */
 const FIRST_SECOND = 1e9;
@@ -42,4 +42,10 @@ export function isSameButForTimes(a: unknown, b: unknown): boolean {
     parts.length === partsOf(b as object).length &&
     parts.every(([name, part]) => isSameButForTimes(part, partOf(b, name)))
   );
+}
+
+/** Returns the paths of the times that a pass has moved forward. */
+export function renewedTimes(before: unknown, after: unknown, path: Path = []): Path[] {
+  if (!isAlike(before, after)) return timeOf(after) > timeOf(before) ? [path] : [];
+  return partsOf(before).flatMap(([name, part]) => renewedTimes(part, partOf(after, name), [...path, name]));
 }
