@@ -10,6 +10,8 @@
  * - So that any size is possible, one response per address may exceed that if its connection holds nothing
  *   else, and it either fits the limits or little else is held. Proven readers have priority here, and part
  *   of the share is reserved for them.
+ * - One connection at a time may overdraw all limits by one page of a scan. Up to 0.5.0 those pages never
+ *   waited, so a slow download must not make them time out.
  *
  * Invariants:
  * - Closing a connection releases all its memory.
@@ -70,6 +72,8 @@ export class ResponseBudget {
   #stallTimer: TimerHandle | undefined;
   #admitting = false;
   #lastHadDeadline = false;
+  /** The last connection that overdrew the limits. */
+  #overdrawn: ConnectionBudget | undefined;
 
   constructor({ limitBytes, ports, log }: ResponseBudgetOptions) {
     this.#total = { limitBytes, heldBytes: 0 };
@@ -108,7 +112,9 @@ export class ResponseBudget {
   }
 
   /** @internal */
-  disconnected({ address, share }: ConnectionBudget): void {
+  disconnected(connection: ConnectionBudget): void {
+    const { address, share } = connection;
+    if (this.#overdrawn === connection) this.#overdrawn = undefined;
     share.connections--;
     if (share.connections === 0 && address !== undefined) this.#shares.delete(address);
   }
@@ -161,6 +167,13 @@ export class ResponseBudget {
       otherBytes(all) <= all.limitBytes * SMALL_FRACTION || otherBytes(all) + bytes <= limitBytes;
     const capBytes = connection.isKnownToRead ? share.limitBytes : share.limitBytes * UNPROVEN_FRACTION;
     return fits(share, capBytes) && fits(this.#total, this.#total.limitBytes);
+  }
+
+  /** @internal Grants the overdraft if this connection and the last one to have it hold next to nothing. */
+  tryOverdraw(connection: ConnectionBudget): boolean {
+    if (Math.max(connection.heldBytes, this.#overdrawn?.heldBytes ?? 0) > MIN_ALLOWANCE_BYTES) return false;
+    this.#overdrawn = connection;
+    return true;
   }
 
   /** @internal Resolves once `bytes` are reserved for the response. */
@@ -263,6 +276,8 @@ export class ConnectionBudget implements ResponseMemory {
   readonly address: string | undefined;
   readonly share: AddressShare;
   readonly closeStalled: (reason: string) => void;
+  /** The same memory, with the right to the overdraft. */
+  readonly scans: ResponseMemory = { begin: () => this.begin(true) };
   /** Bytes held by responses being built and by unsent output. */
   heldBytes = 0;
   /** Total bytes written to the client. */
@@ -321,8 +336,8 @@ export class ConnectionBudget implements ResponseMemory {
     return this.lastProgressMs - beforeMs;
   }
 
-  begin(): ResponseReservation {
-    const hold = new Reservation(this.#budget, this);
+  begin(mayOverdraw = false): ResponseReservation {
+    const hold = new Reservation(this.#budget, this, mayOverdraw);
     this.#holds.add(hold);
     return hold;
   }
@@ -364,8 +379,10 @@ class Reservation implements ResponseReservation {
       }
     | undefined;
   readonly #budget: ResponseBudget;
+  readonly #mayOverdraw: boolean;
 
-  constructor(budget: ResponseBudget, connection: ConnectionBudget) {
+  constructor(budget: ResponseBudget, connection: ConnectionBudget, mayOverdraw: boolean) {
+    this.#mayOverdraw = mayOverdraw;
     this.#budget = budget;
     this.connection = connection;
   }
@@ -399,7 +416,9 @@ class Reservation implements ResponseReservation {
   /** Admits the waiting response if enough memory is now free. */
   tryAdmit(isFirst: boolean): void {
     const { waiter } = this;
-    if (waiter === undefined || !this.#budget.mayHold(this, waiter.bytes, isFirst)) return;
+    if (waiter === undefined) return;
+    const fits = this.#budget.mayHold(this, waiter.bytes, isFirst);
+    if (!fits && !(this.#mayOverdraw && this.#budget.tryOverdraw(this.connection))) return;
     this.waiter = undefined;
     this.#set(waiter.bytes);
     if (isFirst) this.connection.share.admitted = this;

@@ -8,7 +8,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import { keyAfter } from '../../foundation/record.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
-import type { CallOptions, Service, WatchHandle } from '../../service/service.ts';
+import type { CallOptions, ResponseMemory, Service, WatchHandle } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readScan, readWatch, writeBatch, writePage } from '../../wire/client/client_codec.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
@@ -28,7 +28,7 @@ export interface StreamOutput {
   readonly identity: Identity | undefined;
   readonly caller: Caller | undefined;
   readonly request?: CallOptions['request'];
-  readonly answers?: CallOptions['responseMemory'];
+  readonly answers?: (ResponseMemory & { readonly scans?: ResponseMemory }) | undefined;
   readonly out: ByteWriter;
   /** If false, the stream must stop writing until the connection calls its `onDrain`. */
   readonly hasSpace: boolean;
@@ -157,7 +157,7 @@ function openScan(output: StreamOutput, requestId: number, reader: ByteReader): 
   if (request.limit === 0) throw new KvError('INVALID_ARGUMENT', 'limit is 0, allowed: at least 1');
   if (request.maxBytes === 0) throw new KvError('INVALID_ARGUMENT', 'maxBytes is 0, allowed: at least 1');
   // A stream waits for its reader without a deadline, and sizes its pages by the free memory instead.
-  const memory = creditBytes === 0 ? output.answers : undefined;
+  const memory = creditBytes === 0 ? (output.answers?.scans ?? output.answers) : undefined;
   return new ScanStream(output, requestId, request, creditBytes, callOptionsOf(timeoutMs, output, memory));
 }
 
