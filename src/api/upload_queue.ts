@@ -7,6 +7,7 @@
  * Invariants:
  * - Requests are admitted in order of arrival. One of any size is admitted if nothing is claimed.
  * - While others wait, a request that arrives slowly or runs long loses its claim, and continues without one.
+ * - While a request is slow to arrive, much smaller ones may overtake the queue, without a claim.
  */
 import { ByteSemaphore, type Claim } from '../foundation/byte_semaphore.ts';
 import type { TimerHandle, Timers } from '../foundation/ports.ts';
@@ -15,6 +16,8 @@ const CHECK_MS = 250;
 /** A claim lasts at most this many checks. */
 const CLAIM_CHECKS = 16;
 const STALL_CHECKS = 8;
+/** A request overtakes only if it is this many times smaller than a slow one. */
+const OVERTAKING_RATIO = 4;
 /** 2 MiB a second, for all requests together: on a full link, more of them would only be slower. */
 const SLOW_BYTES_PER_CHECK = 512 * 1024;
 /** What a request of unknown size claims until it is complete: a value of the greatest default size. */
@@ -48,6 +51,7 @@ interface QueuedUpload extends Upload, Claim {
 
 export class UploadQueue {
   readonly #claims: ByteSemaphore;
+  readonly #limitBytes: number;
   readonly #timers: Timers;
   /** Those that wait or have a claim, in order of arrival. */
   readonly #uploads = new Set<QueuedUpload>();
@@ -58,6 +62,7 @@ export class UploadQueue {
 
   constructor(limitBytes: number, timers: Timers) {
     this.#claims = new ByteSemaphore(limitBytes);
+    this.#limitBytes = limitBytes;
     this.#timers = timers;
   }
 
@@ -120,10 +125,29 @@ export class UploadQueue {
       const allowedChecks = isSlow && upload.receivedBytes < upload.sizeBytes ? 1 : CLAIM_CHECKS;
       if (++upload.checks > allowedChecks) this.#remove(upload);
     }
+    this.#overtakeSlowUploads();
     const waiting = [...this.#uploads].filter(({ isWaiting }) => isWaiting);
     for (const { events } of waiting) events.waiting?.();
     // One at a time, so that a short stall does not let the whole queue in.
     if (this.isStalled) waiting.find(({ events }) => events.stalled)?.events.stalled?.();
+  }
+
+  /** Lends out the memory that is claimed but not filled yet, or a put would wait for every slow upload. */
+  #overtakeSlowUploads(): void {
+    let [unusedBytes, slowBytes] = [this.#limitBytes, 0];
+    for (const { isWaiting, checks, receivedBytes, sizeBytes } of this.#uploads) {
+      if (isWaiting) continue;
+      const isSlow = checks > 1 && receivedBytes < sizeBytes;
+      unusedBytes -= isSlow ? receivedBytes : sizeBytes;
+      if (isSlow) slowBytes = Math.max(slowBytes, sizeBytes);
+    }
+    for (const upload of this.#uploads) {
+      if (!upload.isWaiting || upload.sizeBytes > Math.min(unusedBytes, slowBytes / OVERTAKING_RATIO))
+        continue;
+      unusedBytes -= upload.sizeBytes;
+      this.#remove(upload);
+      upload.granted();
+    }
   }
 }
 

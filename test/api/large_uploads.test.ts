@@ -225,4 +225,19 @@ test('admits requests in order, also when one leaves the queue', () => {
   assert.is(uploads[2]!.isWaiting, false);
 });
 
+test('lets small requests overtake while large ones arrive slowly, as far as memory is unused', () => {
+  const time = new TestTime();
+  const queue = new UploadQueue(16 * MIB, time.ports().timers);
+  const uploads = [16, 16, 4, 4, 4, 4].map((size) => queue.add(size * MIB, EVENTS));
+  for (const size of [1, 2]) {
+    assert.is(queue.waitingCount, 5);
+    uploads[0]!.received(size * MIB);
+    time.advance(250);
+  }
+  assert.equal(
+    uploads.map(({ isWaiting }) => isWaiting),
+    [false, true, false, false, false, true],
+  );
+});
+
 test.run();
