@@ -1,5 +1,7 @@
 /** etcd's Maintenance service, for the operations that have a Kvorum equivalent. */
 import { hasCode } from '../../../foundation/errors.ts';
+import type { Ports } from '../../../foundation/ports.ts';
+import { within } from '../../../foundation/sleep.ts';
 import type { Alarm } from '../../../kv/model/command.ts';
 import type { Service } from '../../../service/service.ts';
 import { importNotes } from '../../../service/unfinished_import.ts';
@@ -30,7 +32,10 @@ import { type CallContext, type ServiceTable, sendAll, streaming, unary } from '
 import { CODE, GrpcError } from '../status.ts';
 import { callOptionsOf, type EtcdContext, ResponseHeaders, resolveCallOptions } from './etcd_context.ts';
 
-export function maintenanceService({ service, etcdVersion }: EtcdContext): ServiceTable {
+/** Defragment waits for this share of its caller's timeout. The rest is for the network. */
+const DEFRAGMENT_WAIT_SHARE = 0.8;
+
+export function maintenanceService({ service, etcdVersion }: EtcdContext, ports: Ports): ServiceTable {
   const headers = new ResponseHeaders(service);
   return {
     name: 'etcdserverpb.Maintenance',
@@ -55,9 +60,12 @@ export function maintenanceService({ service, etcdVersion }: EtcdContext): Servi
         };
       }),
       unary('Defragment', DefragmentRequest, DefragmentResponse, async (_request, call) => {
-        await defragment(service, call).catch((error: unknown) => {
-          // Up to 0.5.0 the call did nothing and needed no right, so a job without one must not fail.
-          if (!hasCode(error, 'PERMISSION_DENIED', 'UNAUTHENTICATED', 'USER_EMPTY')) throw error;
+        const work = defragment(service, call);
+        const waitMs = (call.timeoutMs ?? 0) * DEFRAGMENT_WAIT_SHARE;
+        const ended = waitMs > 0 ? within(ports, waitMs, 'the defragmentation did not end', work) : work;
+        await ended.catch((error: unknown) => {
+          // Up to 0.5.0 the call did nothing, so a job that lacks the right or the time must not fail.
+          if (!hasCode(error, 'PERMISSION_DENIED', 'UNAUTHENTICATED', 'USER_EMPTY', 'TIMEOUT')) throw error;
         });
         return { header: headers.header() };
       }),
@@ -108,7 +116,7 @@ export function maintenanceService({ service, etcdVersion }: EtcdContext): Servi
   };
 }
 
-/** As in etcd, the node finishes its work if the client gives up. */
+/** As in etcd, the node finishes its work even if the call ends first. */
 async function defragment(service: Service, call: CallContext): Promise<void> {
   const { run, index } = await service.reclaim('space', callOptionsOf(service, call));
   const poll = { member: service.summary().nodeId, scope: 'space', run, index } as const;

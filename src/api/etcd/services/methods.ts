@@ -21,7 +21,7 @@ export function etcdServices(context: EtcdContext, ports: Ports): ServiceTable[]
     watchService(context, ports),
     retryingService(identified(leaseService(context, ports)), ports),
     retryingService(identified(clusterService(context)), ports),
-    retryingService(identified(maintenanceService(context)), ports),
+    retryingService(identified(maintenanceService(context, ports)), ports),
     retryingService(identified(authService(context)), ports),
     retryingService(identified(lockService(context, ports)), ports),
     retryingService(identified(electionService(context, ports)), ports),
