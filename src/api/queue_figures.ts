@@ -4,7 +4,7 @@
  * Invariant: a failure that the keys, the quota or the rights of one queue cause is that queue's alone.
  */
 import type { Store } from '../client/types/store_types.ts';
-import { type ErrorCode, hasCode } from '../foundation/errors.ts';
+import { type ErrorCode, hasCode, KvError } from '../foundation/errors.ts';
 import { QueueContext } from '../layers/queue/context.ts';
 import { countOverdueSchedules } from '../layers/queue/next_jobs.ts';
 import { queue } from '../layers/queue.ts';
@@ -49,8 +49,8 @@ export async function isKnownEmpty(store: Store, name: string): Promise<boolean>
     const { entries } = await view.range({ limit: SETTINGS.length + 1, keysOnly: true });
     return entries.every(({ key }) => SETTINGS.includes(partsOfText(key)[0]!));
   } catch (error) {
-    // A user who may only write can still pause the queue.
-    if (hasCode(error, ...OWN_FAILURES)) return false;
+    // The answer is only a hint, and must not fail the call that has just succeeded.
+    if (error instanceof KvError) return false;
     throw error;
   }
 }

@@ -102,7 +102,8 @@ async function readableQueues(store: Store, options: GlobalOptions): Promise<str
 async function noteIfEmpty(store: Store, name: string): Promise<void> {
   if (!(await isKnownEmpty(store, name))) return;
   const { names } = await queueNames(store, NAMES_PER_PAGE, '').catch((error: unknown) => {
-    if (!hasCode(error, 'PERMISSION_DENIED', 'RATE_LIMITED')) throw error;
+    // The warning is still printed, without a suggestion.
+    if (!(error instanceof KvError)) throw error;
     return { names: [] };
   });
   const meant = findSimilarWord(
@@ -118,11 +119,11 @@ export function addQueueCommands(program: Command): void {
   const parent = program.command('queue').description('inspect and manage job queues');
   const command = (name: string, description: string): Command =>
     parent.command(name).description(description).argument('<queue>');
-  const withQueue = (name: string, use: (jobs: Queue<unknown>) => Promise<void>): Promise<void> =>
+  /** @param use Returns true if it has deleted or started something, after which the queue may be empty. */
+  const withQueue = (name: string, use: (jobs: Queue<unknown>) => Promise<unknown>): Promise<void> =>
     withStore(globals(), async (store) => {
-      const jobs = queue(store, name);
-      await noteIfEmpty(store, name);
-      await use(jobs);
+      // The check comes last, because its reads count against rate limits.
+      if ((await use(queue(store, name))) !== true) await noteIfEmpty(store, name);
     });
   const report = (json: object, text: string): void => (globals().json ? printJson(json) : print(text));
 
@@ -230,7 +231,10 @@ export function addQueueCommands(program: Command): void {
     .argument('<id>')
     .action((name: string, id: string) =>
       withQueue(name, async (jobs) => {
-        if (await jobs.runNow(id)) return report({ id }, 'ready');
+        if (await jobs.runNow(id)) {
+          report({ id }, 'ready');
+          return true;
+        }
         const state = (await jobs.get(id))?.state;
         if (state === undefined) return absent(`no job ${JSON.stringify(id)}`);
         throw invalidArgument(
@@ -243,7 +247,10 @@ export function addQueueCommands(program: Command): void {
     .argument('<id>')
     .action((name: string, id: string) =>
       withQueue(name, async (jobs) => {
-        if (await jobs.cancel(id)) return report({ id }, 'cancelled');
+        if (await jobs.cancel(id)) {
+          report({ id }, 'cancelled');
+          return true;
+        }
         if ((await jobs.get(id)) === undefined) return absent(`no job ${JSON.stringify(id)}`);
         throw invalidArgument(
           `job ${JSON.stringify(id)} is running, and was not cancelled; no job follows it now`,
@@ -260,6 +267,7 @@ export function addQueueCommands(program: Command): void {
         const retried = id === undefined ? await jobs.retryAllDead() : Number(await jobs.retryDead(id));
         if (id !== undefined && retried === 0) absent(`no dead job ${JSON.stringify(id)}`);
         else report({ retried }, `retried ${counted(retried, 'jobs')}`);
+        return retried > 0;
       });
     });
 
@@ -272,6 +280,7 @@ export function addQueueCommands(program: Command): void {
       await withQueue(name, async (jobs) => {
         const deleted = await jobs.clear({ state });
         report({ deleted }, `deleted ${counted(deleted, 'jobs')}`);
+        return deleted > 0;
       });
     });
 
@@ -336,8 +345,10 @@ export function addQueueCommands(program: Command): void {
     .argument('<name>')
     .action((queueName: string, name: string) =>
       withQueue(queueName, async (jobs) => {
-        if (await jobs.unschedule(name)) report({ name }, 'removed');
+        const isRemoved = await jobs.unschedule(name);
+        if (isRemoved) report({ name }, 'removed');
         else absent(`no schedule ${JSON.stringify(name)}`);
+        return isRemoved;
       }),
     );
 }
