@@ -6,7 +6,7 @@
  * - Without a flag, a read takes text that looks like a tuple for one only if the store has that tuple and
  *   lacks that text.
  * - Without a flag, a write never changes a tuple, and creates no text key that looks like one.
- * - Without a flag, no grant or quota is set on such text unless the store shows which it is.
+ * - Without a flag, no grant or quota is set on new text that looks like the tuple of a collection or queue.
  * - Without `--tuple`, a pipe gets a tuple as base64, which programs may rely on.
  */
 
@@ -27,6 +27,9 @@ export const TUPLE_OPTION = [
   'keys are tuples, written as JSON arrays; 7n is a bigint and 0x00ff is bytes',
 ] as const;
 export const TEXT_OPTION = ['--no-tuple', 'keys are text, even if they look like tuples'] as const;
+
+/** The first parts of the tuples of collections and queues. Other JSON arrays may well be text keys. */
+const LAYERS: readonly unknown[] = ['collection', 'queue'];
 
 export type KeyParser = (input: string) => AnyKey;
 /** Tells whether a command would find something under this reading of a key. */
@@ -55,18 +58,19 @@ export async function keyParser(
   finds: Finder,
 ): Promise<KeyParser> {
   if (flags.tuple !== undefined) return flags.tuple ? parseTuple : parseKeyArgument;
-  let [first, hasText, hasTuple] = ['', false, false];
+  let [first, hasText, hasTuple, isOfLayer] = ['', false, false, false];
   for (const [at, input = ''] of [...keys, ...prefixes].entries()) {
     const tuple = tupleIfAny(input);
     if (tuple === undefined) continue;
     first ||= escapeJson(input);
     const isText = await finds(input, at >= keys.length);
+    isOfLayer ||= LAYERS.includes(tuple[0]);
     hasText ||= isText;
     hasTuple ||= await finds(tuple, at >= keys.length);
     if ((use === 'changes' && hasTuple) || (use === 'creates' && (hasTuple || !isText)))
       throw ambiguous(input);
   }
-  if (use === 'governs' && first && !hasText && !hasTuple) throw ambiguous(first);
+  if (use === 'governs' && isOfLayer && !hasText && !hasTuple) throw ambiguous(first);
   if (hasTuple && !hasText) return (input) => tupleIfAny(input) ?? parseKeyArgument(input);
   if (hasTuple) note(`${first} is read as text, but the store has it as a tuple too: for that, add --tuple`);
   else if (first && !hasText)

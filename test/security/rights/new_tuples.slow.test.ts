@@ -33,22 +33,29 @@ async function run(status: number, line: string, user?: string): Promise<string>
   return ended.stderr + ended.stdout;
 }
 
-test('refuses a grant or a quota when the store has neither the tuple nor the text', async () => {
-  const grant = 'role grant app read ["a"]';
+test('refuses a grant or a quota for a layer when the store has neither its tuple nor that text', async () => {
+  const grant = 'role grant app read ["queue","a"]';
   for (const line of [
     grant,
     `${grant} --prefix`,
     `${grant} --from-key`,
     `${grant} --to ["b"]`,
-    'quota set ["a"]',
+    'quota set ["collection","a"]',
   ])
     assert.match(await run(1, line), 'add --tuple for the tuple, or --no-tuple');
   for (const flag of ['--tuple', '--no-tuple']) {
     await run(0, `${grant} --prefix ${flag}`);
     await run(0, `${grant} --prefix`);
-    await run(0, 'role revoke app ["a"] --prefix');
+    await run(0, 'role revoke app ["queue","a"] --prefix');
     assert.equal((await node.server.store.auth.role('app')).grants, []);
   }
+});
+
+test('takes other new keys that look like tuples as text, with a note', async () => {
+  for (const line of ['role grant app read ["a",1]', 'quota set [7] --keys 5'])
+    assert.match(await run(0, line), 'is read as text');
+  await run(0, 'role revoke app ["a",1] --no-tuple');
+  await run(0, 'quota remove [7] --no-tuple');
 });
 
 test('grants and revokes a collection by its name or its tuple', async () => {
