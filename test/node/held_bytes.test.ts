@@ -173,7 +173,7 @@ const FIRST_ENTRY = {
   maxCreateRevision: 0,
 } as const;
 
-for (const kind of ['get', 'scan', 'range']) {
+for (const kind of ['get', 'scan', 'range', 'scan that overdraws']) {
   test(`loads only the value of a ${kind}, and only when it has memory`, async () => {
     const disk = new CountingDisk();
     const first = await startSingleNode(disk);
@@ -182,6 +182,8 @@ for (const kind of ['get', 'scan', 'range']) {
     const { node, store } = await startSingleNode(disk);
     const answers = new ResponseBudget({ limitBytes: 8 * MIB, ports });
     const other = answers.connect(undefined, () => undefined);
+    // A scan waits only while another one has the overdraft.
+    if (kind === 'scan') assert.ok(answers.tryOverdraw(other));
     other.begin().charge(8 * MIB);
     const page = {
       start: toStoredKey('a'),
@@ -203,8 +205,11 @@ for (const kind of ['get', 'scan', 'range']) {
           client.send(OPCODE.SCAN, 1, (out) =>
             writeScan(out.varint(0).varint(0), { ...page, level: 'eventual', minRevision: 0, revision: 0 }),
           );
-        await until(() => answers.waitingReads + client.frames.length === 1, 'the read has begun');
-        assert.is(disk.largeReads, 0);
+        if (kind === 'scan that overdraws') await until(() => client.frames.length === 1, 'the page');
+        else {
+          await until(() => answers.waitingReads + client.frames.length === 1, 'the read has begun');
+          assert.is(disk.largeReads, 0);
+        }
         other.close();
         assert.ok((await client.next(1)).reader.remaining > 2 * MIB);
         assert.is(disk.largeReads, 1);
