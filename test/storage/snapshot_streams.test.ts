@@ -160,4 +160,35 @@ test('removes the files of older releases, and leaves those of a later release a
   assert.equal(await disk.list('/s'), [name(2)]);
 });
 
+test('serves any number of claims with at most 64 passes', async () => {
+  const { snapshot, tree } = await pinned();
+  const whole = await buffer(chunksOf(snapshot.claim()));
+  for (let unread = 0; unread < 70; unread++) snapshot.claim();
+  const downloads = Array.from({ length: 70 }, async () => {
+    const claim = snapshot.claim();
+    assert.ok(whole.equals(await buffer(chunksOf(claim))));
+    assert.ok(tree.views.size <= 1 + 64);
+    claim.release();
+  });
+  await Promise.all(downloads);
+});
+
+test('lends the pass of an idle claim to a waiting one, and ends the wait when dropped', async () => {
+  const { snapshot, tree, sweep } = await pinned();
+  const claims = Array.from({ length: 65 }, () => snapshot.claim());
+  const reads = claims.map((claim) => claim.read(500, 10));
+  await Promise.all(reads.slice(0, -1));
+  sweep(2);
+  await turns(1);
+  sweep(1);
+  assert.equal(await reads[64], await reads[0]);
+  const resumed = claims[0]!.read(500_000, 10);
+  sweep(1);
+  assert.equal(await resumed, await claims[64]!.read(500_000, 10));
+  assert.is((await resumed)?.length, 10);
+  const waiting = claims[1]!.read(510, 10);
+  snapshot.drop();
+  assert.equal([await waiting, tree.views.size], [undefined, 0]);
+});
+
 test.run();

@@ -104,7 +104,7 @@ export class Snapshots implements SnapshotSource {
 
   /**
    * Claims a snapshot of the current state, or the one in progress, for a reader in this process.
-   * @throws KvError UNAVAILABLE while the local state is incomplete; NO_SPACE, CORRUPT, OVERLOADED
+   * @throws KvError UNAVAILABLE while the local state is incomplete; NO_SPACE, CORRUPT
    */
   async claim(): Promise<{ sizeBytes: number; state: Uint8Array; claim: SnapshotClaim }> {
     for (;;) {

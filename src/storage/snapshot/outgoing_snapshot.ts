@@ -4,6 +4,7 @@
  *
  * Invariants:
  * - Every pass yields the same bytes.
+ * - Beyond `MAX_PASSES`, a claim waits for a pass. An idle claim then gives up its own, and resumes later.
  * - The chunk at offset 0 is only an offer: it is tiny and starts no pass.
  */
 import { KvError } from '../../foundation/errors.ts';
@@ -35,6 +36,12 @@ export interface SnapshotClaim {
   release(): void;
 }
 
+interface Claim {
+  pass: Pass | undefined;
+  /** Counts while it has no pass. */
+  idleRounds: number;
+}
+
 export class OutgoingSnapshot {
   readonly applied: AppliedState;
   /** 0 until `measure` has finished. */
@@ -45,7 +52,9 @@ export class OutgoingSnapshot {
   readonly #onError: (error: unknown) => void;
   #offer: Uint8Array | undefined;
   readonly #peerPasses = new Set<Pass>();
-  readonly #claims = new Set<Pass>();
+  readonly #claimPasses = new Set<Pass>();
+  readonly #claims = new Set<Claim>();
+  readonly #waitingClaims: (() => void)[] = [];
   #isForPeers = false;
   #measureRounds = 0;
   /** Rounds since a peer asked for any chunk, and for a new one. */
@@ -132,16 +141,17 @@ export class OutgoingSnapshot {
 
   /**
    * Releasing the last claim drops the snapshot, unless a peer has asked for it.
-   * @throws KvError OVERLOADED, UNAVAILABLE
+   * @throws KvError UNAVAILABLE
    */
   claim(): SnapshotClaim {
-    if (this.#claims.size >= MAX_PASSES)
-      throw new KvError('OVERLOADED', `too many snapshot downloads (the limit is ${MAX_PASSES}); try again`);
-    const pass = this.#openPass(this.#claims);
+    // A spare view is taken at once, because `acceptsReaders` counts them.
+    const pass = this.#view.reopen === undefined ? this.#openPass(this.#claimPasses) : undefined;
+    const claim: Claim = { pass, idleRounds: 0 };
+    this.#claims.add(claim);
     return {
-      read: (offset, maxBytes) => pass.read(offset, maxBytes),
+      read: (offset, maxBytes) => this.#readClaimed(claim, offset, maxBytes),
       release: () => {
-        pass.close();
+        this.#endClaim(claim);
         if (!this.isClaimed && !this.#isForPeers) this.drop();
       },
     };
@@ -153,8 +163,8 @@ export class OutgoingSnapshot {
       this.#measureRounds++;
       return;
     }
-    for (const pass of [...this.#peerPasses, ...this.#claims])
-      if (++pass.idleRounds > MAX_IDLE_ROUNDS) pass.close();
+    for (const pass of this.#peerPasses) if (++pass.idleRounds > MAX_IDLE_ROUNDS) pass.close();
+    this.#sweepClaims();
     const isCostly = this.keepsDeletedFiles;
     const maxIdle = isCostly ? COSTLY_IDLE_ROUNDS : MAX_IDLE_ROUNDS;
     const maxOffered = Math.max(COSTLY_IDLE_ROUNDS, OFFER_LIFETIME_FACTOR * this.#measureRounds);
@@ -165,8 +175,48 @@ export class OutgoingSnapshot {
 
   drop(): void {
     this.isDropped = true;
-    for (const pass of [...this.#peerPasses, ...this.#claims]) pass.close();
+    for (const pass of this.#peerPasses) pass.close();
+    for (const claim of this.#claims) this.#endClaim(claim);
     for (const view of [this.#view, ...this.#spareViews.splice(0)]) view.release();
+  }
+
+  async #readClaimed(claim: Claim, offset: number, maxBytes: number): Promise<Uint8Array | undefined> {
+    while (this.#claims.has(claim)) {
+      claim.idleRounds = 0;
+      if (this.#claimPasses.size < MAX_PASSES) claim.pass ??= this.#openPass(this.#claimPasses);
+      const { pass } = claim;
+      if (pass === undefined) {
+        await new Promise<void>((wake) => this.#waitingClaims.push(wake));
+        continue;
+      }
+      const bytes = await pass.read(offset, maxBytes);
+      if (claim.pass === pass) return bytes;
+    }
+    return undefined;
+  }
+
+  #sweepClaims(): void {
+    let wantedPasses = this.#waitingClaims.length;
+    for (const claim of this.#claims) {
+      const idleRounds = ++(claim.pass ?? claim).idleRounds;
+      if (idleRounds > MAX_IDLE_ROUNDS) this.#endClaim(claim);
+      else if (claim.pass !== undefined && idleRounds >= UNREAD_ROUNDS && wantedPasses-- > 0) {
+        claim.pass.close();
+        claim.pass = undefined;
+      }
+    }
+    // This also keeps the waiting claims from expiring.
+    this.#wakeClaims();
+  }
+
+  #endClaim(claim: Claim): void {
+    this.#claims.delete(claim);
+    claim.pass?.close();
+    this.#wakeClaims();
+  }
+
+  #wakeClaims(): void {
+    for (const wake of this.#waitingClaims.splice(0)) wake();
   }
 
   /** Requests do not name their reader, so each takes the pass that is nearest before its offset. */
