@@ -171,8 +171,11 @@ test('forwards writes and sends readers to other nodes when a follower hangs', (
     diskOf(follower).hang();
     await writeFor(leader, 5_000);
     assert.is(health(follower), 'DISK_STALLED');
-    for (const level of ['linearizable', 'sequential'] as const)
-      assert.is(await outcome(follower.store.get('key', { level })), 'UNAVAILABLE');
+    const { revision } = statusOf(leader);
+    for (const level of ['linearizable', 'sequential'] as const) {
+      const request = { key: Uint8Array.of(1, 1), level, minRevision: revision, revision: 0 };
+      assert.is(await outcome((async () => follower.node.service.get(request))()), 'UNAVAILABLE');
+    }
     assert.is(text(await follower.store.get('key', { level: 'eventual' })), 'before');
     assert.is(await Promise.race([put(follower), sleep(400)]), 'ok');
     assert.is(statusOf(leader).term, term);
@@ -200,6 +203,22 @@ test('ends a linearizable read at its own timeout on a leader that is cut off', 
     assert.is(await Promise.race([short, sleep(500)]), 'TIMEOUT');
     lab.network.heal();
     assert.is(await long, 'ok');
+  }));
+
+test('serves a sequential read that needs no newer data when a follower hangs', () =>
+  withScene(3, {}, async ({ leader, follower, diskOf }) => {
+    for (const level of ['linearizable', 'sequential'] as const) await follower.store.get('key', { level });
+    diskOf(follower).hang();
+    await writeFor(leader, 5_000);
+    assert.ok(follower.node.service.summary().isLeftBehind);
+    assert.is(text(await follower.store.get('key', { level: 'sequential' })), 'before');
+  }));
+
+test('reports no stall when apply is paused, as during the download of a repair', () =>
+  withScene(3, {}, async ({ leader, follower }) => {
+    await follower.node.parts.replication.applier.pause();
+    await writeFor(leader, 5_000);
+    assert.is(health(follower), 'ok');
   }));
 
 test.run();

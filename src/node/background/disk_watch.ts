@@ -99,7 +99,7 @@ export class DiskWatch {
     const blockedMs = Math.max(
       sample(this.#append, readyLoop.awaitedAppend),
       sample(this.#admission, readyLoop.awaitedSpace),
-      sample(this.#apply, applier.backlogBytes > 0 ? applier.appliedIndex : undefined),
+      sample(this.#apply, applier.backlogBytes > 0 && !applier.isPaused ? applier.appliedIndex : undefined),
     );
     const isFlushing = engine.stats().frozenMemtables > 0;
     const flushMs = sample(this.#flush, isFlushing ? (engine.durable?.index ?? 0) : undefined);

@@ -112,6 +112,9 @@ export class Applier {
   get appliedConfiguration(): Configuration {
     return this.#configuration;
   }
+  get isPaused(): boolean {
+    return this.#paused;
+  }
   /** Bytes of committed entries waiting to be applied. */
   get backlogBytes(): number {
     return this.#backlogBytes;

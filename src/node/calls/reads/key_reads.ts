@@ -151,6 +151,7 @@ export class KeyReads {
 
   /** Requests a read index and resolves when this node has applied it. */
   #readIndex(options: CallOptions | undefined): Promise<void> {
+    if (this.#replicator.health.isLeftBehind) throw leftBehindError();
     const ready = this.#replicator.reads.wait(options?.timeoutMs);
     this.#replicator.readyLoop.schedule();
     return ready;
@@ -173,7 +174,6 @@ export class KeyReads {
 
   #awaitConsistency(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     if (request.level === 'eventual') return undefined;
-    if (this.#replicator.health.isLeftBehind) throw leftBehindError();
     if (request.level === 'linearizable') {
       if (this.#replicator.isSingleNode()) return this.#replicator.readyLoop.yieldIfNeeded();
       return this.#readIndex(options);
@@ -198,8 +198,9 @@ export class KeyReads {
 
   /** Waits until this node has applied `minRevision`. Returns undefined if it already has. */
   #awaitMinRevision(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
-    const { stateMachine, waiters } = this.#replicator;
+    const { stateMachine, waiters, health } = this.#replicator;
     if (stateMachine.revision >= request.minRevision) return undefined;
+    if (health.isLeftBehind) throw leftBehindError();
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', `timed out waiting for this node to apply revision ${request.minRevision}`);
     return waiters.until(
