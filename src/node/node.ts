@@ -98,6 +98,8 @@ export class KvorumNode {
   #tasks: PeriodicTasks | undefined;
   /** Counts gaps between ticks longer than an election timeout (process paused or overloaded). */
   #stallCount = 0;
+  /** The revision when `whenApplied` first resolved. */
+  #replayedRevision: number | undefined;
   #stopping: Promise<void> | undefined;
   readonly service: KvService;
   /** Check this before using a feature that older releases cannot handle. */
@@ -414,7 +416,7 @@ export class KvorumNode {
    * `isPointless` holds.
    * @throws KvError TIMEOUT or NO_LEADER after `stallMs` without progress
    */
-  whenApplied(stallMs: number, isPointless = (): boolean => false): Promise<void> {
+  async whenApplied(stallMs: number, isPointless = (): boolean => false): Promise<void> {
     const { applier, raft } = this.#replicator;
     const error = (): KvError =>
       raft.leader === 0
@@ -424,7 +426,8 @@ export class KvorumNode {
             `log replay made no progress for ${stallMs} ms at entry ${applier.appliedIndex}`,
           );
     const isDone = (): boolean => isPointless() || (raft.leader !== 0 && applier.appliedTerm === raft.term);
-    return this.#whileProgressing(isDone, stallMs, error);
+    await this.#whileProgressing(isDone, stallMs, error);
+    this.#replayedRevision ??= this.#storage.stateMachine.revision;
   }
 
   /**
@@ -601,6 +604,8 @@ export class KvorumNode {
   async #compactHistory(): Promise<void> {
     const { engine, stateMachine } = this.#storage;
     await engine.space.counted();
+    // A script that only reads adds no history, and may lack the settings of the program that keeps it.
+    if (stateMachine.revision === this.#replayedRevision) return;
     const mayWrite = this.#replicator.health.state === 'ok' && !stateMachine.alarms.has('corrupt');
     if (mayWrite && this.#replicator.isSingleNode()) await this.#duties.compactHistory();
   }

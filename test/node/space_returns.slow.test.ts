@@ -1,9 +1,12 @@
 /** Tests that the space of deleted and replaced data comes back by itself, whatever the sizes. */
 import * as assert from 'uvu/assert';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { firstSeed } from '../support/budget.ts';
+import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { useVirtualTime } from '../support/virtual_time.ts';
+import { startSingleNode } from './single_node.ts';
 import { KIB, MIB, SpaceLab } from './space_lab.ts';
 
 useVirtualTime();
@@ -187,5 +190,21 @@ for (const seed of times(3, (at) => firstSeed() + at))
       await checkReclaim(lab);
     });
   });
+
+test('compacts no history at the close of a short run that has only read', () =>
+  SpaceLab.run(LARGE_DISK, { node: { historyRevisions: 0 } }, async (lab) => {
+    const { revision } = await lab.store.put('key', 'first');
+    for (let n = 0; n < 10; n++) await lab.store.put('key', 'later');
+    await lab.store.close();
+    const shortRun = async (work: (store: Store) => Promise<unknown>): Promise<string> => {
+      const config = { node: { historyRevisions: 2 } };
+      const { store } = await startSingleNode(lab.disk, config, 'turn', { embedded: true });
+      return codeOf(work(store)).finally(() => store.close());
+    };
+    const readFirst = () => shortRun((store) => store.get('key', { revision }));
+    assert.equal([await readFirst(), await readFirst()], ['fine', 'fine']);
+    await shortRun((store) => store.put('key', 'last'));
+    assert.is(await readFirst(), 'COMPACTED');
+  }));
 
 test.run();
