@@ -66,7 +66,7 @@ export interface RunOptions {
    * with that of a passing run. Default: true.
    */
   readonly judged?: boolean | undefined;
-  /** Event limit for the run. Default: 3 million plus 500 per call. */
+  /** Event limit for the run, without the outage at its end. Default: 3 million plus 500 per call. */
   readonly maxEvents?: number | undefined;
 }
 
@@ -214,7 +214,8 @@ class Run {
   /** Runs the simulation and returns its first failure, if any. */
   async execute(): Promise<RunFailure | undefined> {
     const { ops = DEFAULT_OPS } = this.#options;
-    const maxEvents = this.#options.maxEvents ?? 3_000_000 + 500 * ops;
+    const defaultEvents = 3_000_000 + 500 * ops;
+    const maxEvents = this.#options.maxEvents ?? defaultEvents;
     try {
       const deadlineMs = ops * BUDGET_PER_CALL_MS + RECOVERY_BUDGET_MS;
       await this.#world.run(() => this.#script(), { maxEvents, deadlineMs });
@@ -224,7 +225,9 @@ class Run {
       // Explicit kinds target other faults, and explicit settings may refuse calls or slow down elections.
       const { kinds, config } = this.#options;
       if (this.#violations.length === 0 && kinds === undefined && config === undefined)
-        await this.#world.run(() => new Outage(this.#hazards, this.#admin).run(ops), { maxEvents });
+        await this.#world.run(() => new Outage(this.#hazards, this.#admin).run(ops), {
+          maxEvents: defaultEvents,
+        });
     } catch (error) {
       return this.#failureOf(error);
     }

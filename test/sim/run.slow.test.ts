@@ -103,4 +103,13 @@ test('the simulator rejects invalid command-line arguments', () => {
   }
 });
 
+test('passes when the event limit suffices for the workload but not for the outage', async () => {
+  const options = { seed: 1, ops: 20, nodes: 3, parts: [], faults: NO_FAULTS };
+  // A run with settings of its own has no outage.
+  const maxEvents = (await runSeed({ ...options, config: {} })).stats.events + 1;
+  const { failure, stats } = await runSeed({ ...options, maxEvents });
+  assert.is(failure?.message, undefined);
+  assert.ok(stats.events > 2 * maxEvents);
+});
+
 test.run();
