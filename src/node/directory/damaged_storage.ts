@@ -4,6 +4,7 @@ import type { AppliedState } from '../../foundation/record.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
 import { type Configuration, ENTRY_CONFIGURATION } from '../../raft/types.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import { bytesOfFilesIn } from '../../storage/disk/file_sizes.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { readNewestSnapshotState } from '../../storage/snapshot/snapshot_files.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
@@ -133,18 +134,8 @@ function latestConfiguration(
 export async function damagedTrees(disk: Disk, path: string): Promise<{ path: string; sizeBytes: number }[]> {
   const trees = [];
   for (const number of (await damagedTreeNumbers(disk, path)).sort((a, b) => a - b)) {
-    const tree = { path: `${path}/tree.damaged-${number}`, sizeBytes: 0 };
-    trees.push(tree);
-    try {
-      for (const name of await disk.list(`${tree.path}/tables`)) {
-        const file = await disk.open(`${tree.path}/tables/${name}`, 'read');
-        tree.sizeBytes += file.sizeBytes();
-        await file.close();
-      }
-    } catch (error) {
-      // The tree is damaged, and an operator may be deleting it. What is unreadable does not count.
-      if (!(error instanceof DiskError)) throw error;
-    }
+    const tree = `${path}/tree.damaged-${number}`;
+    trees.push({ path: tree, sizeBytes: await bytesOfFilesIn(disk, `${tree}/tables`) });
   }
   return trees;
 }

@@ -1,13 +1,10 @@
 /** Locks a stopped node's data directory for an offline command. */
 import { KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import { STORE_ENTRY } from '../directory/entry_names.ts';
 import { withReleaseHint } from '../directory/last_release.ts';
 import { LevelMark } from '../directory/level_mark.ts';
 import { asStorageError } from '../stop_reason.ts';
-
-/** The entries of a data directory that offline commands create, with their temporary and set-aside forms. */
-export const STORE_ENTRY =
-  /^(log|loss|lost-keys|tree|snapshots|recovery|log\.durable|(node|epochs|lineage|release)\.json)(\.(new|recovered|salvaging|salvaged|damaged-\d+|before-recovery-\d+)(\.durable)?)?$/;
 
 export const nodeNotFoundError = (path: string): KvError =>
   new KvError('NOT_FOUND', `${path} is not a Kvorum data directory: node.json is missing`);

@@ -18,9 +18,10 @@ import { addGitignore, SYSTEM_ENTRY } from '../../storage/disk/data_directory.ts
 import { type Disk, makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
+import { STORE_ENTRY } from '../directory/entry_names.ts';
 import { RESTORE_DIRECTORY } from '../directory/node_storage.ts';
 import { asStorageError } from '../stop_reason.ts';
-import { STORE_ENTRY, withLockedDirectory } from './locked_directory.ts';
+import { withLockedDirectory } from './locked_directory.ts';
 
 /** These also leave a directory empty. `rm -r data/*` keeps the .gitignore of the store before. */
 const GIT_ENTRY = /^\.(gitignore|gitkeep|keep)$/;

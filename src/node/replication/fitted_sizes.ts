@@ -10,6 +10,7 @@
  */
 import type { Config, StorageConfig } from '../../foundation/settings/config.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import { bytesOfFilesIn, fileBytes } from '../../storage/disk/file_sizes.ts';
 
 const MIB = 1024 * 1024;
 const MIN_UNITS_PER_DISK = 32;
@@ -66,28 +67,7 @@ function parentOf(path: string): string {
 /** Returns the total size of the store's files. Stops counting at `enoughBytes`. */
 async function storeSizeBytes(disk: Disk, path: string, enoughBytes: number): Promise<number> {
   let bytes = await fileBytes(disk, `${path}/reserve`);
-  for (const directory of DATA_DIRECTORIES) {
-    const directoryPath = `${path}/${directory}`;
-    if (!(await disk.exists(directoryPath))) continue;
-    for (const name of await disk.list(directoryPath)) {
-      if (bytes >= enoughBytes) return bytes;
-      bytes += await fileBytes(disk, `${directoryPath}/${name}`);
-    }
-  }
+  for (const directory of DATA_DIRECTORIES)
+    bytes += await bytesOfFilesIn(disk, `${path}/${directory}`, enoughBytes - bytes);
   return bytes;
-}
-
-async function fileBytes(disk: Disk, path: string): Promise<number> {
-  try {
-    const file = await disk.open(path, 'read');
-    try {
-      return file.sizeBytes();
-    } finally {
-      await file.close();
-    }
-  } catch (error) {
-    // The file is missing or unreadable. Opening the store reports any real problem.
-    if (error instanceof DiskError) return 0;
-    throw error;
-  }
 }

@@ -1,0 +1,12 @@
+/** Recognizes the entries that repairs and offline commands create in a data directory. */
+
+const REPLACED = 'log|loss|lost-keys|tree|snapshots|(node|epochs|lineage)[.]json';
+const SUFFIXES = 'recovered|salvaging|salvaged|damaged-[0-9]+|before-recovery-[0-9]+';
+
+/** What a repair, a salvage or a recovery has set aside or left unfinished. */
+export const SET_ASIDE_ENTRY = new RegExp(`^(${REPLACED}|applied[.]state)[.](${SUFFIXES})([.]durable)?$`);
+
+/** What offline commands create, with its temporary and set-aside forms. */
+export const STORE_ENTRY = new RegExp(
+  `^(${REPLACED}|recovery|log[.]durable|release[.]json)([.](new|${SUFFIXES})([.]durable)?)?$`,
+);
