@@ -34,10 +34,6 @@ export interface HealthOptions {
 /** Supplies additional metrics for the node's status. */
 export type MetricsSource = () => Readonly<Record<string, number>>;
 
-/** The error of a call that needs current data on a node that is left behind. */
-export const leftBehindError = (): KvError =>
-  new KvError('UNAVAILABLE', 'the disk of this node does not answer: use another node');
-
 export class Health {
   readonly #options: HealthOptions;
   readonly #storage: NodeStorage;

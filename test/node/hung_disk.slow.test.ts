@@ -164,7 +164,7 @@ test('reports no stall when the process was paused during a sync', () =>
     assert.is(health(leader), 'ok');
   }));
 
-test('forwards writes and sends readers to other nodes when a follower hangs', () =>
+test('forwards writes and serves no read that needs newer data when a follower hangs', () =>
   withScene(3, {}, async ({ leader, follower, diskOf }) => {
     const { term } = statusOf(leader);
     await follower.store.get('key');
@@ -174,7 +174,10 @@ test('forwards writes and sends readers to other nodes when a follower hangs', (
     const { revision } = statusOf(leader);
     for (const level of ['linearizable', 'sequential'] as const) {
       const request = { key: Uint8Array.of(1, 1), level, minRevision: revision, revision: 0 };
-      assert.is(await outcome((async () => follower.node.service.get(request))()), 'UNAVAILABLE');
+      assert.is(
+        await outcome((async () => follower.node.service.get(request, { timeoutMs: 300 }))()),
+        'TIMEOUT',
+      );
     }
     assert.is(text(await follower.store.get('key', { level: 'eventual' })), 'before');
     assert.is(await Promise.race([put(follower), sleep(400)]), 'ok');
@@ -189,7 +192,7 @@ test('keeps the leader when a follower hangs as it becomes a candidate', () =>
     await sleep(6_000);
     assert.equal([await put(leader), statusOf(leader).term], ['ok', term]);
     assert.equal([statusOf(follower).role, health(follower)], ['follower', 'DISK_STALLED']);
-    assert.is(await outcome(follower.store.get('key')), 'UNAVAILABLE');
+    assert.is(await outcome(follower.store.get('key', { timeoutMs: 300 })), 'NO_LEADER');
   }));
 
 test('ends a linearizable read at its own timeout on a leader that is cut off', () =>
@@ -219,6 +222,18 @@ test('reports no stall when apply is paused, as during the download of a repair'
     await follower.node.parts.replication.applier.pause();
     await writeFor(leader, 5_000);
     assert.is(health(follower), 'ok');
+  }));
+
+test('answers a linearizable read when the disk of its node returns within the timeout', () =>
+  withScene(3, {}, async ({ leader, follower, diskOf }) => {
+    diskOf(follower).hang();
+    await writeFor(leader, 5_000);
+    assert.ok(follower.node.service.summary().isLeftBehind);
+    const [value] = await Promise.all([
+      follower.store.get('key'),
+      sleep(200).then(() => diskOf(follower).release()),
+    ]);
+    assert.is(text(value), 'after');
   }));
 
 test.run();

@@ -25,7 +25,6 @@ import type {
   ScanPageResponse,
 } from '../../../wire/messages/messages.ts';
 import type { OverdueExpiry } from '../../background/overdue_expiry.ts';
-import { leftBehindError } from '../../health.ts';
 import type { Replicator } from '../../replication/replicator.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
@@ -151,7 +150,6 @@ export class KeyReads {
 
   /** Requests a read index and resolves when this node has applied it. */
   #readIndex(options: CallOptions | undefined): Promise<void> {
-    if (this.#replicator.health.isLeftBehind) throw leftBehindError();
     const ready = this.#replicator.reads.wait(options?.timeoutMs);
     this.#replicator.readyLoop.schedule();
     return ready;
@@ -198,9 +196,8 @@ export class KeyReads {
 
   /** Waits until this node has applied `minRevision`. Returns undefined if it already has. */
   #awaitMinRevision(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
-    const { stateMachine, waiters, health } = this.#replicator;
+    const { stateMachine, waiters } = this.#replicator;
     if (stateMachine.revision >= request.minRevision) return undefined;
-    if (health.isLeftBehind) throw leftBehindError();
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', `timed out waiting for this node to apply revision ${request.minRevision}`);
     return waiters.until(
