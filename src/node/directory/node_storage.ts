@@ -241,7 +241,8 @@ async function openLocked(
     close: () =>
       closeAll(opened).catch(async (error: unknown) => {
         // A program that has removed its store has nothing left to save.
-        if (await disk.exists(path)) throw error;
+        // A disk that fails this check too must not hide the first error.
+        if (await disk.exists(path).catch(() => true)) throw error;
       }),
   };
 }
