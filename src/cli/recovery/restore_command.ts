@@ -64,10 +64,7 @@ export function addRestore(program: Command, parent = program): void {
   parent
     .command('restore')
     .description('create a new cluster from a backup, or restore keys into the running cluster')
-    .argument(
-      '[file]',
-      "snapshot of Kvorum (kvorum snapshot save, a node's data directory), or of etcd 3.4 to 3.7",
-    )
+    .argument('[file]', 'snapshot of Kvorum (kvorum snapshot save), or of etcd 3.4 to 3.7')
     .option(
       '--from <place>',
       'restore from an archive of kvorum backup start instead of a file: a directory or s3://BUCKET/PREFIX',
