@@ -141,4 +141,23 @@ test('samples few records, and raises no alarm beside writers with and without t
   });
 });
 
+test('names the cause when it refuses an invalid date, null, or an option of another object', async () => {
+  await using store = await open({ memory: true });
+  const jobs = queue(store, 'q');
+  const refused: [() => unknown, string][] = [
+    [() => jobs.enqueue(1, { runAt: new Date('soon') }), 'is an invalid Date'],
+    [() => jobs.work(null as never), 'got null'],
+    [
+      () =>
+        collection(store, 'c')
+          .watch({ withState: true } as never)
+          [Symbol.asyncIterator]()
+          .next(),
+      "a store's watchRevisions",
+    ],
+  ];
+  for (const [call, text] of refused)
+    assert.match(await Promise.resolve().then(call).then(String, String), text);
+});
+
 test.run();

@@ -300,6 +300,7 @@ const isRootPrototype = (owner: object | null): boolean =>
 
 function kindOf(value: unknown): string {
   if (value === null || value === undefined) return String(value);
+  if (value instanceof Date && Number.isNaN(value.getTime())) return 'an invalid Date';
   return typeof value === 'object' ? `an instance of ${value.constructor?.name}` : `a ${typeof value}`;
 }
 

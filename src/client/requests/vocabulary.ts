@@ -116,7 +116,7 @@ const SYNONYMS: readonly Row[] = [
     'since',
     'fromRevision from start_revision since sinceRevision afterRevision resumeFromRevision waitIndex',
   ],
-  ['since', 'withState initial includeInitial sendInitialEvents', 'watchRevisions takes withState'],
+  ['since', 'withState initial includeInitial sendInitialEvents', "a store's watchRevisions takes withState"],
   [
     'wait',
     'timeoutMs wait timeout timeoutSeconds deadline waitMs waitTime maxWait acquireTimeout block blocking',
@@ -137,7 +137,7 @@ const SYNONYMS: readonly Row[] = [
   ],
   [undefined, 'keysOnly values keyOnly onlyKeys'],
   [undefined, 'prevKv previous prev withPrevKv get returnValues'],
-  [undefined, 'progressMs progress progressNotify', 'watchRevisions takes progressMs'],
+  [undefined, 'progressMs progress progressNotify', "a store's watchRevisions takes progressMs"],
   [undefined, 'persist', 'a put without ttlMs removes the expiry; use touch to change only the expiry'],
   [undefined, 'reads readPreference readFrom scaleReads', 'reads is an option of connect'],
   [undefined, 'codec json serializer', 'use store.withCodec to convert values'],

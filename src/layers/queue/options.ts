@@ -130,7 +130,7 @@ export const OPTIONS = {
 };
 
 export function shown(value: unknown): string {
-  if (typeof value === 'number') return String(value);
+  if (typeof value === 'number' || value === null) return String(value);
   if (typeof value !== 'string') return `a value of type ${typeof value}`;
   return value === '' ? "''" : `a string of ${value.length} characters`;
 }
