@@ -18,10 +18,10 @@ import { ClusterLab } from '../node/cluster_lab.ts';
 import { freePorts } from '../support/free_ports.ts';
 import { killAll, temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
+import { TcpProxy } from '../support/tcp_proxy.ts';
 import { blockFor, testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { sleep } from '../support/waiting.ts';
 import { EVERY_CALL, prepare, type StoreCall } from './every_call.ts';
-import { FaultyProxy } from './faulty_proxy.ts';
 
 useVirtualTime({ paced: true });
 
@@ -86,9 +86,9 @@ const embedded: Subject = {
   },
 };
 
-async function withServer(run: (proxy: FaultyProxy, store: Store) => Promise<void>): Promise<void> {
+async function withServer(run: (proxy: TcpProxy, store: Store) => Promise<void>): Promise<void> {
   // Start the proxy first, so that the server can advertise its address. The client then cannot bypass it.
-  const proxy = await FaultyProxy.start('');
+  const proxy = await TcpProxy.start('');
   const [clientPort] = await freePorts(1);
   const clientListen = `127.0.0.1:${clientPort}`;
   const server = await startServer({

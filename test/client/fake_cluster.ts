@@ -7,13 +7,13 @@ import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import type { MemberInfo } from '../../src/wire/messages/messages.ts';
 import { FakeService, FakeStore } from '../api/fake_service.ts';
+import { TcpProxy } from '../support/tcp_proxy.ts';
 import { testPorts } from '../support/virtual_time.ts';
-import { FaultyProxy } from './faulty_proxy.ts';
 
 export interface FakeNode {
   readonly service: FakeService;
   readonly door: TcpListener;
-  readonly proxy: FaultyProxy;
+  readonly proxy: TcpProxy;
 }
 
 /** Calls `run` with `count` nodes that share one store, each behind a proxy. The first node is the leader. */
@@ -35,7 +35,7 @@ export async function withCluster(
       ports: testPorts,
       closeTimeoutMs: 50,
     });
-    nodes.push({ service, door: started, proxy: await FaultyProxy.start(started.address) });
+    nodes.push({ service, door: started, proxy: await TcpProxy.start(started.address) });
   }
   store.members = nodes.map(memberOf);
   try {

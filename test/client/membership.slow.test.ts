@@ -25,7 +25,7 @@ test('the client learns of new members and connects to them in advance', () =>
     assert.is(second!.door.connections(), 0);
     store.members = [first!, second!, third!].map(memberOf);
     await until(() => second!.door.connections() > 0 && third!.door.connections() > 0);
-    assert.is(second!.proxy.connectionsMade, 1);
+    assert.is(second!.proxy.accepted, 1);
   }));
 
 test('the client limits member list polling when no node pushes membership changes', () =>
@@ -92,9 +92,9 @@ test('the client forgets the oldest former members when it knows too many', () =
       store.members = [memberOf(first!), ...gone];
       await until(() => memberRequestCount(first!) > before);
     }
-    const before = second!.proxy.connectionsMade;
+    const before = second!.proxy.accepted;
     store.members = [first!, second!].map(memberOf);
-    await until(() => second!.proxy.connectionsMade > before);
+    await until(() => second!.proxy.accepted > before);
   }));
 
 test('the client updates its member list from the response to its own membership change', () =>

@@ -12,10 +12,10 @@ import { SAMPLE_ALARM, SAMPLE_HASH, SAMPLE_UPGRADE } from '../api/fake_maintenan
 import { failureOf } from '../support/outcomes.ts';
 import { skipUnlessLoopbackRange } from '../support/skip.ts';
 import { test } from '../support/suite.ts';
+import { TcpProxy } from '../support/tcp_proxy.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { until } from '../support/waiting.ts';
 import { type FakeNode, waitForConnection, withCluster } from './fake_cluster.ts';
-import { FaultyProxy } from './faulty_proxy.ts';
 
 useVirtualTime({ paced: true });
 
@@ -289,7 +289,7 @@ test('a watch fails on a compacted revision or invalid range, and is empty when 
   }));
 
 test('connect() reports which endpoints it tried and why each failed', async () => {
-  const closed = await FaultyProxy.start('127.0.0.1:1');
+  const closed = await TcpProxy.start('127.0.0.1:1');
   const { address } = closed;
   await closed.close();
   const error = await failureOf(
@@ -305,7 +305,7 @@ test('connect() reports which endpoints it tried and why each failed', async () 
 test('the client tries every configured endpoint, however many there are', () =>
   withCluster(1, async (nodes) => {
     if (await skipUnlessLoopbackRange()) return;
-    const dead = await FaultyProxy.start('127.0.0.1:1');
+    const dead = await TcpProxy.start('127.0.0.1:1');
     await dead.close();
     const port = Number(dead.address.split(':')[1]);
     const endpoints = Array.from({ length: 30 }, (_, i) => `127.0.0.${i + 1}:${port}`);

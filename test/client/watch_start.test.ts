@@ -6,16 +6,16 @@ import { startTestServer, type TestServer } from '../api/conformance/one_server.
 import { freePorts } from '../support/free_ports.ts';
 import { rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
+import { TcpProxy } from '../support/tcp_proxy.ts';
 import { pending, until } from '../support/waiting.ts';
-import { FaultyProxy } from './faulty_proxy.ts';
 
 type TextStore = Store<string, string>;
 let server: TestServer;
-let proxy: FaultyProxy;
+let proxy: TcpProxy;
 const stores = {} as Record<'embedded' | 'connected', TextStore>;
 test.before(async () => {
   const clientListen = `127.0.0.1:${(await freePorts(1))[0]}`;
-  proxy = await FaultyProxy.start(clientListen);
+  proxy = await TcpProxy.start(clientListen);
   server = await startTestServer({ door: { clientListen, clientAdvertise: proxy.address } });
   stores.embedded = server.embedded().withCodec(stringCodec);
   stores.connected = await connect({ endpoints: [proxy.address], codec: stringCodec, timeoutMs: 20_000 });
@@ -94,10 +94,10 @@ test("delays a write until an earlier watch has its start revision, within the w
 test('a watch created while disconnected delivers the writes of every client', async () => {
   const store = stores.connected;
   await store.put('outage', 'before');
-  const { connectionsMade } = proxy;
+  const { accepted } = proxy;
   proxy.toServer = () => false;
   proxy.cut();
-  await until(() => proxy.connectionsMade > connectionsMade);
+  await until(() => proxy.accepted > accepted);
   const watch = store.watch({ key: 'outage' });
   const write = store.put('outage', 'own');
   assert.ok(await pending(write));

@@ -1,43 +1,33 @@
 /** Real members in this process, each behind links that a test can slow down or pause, with counted calls. */
-import { connect, createServer, type Socket } from 'node:net';
+
+import type { Socket } from 'node:net';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import { freePorts } from '../support/free_ports.ts';
 import { temporaryDirectory } from '../support/processes.ts';
+import { TcpProxy } from '../support/tcp_proxy.ts';
 import { testPorts } from '../support/virtual_time.ts';
 import { until } from '../support/waiting.ts';
 
 const addressOf = (port: number): string => `127.0.0.1:${port}`;
 
-/** Forwards connections to a port. What goes towards it can be late or held back, but stays in order. */
+/** Delays or holds back what a proxy sends to its target, and keeps it in order. */
 class Link {
   delayMs = 0;
   isPaused = false;
-  readonly #sockets = new Set<Socket>();
   readonly #held: { readonly to: Socket; readonly chunk: Uint8Array; readonly atMs: number }[] = [];
   readonly #timer = setInterval(() => this.#deliver(), 5);
-  readonly #server;
+  readonly #proxy: TcpProxy;
 
-  constructor(port: number, target: number) {
-    this.#server = createServer({ noDelay: true }, (from) => {
-      const to = connect({ port: target, host: '127.0.0.1', noDelay: true });
-      to.pipe(from);
-      from.on('data', (chunk) => {
-        this.#held.push({ to, chunk, atMs: testPorts.clock.monotonicMs() });
-        this.#deliver();
-      });
-      for (const socket of [from, to]) {
-        this.#sockets.add(socket);
-        socket.on('error', () => socket.destroy());
-        socket.on('close', () => {
-          this.#sockets.delete(socket);
-          from.destroy();
-          to.destroy();
-        });
-      }
-    }).listen(port, '127.0.0.1');
+  constructor(proxy: TcpProxy) {
+    this.#proxy = proxy;
+    proxy.toServer = (chunk, to) => {
+      this.#held.push({ to, chunk, atMs: testPorts.clock.monotonicMs() });
+      this.#deliver();
+      return false;
+    };
   }
 
   #deliver(): void {
@@ -48,10 +38,9 @@ class Link {
     }
   }
 
-  close(): void {
+  close(): Promise<void> {
     clearInterval(this.#timer);
-    this.#server.close();
-    for (const socket of this.#sockets) socket.destroy();
+    return this.#proxy.close();
   }
 }
 
@@ -82,7 +71,10 @@ export class LinkedMembers {
 
   async #add(learner: boolean, config: ConfigInput): Promise<void> {
     const [client, peer, clientLink, peerLink] = (await freePorts(4)) as [number, number, number, number];
-    const links = { clients: new Link(clientLink, client), peers: new Link(peerLink, peer) };
+    const links = {
+      clients: new Link(await TcpProxy.start(addressOf(client), { port: clientLink })),
+      peers: new Link(await TcpProxy.start(addressOf(peer), { port: peerLink })),
+    };
     const answered = new Map<string, number>();
     let member: LinkedMember | undefined;
     const server = await startServer({
@@ -112,10 +104,7 @@ export class LinkedMembers {
     });
     let stopping: Promise<void> | undefined;
     const stop = (): Promise<void> => {
-      stopping ??= server.stop().finally(() => {
-        links.clients.close();
-        links.peers.close();
-      });
+      stopping ??= server.stop().finally(() => Promise.all([links.clients.close(), links.peers.close()]));
       return stopping;
     };
     member = { server, ...links, answered, onCall: undefined, stop };

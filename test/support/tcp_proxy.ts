@@ -1,71 +1,92 @@
-/** A TCP proxy that can stop forwarding in both directions while its connections stay open. */
-import { connect, createServer, type Server, type Socket } from 'node:net';
+/** A TCP proxy with which tests count, filter, stall and cut traffic. No connection outlives `close`. */
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
+import { parseAddress } from '../../src/foundation/address.ts';
+
+/** Returns whether to forward a chunk. A filter that delays or changes chunks writes them to `to` itself. */
+type Filter = (chunk: Uint8Array, to: Socket) => boolean;
+
+export interface TcpProxyOptions {
+  /** Default: 127.0.0.1. */
+  readonly host?: string;
+  /** Default: any free port. */
+  readonly port?: number;
+  /** Replaces the forwarding of each connection, and must also pass on its end. `dial` opens the target. */
+  readonly relay?: (client: Socket, dial: () => Socket) => void;
+}
 
 export class TcpProxy {
-  /** The upstream address for new connections. Tests may change it. */
+  address = '';
+  /** The HOST:PORT for new connections. Tests may change it. */
   target: string;
-  frozen = false;
+  toServer: Filter = () => true;
+  toClient: Filter = () => true;
   accepted = 0;
   /** Bytes forwarded in both directions. */
   bytesForwarded = 0;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
+  #frozen = false;
 
-  constructor(target: string) {
+  private constructor(target: string, { relay }: TcpProxyOptions) {
     this.target = target;
-    this.#server = createServer((near) => this.#accept(near));
+    const options = { noDelay: true, allowHalfOpen: relay !== undefined };
+    const dial = (): Socket => this.#track(connect({ ...parseAddress(this.target), ...options }));
+    this.#server = createServer(options, (client) => {
+      this.accepted++;
+      this.#track(client);
+      if (relay !== undefined) return relay(client, dial);
+      const server = dial();
+      this.#forward(client, server, 'toServer');
+      this.#forward(server, client, 'toClient');
+    });
   }
 
-  async start(): Promise<string> {
-    await new Promise<void>((resolve) => this.#server.listen(0, '127.0.0.1', resolve));
-    const address = this.#server.address();
-    if (address === null || typeof address === 'string') throw new Error('no address');
-    return `127.0.0.1:${address.port}`;
+  static async start(target: string, options: TcpProxyOptions = {}): Promise<TcpProxy> {
+    const { host = '127.0.0.1', port = 0 } = options;
+    const proxy = new TcpProxy(target, options);
+    await once(proxy.#server.listen(port, host), 'listening');
+    proxy.address = `${host}:${(proxy.#server.address() as AddressInfo).port}`;
+    return proxy;
   }
 
   /** Stops forwarding without notifying either end. */
   freeze(): void {
-    this.frozen = true;
+    this.#frozen = true;
     for (const socket of this.#sockets) socket.pause();
   }
 
   thaw(): void {
-    this.frozen = false;
+    this.#frozen = false;
     for (const socket of this.#sockets) socket.resume();
   }
 
   /** Destroys all open connections. */
-  dropConnections(): void {
+  cut(): void {
     for (const socket of this.#sockets) socket.destroy();
   }
 
   async close(): Promise<void> {
-    this.dropConnections();
-    await new Promise<void>((resolve) => this.#server.close(() => resolve()));
+    this.cut();
+    await new Promise((resolve) => this.#server.close(resolve));
   }
 
-  #accept(near: Socket): void {
-    this.accepted++;
-    const port = Number(this.target.slice(this.target.lastIndexOf(':') + 1));
-    const far = connect({ host: '127.0.0.1', port, noDelay: true });
-    this.#forward(near, far);
-    this.#forward(far, near);
+  #track(socket: Socket): Socket {
+    this.#sockets.add(socket);
+    // Resets are expected, and 'close' follows every error.
+    return socket.on('error', () => undefined).on('close', () => this.#sockets.delete(socket));
   }
 
-  #forward(from: Socket, to: Socket): void {
-    this.#sockets.add(from);
+  #forward(from: Socket, to: Socket, filter: 'toServer' | 'toClient'): void {
     from.on('data', (chunk) => {
+      if (!this[filter](chunk, to) || to.destroyed) return;
       this.bytesForwarded += chunk.length;
       if (!to.write(chunk)) from.pause();
     });
     to.on('drain', () => {
-      if (!this.frozen) from.resume();
+      if (!this.#frozen) from.resume();
     });
-    from.on('error', () => to.destroy());
-    from.on('close', () => {
-      this.#sockets.delete(from);
-      to.destroy();
-    });
-    if (this.frozen) from.pause();
+    from.on('close', () => to.destroy());
+    if (this.#frozen) from.pause();
   }
 }

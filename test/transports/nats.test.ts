@@ -25,12 +25,7 @@ if (binaries !== undefined) {
     const cluster = `test-${Math.random().toString(36).slice(2)}`;
     const created: { readonly bus: NatsBus; readonly transport: StreamTransport }[] = [];
     // Each node connects to the server through its own proxy, which the test can stall.
-    const proxies = await Promise.all(
-      Array.from({ length: 5 }, async () => {
-        const proxy = new TcpProxy(server.address);
-        return { proxy, address: await proxy.start() };
-      }),
-    );
+    const proxies = await Promise.all(Array.from({ length: 5 }, () => TcpProxy.start(server.address)));
     const names = new Map<number, string>();
     const harness: TransportHarness = {
       create(id) {
@@ -50,12 +45,12 @@ if (binaries !== undefined) {
       },
       addressOf: async (_id, started) => started,
       move: (id) => void names.set(id, `moved-${id}`),
-      stall: (id) => proxies[id - 1]!.proxy.freeze(),
-      resume: (id) => proxies[id - 1]!.proxy.thaw(),
+      stall: (id) => proxies[id - 1]!.freeze(),
+      resume: (id) => proxies[id - 1]!.thaw(),
       async close() {
         await Promise.all(created.map(({ transport }) => transport.close()));
         await Promise.all(created.map(({ bus }) => bus.close()));
-        for (const { proxy } of proxies) await proxy.close();
+        for (const proxy of proxies) await proxy.close();
       },
     };
     return harness;

@@ -110,7 +110,7 @@ scenario('loses only the frame in transit when a connection breaks in the middle
     for (let i = 0; i < 20; i++) a.transport.send(2, [Buffer.alloc(100_000, round)]);
     a.transport.flush();
     if (round % 2 === 0) await new Promise((resolve) => setImmediate(resolve));
-    proxy.dropConnections();
+    proxy.cut();
     await until(() => a.lost.length > losses, 'the loss is noticed');
   }
   for (const { payload } of b.inbox) {
@@ -146,7 +146,7 @@ scenario("keeps a live connection when a peer's address changes, then dials the 
   await until(() => b.inbox.length === 1, 'heard');
   assert.is(a.lost.length, 0);
   assert.is(proxy.accepted, 0);
-  old.proxy.dropConnections();
+  old.proxy.cut();
   await until(() => a.lost.length === 1 && a.connected.has(2), 'connected anew');
   assert.is(proxy.accepted, 1);
   await a.sendWithRetry(2, [Buffer.from('there now')]);

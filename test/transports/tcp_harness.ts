@@ -17,7 +17,6 @@ export async function tcpHarness(
   const created: StreamTransport[] = [];
   const proxies = new Map<number, TcpProxy>();
   const all: TcpProxy[] = [];
-  const addresses = new Map<number, string>();
   return {
     create(id) {
       const transport = tcpTransport({
@@ -34,14 +33,12 @@ export async function tcpHarness(
       const known = proxies.get(id);
       if (known !== undefined) {
         known.target = started;
-        return addresses.get(id)!;
+        return known.address;
       }
-      const proxy = new TcpProxy(started);
+      const proxy = await TcpProxy.start(started);
       all.push(proxy);
       proxies.set(id, proxy);
-      const address = await proxy.start();
-      addresses.set(id, address);
-      return address;
+      return proxy.address;
     },
     move: (id) => void proxies.delete(id),
     stall: (id) => proxies.get(id)!.freeze(),

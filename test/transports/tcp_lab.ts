@@ -72,10 +72,9 @@ export class Lab {
   }
 
   async proxy(target: string): Promise<{ proxy: TcpProxy; address: string }> {
-    const proxy = new TcpProxy(target);
-    const address = await proxy.start();
+    const proxy = await TcpProxy.start(target);
     this.#cleanups.push(() => proxy.close());
-    return { proxy, address };
+    return { proxy, address: proxy.address };
   }
 
   /** Connects a raw TCP client that records the frames it receives. */

@@ -32,7 +32,7 @@ scenario('uses the first peer address that answers and returns to the preferred 
   await until(() => best.proxy.accepted === 1 && a.lost.length === 1, 'the best one is used');
   await a.sendWithRetry(2, [Buffer.from('by the best')]);
   await until(() => b.inbox.length === 2, 'it arrived');
-  best.proxy.dropConnections();
+  best.proxy.cut();
   await until(() => a.connected.has(2) && best.proxy.accepted === 2, 'connected again, to the best one');
 });
 
@@ -83,7 +83,7 @@ scenario("falls back to a peer's old address when its new one is unreachable", a
   a.transport.setPeer(2, best.address);
   await until(() => a.connected.has(2), 'connected');
   a.transport.setPeer(2, down.address);
-  best.proxy.dropConnections();
+  best.proxy.cut();
   await until(() => best.proxy.accepted === 2 && a.connected.has(2), 'connected again');
 });
 

@@ -16,8 +16,8 @@ import { text } from '../../support/bytes.ts';
 import { freePorts } from '../../support/free_ports.ts';
 import { rejects, thrownBy } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
+import { TcpProxy } from '../../support/tcp_proxy.ts';
 import { turns } from '../../support/waiting.ts';
-import { FaultyProxy } from '../faulty_proxy.ts';
 
 const HOUR_MS = 3_600_000;
 const lost = (): KvError => new KvError('TIMEOUT', 'no response', { maybeApplied: true });
@@ -73,12 +73,12 @@ test('does not run again when the outcome is unknown, even if a late read finds 
 test('succeeds after one run when the connection breaks before the response to its commit', async () => {
   const [port] = await freePorts(1);
   const clientListen = `127.0.0.1:${port}`;
-  const proxy = await FaultyProxy.start(clientListen);
+  const proxy = await TcpProxy.start(clientListen);
   const server = await startTestServer({ door: { clientListen, clientAdvertise: proxy.address } });
   try {
     await using store = await connect({ endpoints: [proxy.address] });
     await store.put('n', '0');
-    const connections = proxy.connectionsMade;
+    const connections = proxy.accepted;
     let runs = 0;
     await store.transaction(async (tx) => {
       await tx.increment('n');
@@ -90,7 +90,7 @@ test('succeeds after one run when the connection breaks before the response to i
       };
     });
     assert.equal([runs, text(await store.get('n'))], [1, '1']);
-    assert.ok(proxy.connectionsMade > connections);
+    assert.ok(proxy.accepted > connections);
   } finally {
     await proxy.close();
     await server.stop();

@@ -149,7 +149,7 @@ scenario('ends when the cluster is rolled back, and drops the lost writes when r
   await site.start();
   // The new history is the longer one, and has the same terms.
   for (let i = 0; i < 10; i++) await site.direct.put('new', `${i}`);
-  site.proxy.dropConnections();
+  site.proxy.cut();
   site.proxy.thaw();
   await until(async () => (await codeOf(running.get('lost', SEQUENTIAL))) === 'CLUSTER_MISMATCH');
   assert.equal(await (await site.replica()).getMany(['kept', 'lost', 'new']), ['x', undefined, '9']);

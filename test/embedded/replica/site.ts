@@ -30,7 +30,7 @@ export class Site {
   readonly nodePath = join(this.directory, 'node');
   /** The default directory of a replica. */
   readonly path = join(this.directory, 'replica');
-  readonly proxy = new TcpProxy('');
+  proxy!: TcpProxy;
   /** The calls that the node has received. A request for a read index counts as `readIndex`. */
   readonly calls: string[] = [];
   address = '';
@@ -40,7 +40,8 @@ export class Site {
   readonly #replicas: TextStore[] = [];
 
   async start(config: ConfigInput = {}, path = this.nodePath): Promise<void> {
-    this.address ||= await this.proxy.start();
+    this.proxy ??= await TcpProxy.start('');
+    this.address = this.proxy.address;
     this.proxy.target = `127.0.0.1:${await freePort()}`;
     const server = {
       clientListen: this.proxy.target,

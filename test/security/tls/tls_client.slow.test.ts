@@ -3,7 +3,6 @@
  * certificate rotation.
  */
 import { copyFileSync, readFileSync } from 'node:fs';
-import { createServer, connect as dial } from 'node:net';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { Store } from '../../../src/client/types/store_types.ts';
@@ -14,6 +13,7 @@ import { type CertificateFiles, testCertificates } from '../../support/certifica
 import { codeOf, failureOf } from '../../support/outcomes.ts';
 import { RecordedLogger } from '../../support/recorded_logger.ts';
 import { test } from '../../support/suite.ts';
+import { TcpProxy } from '../../support/tcp_proxy.ts';
 import { eventually } from '../../support/waiting.ts';
 import { sendHttp } from '../../system/malformed_requests/whole_request.ts';
 
@@ -144,24 +144,18 @@ test('serves plaintext and TLS clients on one port when the TLS mode is "both"',
 
 test('the TLS client batches the calls of one event loop turn into few socket writes', async () => {
   let writes = 0;
-  const [host, port] = node.tcp.split(':');
-  const proxy = createServer((from) => {
-    const to = dial(Number(port), host!);
-    from.on('data', () => writes++);
-    from.on('error', () => to.destroy());
-    to.on('error', () => from.destroy());
-    from.pipe(to).pipe(from);
-  });
-  await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve));
-  const address = proxy.address();
-  assert.ok(typeof address === 'object' && address !== null);
-  const store = await connectClient(tlsOptionsFor(client), `127.0.0.1:${address.port}`);
+  const proxy = await TcpProxy.start(node.tcp);
+  proxy.toServer = () => {
+    writes++;
+    return true;
+  };
+  const store = await connectClient(tlsOptionsFor(client), proxy.address);
   await store.get('a');
   writes = 0;
   await Promise.all(Array.from({ length: 200 }, () => store.get('a', { level: 'eventual' })));
   assert.ok(writes <= 10, `${writes} writes for 200 calls`);
   await store.close();
-  proxy.close();
+  await proxy.close();
 });
 
 test('takes the user from the client certificate when authentication is enabled', async () => {

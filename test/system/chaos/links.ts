@@ -9,7 +9,9 @@
  * - No connection outlives `close`.
  * - Faults can be set and cleared at any time, and affect both existing and new connections.
  */
-import { connect, createServer, type Server, type Socket } from 'node:net';
+
+import type { Socket } from 'node:net';
+import { TcpProxy } from '../../support/tcp_proxy.ts';
 import type { NameReader } from './hello_names.ts';
 import { abort, type LinkCounts, type LinkFault, LinkPipe } from './link.ts';
 
@@ -51,9 +53,8 @@ export class Links {
     connections: 0,
   };
   readonly #faults = new Map<string, LinkFault>();
-  readonly #servers = new Map<number, Server>();
+  readonly #proxies: TcpProxy[] = [];
   readonly #connections = new Set<ProxiedConnection>();
-  readonly #sockets = new Set<Socket>();
   readonly #random: () => number;
 
   constructor(random: () => number = Math.random) {
@@ -62,14 +63,8 @@ export class Links {
 
   /** Opens the proxy in front of one address of one node. */
   async open(options: ProxyOptions): Promise<void> {
-    const server = createServer({ allowHalfOpen: true, noDelay: true }, (near) =>
-      this.#accept(near, options),
-    );
-    await new Promise<void>((resolve, reject) => {
-      server.once('error', reject);
-      server.listen(options.port, options.host ?? '127.0.0.1', resolve);
-    });
-    this.#servers.set(options.port, server);
+    const relay = (near: Socket, dial: () => Socket): void => this.#accept(near, dial, options);
+    this.#proxies.push(await TcpProxy.start(options.target, { ...options, relay }));
   }
 
   /** Sets the fault on the link from `from` to `to`. Passing undefined clears it. */
@@ -114,30 +109,19 @@ export class Links {
   }
 
   async close(): Promise<void> {
-    const closed = [...this.#servers.values()].map(
-      (server) => new Promise<void>((resolve) => server.close(() => resolve())),
-    );
     for (const { there, back } of this.#connections) {
       there.discard();
       back.discard();
     }
-    for (const socket of this.#sockets) socket.destroy();
-    await Promise.all(closed);
-  }
-
-  #track(socket: Socket): void {
-    this.#sockets.add(socket);
-    socket.on('error', () => undefined);
-    socket.on('close', () => this.#sockets.delete(socket));
+    await Promise.all(this.#proxies.map((proxy) => proxy.close()));
   }
 
   /** Identifies the dialer, then connects it to the target. */
-  #accept(near: Socket, options: ProxyOptions): void {
-    this.#track(near);
+  #accept(near: Socket, dial: () => Socket, options: ProxyOptions): void {
     this.counts.connections++;
     const { nameOf } = options;
     if (nameOf === undefined) {
-      this.#connectTarget(near, options.dialer?.() ?? '', new Uint8Array(0), options);
+      this.#connectTarget(near, dial(), options.dialer?.() ?? '', new Uint8Array(0), options);
       return;
     }
     const timer = setTimeout(() => abort(near), HELLO_TIMEOUT_MS);
@@ -160,7 +144,7 @@ export class Links {
       clearTimeout(timer);
       near.off('data', read);
       near.off('end', gone);
-      this.#connectTarget(near, dialer, early, options);
+      this.#connectTarget(near, dial(), dialer, early, options);
     };
     const gone = (): void => {
       near.destroy();
@@ -170,12 +154,8 @@ export class Links {
     near.on('close', () => clearTimeout(timer));
   }
 
-  #connectTarget(near: Socket, dialer: string, early: Uint8Array, options: ProxyOptions): void {
+  #connectTarget(near: Socket, far: Socket, dialer: string, early: Uint8Array, options: ProxyOptions): void {
     const target = options.name();
-    const colon = options.target.lastIndexOf(':');
-    const [host, port] = [options.target.slice(0, colon), Number(options.target.slice(colon + 1))];
-    const far = connect({ host, port, noDelay: true, allowHalfOpen: true });
-    this.#track(far);
     const there = this.#createPipe(near, far, dialer, target);
     const back = this.#createPipe(far, near, target, dialer);
     const passage: ProxiedConnection = { dialer, target, near, far, there, back };

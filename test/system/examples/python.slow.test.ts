@@ -1,8 +1,7 @@
 /** Runs examples/python, and the first client of the protocol's page, against three real nodes. */
 // needs: python3
 import { execFile } from 'node:child_process';
-import { once } from 'node:events';
-import { type AddressInfo, createConnection, createServer } from 'node:net';
+import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
@@ -12,6 +11,7 @@ import { ThreeNodeCluster } from '../../api/etcd/etcdctl.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { killAll } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
+import { TcpProxy } from '../../support/tcp_proxy.ts';
 import { until } from '../../support/waiting.ts';
 import { blocksOf, ROOT } from '../docs/blocks.ts';
 
@@ -85,24 +85,21 @@ print(store.increment("expired"))`);
 
   test('applies a write once when its response is lost', async () => {
     let lost = 0;
-    const proxy = createServer((client) => {
-      const node = createConnection(parseAddress(cluster.endpoint(1)));
-      const cut = (): void => void [client.destroy(), node.destroy()];
-      let responses = 0;
-      client.on('error', cut).pipe(node).on('error', cut);
-      node.on('data', (chunk) => {
-        if (++responses <= 3) return void client.write(chunk);
-        lost++;
-        cut();
-      });
-    }).listen(0, '127.0.0.1');
-    await once(proxy, 'listening');
+    const responses = new Map<Socket, number>();
+    const proxy = await TcpProxy.start(cluster.endpoint(1));
+    proxy.toClient = (_chunk, client) => {
+      responses.set(client, (responses.get(client) ?? 0) + 1);
+      if (responses.get(client)! <= 3) return true;
+      lost++;
+      proxy.cut();
+      return false;
+    };
     try {
-      const endpoint = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+      const endpoint = proxy.address;
       assert.equal(await run('for _ in range(10): print(store.increment("lost"))', [endpoint]), countTo(10));
       assert.ok(lost >= 4);
     } finally {
-      proxy.close();
+      await proxy.close();
     }
   });
 

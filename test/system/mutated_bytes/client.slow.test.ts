@@ -3,7 +3,7 @@
  * or corrupts the framing. Every call and stream must end within its timeout, with a result or a KvError
  * other than INTERNAL. The process must not crash.
  */
-import { createServer, connect as dial, type Socket } from 'node:net';
+import { createServer, type Socket } from 'node:net';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { startTcpListener } from '../../../src/api/tcp/listener.ts';
@@ -19,6 +19,7 @@ import { FrameReader, OPCODE } from '../../../src/wire/client/client_frames.ts';
 import { frame } from '../../api/raw_client.ts';
 import { ClusterLab } from '../../node/cluster_lab.ts';
 import { test } from '../../support/suite.ts';
+import { TcpProxy } from '../../support/tcp_proxy.ts';
 import { countInput, edgeParameters, edgeRuns, report } from './edge_guard.ts';
 import { mutate, type Step, steps } from './mutations.ts';
 
@@ -48,65 +49,34 @@ interface MutationPlan {
   readonly raw: boolean;
 }
 
-/** Forwards requests to a node and corrupts its responses. */
-class CorruptingProxy {
-  address = '';
+/** Corrupts the responses that pass a proxy. */
+class Corrupter {
   plan: MutationPlan = { frames: [], greeting: false, raw: false };
-  private readonly target: string;
-  private readonly sockets = new Set<Socket>();
-  private readonly server = createServer((client) => this.accept(client));
+  private readonly connections = new WeakMap<Socket, { frames: FrameReader; greeted: boolean }>();
   private at = 0;
   private previous: Uint8Array = new Uint8Array(0);
-
-  constructor(target: string) {
-    this.target = target;
-  }
-
-  async start(): Promise<void> {
-    await new Promise<void>((resolve) => this.server.listen(0, '127.0.0.1', resolve));
-    const address = this.server.address();
-    if (address === null || typeof address === 'string') throw new Error('no address');
-    this.address = `127.0.0.1:${address.port}`;
-  }
 
   use(plan: MutationPlan): void {
     this.plan = plan;
     this.at = 0;
   }
 
-  async close(): Promise<void> {
-    const closed = new Promise<void>((resolve) => this.server.close(() => resolve()));
-    for (const socket of this.sockets) socket.destroy();
-    await closed;
-  }
-
-  private accept(client: Socket): void {
-    const colon = this.target.lastIndexOf(':');
-    const server = dial(Number(this.target.slice(colon + 1)), this.target.slice(0, colon));
-    for (const [one, other] of [
-      [client, server],
-      [server, client],
-    ] as const) {
-      this.sockets.add(one);
-      one.on('error', () => {});
-      one.on('close', () => {
-        this.sockets.delete(one);
-        other.destroy();
-      });
-    }
-    client.on('data', (chunk) => server.write(chunk));
-    const frames = new FrameReader(MAX_FRAME_BYTES);
+  readonly toClient = (chunk: Uint8Array, client: Socket): false => {
+    const connection = this.connections.get(client) ?? {
+      frames: new FrameReader(MAX_FRAME_BYTES),
+      greeted: false,
+    };
+    this.connections.set(client, connection);
+    const { frames } = connection;
     const reader = new ByteReader(new Uint8Array(0));
-    let greeted = false;
-    server.on('data', (chunk) => {
-      frames.push(chunk);
-      while (frames.next()) {
-        const payload = frames.payload(reader).rest();
-        client.write(this.spoil(frames.opcode, frames.requestId, payload, greeted));
-        greeted = true;
-      }
-    });
-  }
+    frames.push(chunk);
+    while (frames.next()) {
+      const payload = frames.payload(reader).rest();
+      client.write(this.spoil(frames.opcode, frames.requestId, payload, connection.greeted));
+      connection.greeted = true;
+    }
+    return false;
+  };
 
   private spoil(opcode: number, requestId: number, payload: Uint8Array, greeted: boolean): Uint8Array {
     const plain = frame(opcode, requestId, (writer) => void writer.raw(payload));
@@ -212,18 +182,19 @@ test('the client settles every call when a node sends corrupted responses', asyn
     limits: config.limits,
     ports: realPorts(),
   });
-  const proxy = new CorruptingProxy(door.address);
-  await proxy.start();
+  const proxy = await TcpProxy.start(door.address);
+  const corrupter = new Corrupter();
+  proxy.toClient = corrupter.toClient;
   const endpoints = [proxy.address];
   try {
     await fc.assert(
       fc.asyncProperty(plan, async (how) => {
-        proxy.use(how.greeting ? how : { ...how, frames: [] });
+        corrupter.use(how.greeting ? how : { ...how, frames: [] });
         let store: Store | undefined;
         await assertSettles('connect', async () => {
           store = await connect({ endpoints, timeoutMs: CALL_TIMEOUT_MS });
         });
-        proxy.use(how);
+        corrupter.use(how);
         if (store !== undefined) {
           await useStore(store);
           await assertSettles('close', () => store!.close());
@@ -239,7 +210,7 @@ test('the client settles every call when a node sends corrupted responses', asyn
       }),
       edgeParameters(RUNS),
     );
-    proxy.use({ frames: [], greeting: false, raw: false });
+    corrupter.use({ frames: [], greeting: false, raw: false });
     const store = await connect({ endpoints });
     await store.put('still', 'here');
     assert.is(Buffer.from((await store.get('still'))!).toString(), 'here');
