@@ -8,12 +8,8 @@
  * The nodes take their settings from the environment. The follower is level once it has applied what the
  * leader had committed one poll earlier. Exits with 1 if it is not level within the limit or a lease is lost.
  */
-import type { ChildProcess } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { connect } from 'kvorum';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
@@ -22,10 +18,11 @@ import type { Store } from '../../src/client/types/store_types.ts';
 import { messageOf } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
-import { cleanUpAtExit, eventually, freePorts, makeDirectory, startChild } from '../harness/processes.ts';
+import { cleanUpAtExit, eventually, makeDirectory } from '../harness/processes.ts';
+import { benchCluster } from '../peers/kvorum_cluster.ts';
 
-const COMMAND = fileURLToPath(new URL('../../esm/cli/main.js', import.meta.url));
-const IDS = [1, 2, 3];
+const NODES = 3;
+const NODE_OPTIONS = { args: ['--log-level', 'info', '--etcd-listen', 'none', '--durability', 'fsync'] };
 const TIMEOUT_MS = 30_000;
 const POLL_MS = 500;
 /** The length of the load before the follower is killed, and after it is level. */
@@ -47,22 +44,10 @@ for (const name of ['away', 'limit', 'keys', 'callers'] as const)
   if (!(Number(flags[name]) > 0)) throw new Error(`--${name} is ${flags[name]}, allowed: a number above 0`);
 
 cleanUpAtExit();
-const directory = makeDirectory();
-const ports = await freePorts(2 * IDS.length);
-const clientOf = (id: number): string => `127.0.0.1:${ports[2 * id - 2]}`;
-const peerOf = (id: number): string => `127.0.0.1:${ports[2 * id - 1]}`;
-const logOf = (id: number): string => join(directory, `node-${id}.log`);
-const endpoints = IDS.map(clientOf);
+const cluster = await benchCluster(NODES, makeDirectory());
+const { endpoints } = cluster;
 const totals = { puts: 0, failedPuts: 0, lostLeases: 0 };
 let longestWaitMs = 0;
-
-function startNode(id: number): ChildProcess {
-  const cluster = IDS.map((other) => `${other}=${peerOf(other)}/${clientOf(other)}`).join(',');
-  const args = [COMMAND, 'serve', '--data', join(directory, `node-${id}`), '--log-level', 'info'];
-  args.push('--listen', clientOf(id), '--peer-listen', peerOf(id), '--etcd-listen', 'none');
-  args.push('--id', String(id), '--cluster', cluster, '--durability', 'fsync');
-  return startChild(process.execPath, args, logOf(id));
-}
 
 function progress(line: string): void {
   if (flags.progress) console.error(`${new Date().toISOString().slice(11, 23)} ${line}`);
@@ -125,16 +110,14 @@ async function phase(name: string, isOver: (nodes: NodeStatus[], ms: number) => 
 }
 
 function logLines(pattern: RegExp): string[] {
-  return IDS.flatMap((id) => readFileSync(logOf(id), 'utf8').split('\n')).filter((line) =>
-    pattern.test(line),
-  );
+  return cluster.members.flatMap(({ node }) => node!.log().split('\n')).filter((line) => pattern.test(line));
 }
 
-const children = new Map(IDS.map((id) => [id, startNode(id)]));
+await cluster.startAll(() => NODE_OPTIONS);
 const admin = connectAdmin({ endpoints, ports: realPorts() });
 const followerId = await eventually(TIMEOUT_MS, async () => {
   const nodes = await admin.clusterStatus({ timeoutMs: 2_000 });
-  if (nodes.length < IDS.length || nodes.some(({ leader }) => leader === 0)) throw new Error('no leader');
+  if (nodes.length < NODES || nodes.some(({ leader }) => leader === 0)) throw new Error('no leader');
   return nodes.find(({ role }) => role === 'follower')!.id;
 });
 const store = await connect({ endpoints, timeoutMs: TIMEOUT_MS });
@@ -142,9 +125,9 @@ for (let i = 0; i < LEASES; i++) void holdLease(store);
 for (let i = 0; i < Number(flags.callers); i++) void write(store);
 
 await phase('before', (_nodes, ms) => ms >= MARGIN_MS);
-children.get(followerId)!.kill('SIGKILL');
+cluster.member(followerId).node!.child.kill('SIGKILL');
 await phase('away', (_nodes, ms) => ms >= Number(flags.away) * 1_000);
-startNode(followerId);
+await cluster.start(followerId, NODE_OPTIONS);
 let isLevel = false;
 let committed = Number.POSITIVE_INFINITY;
 await phase('catching up', (nodes, ms) => {

@@ -10,8 +10,7 @@
  * The phases come from the nodes' log timestamps, which use the machine's clock. A killed node is restarted
  * and rejoins before the next kill.
  */
-import type { ChildProcess } from 'node:child_process';
-import { mkdirSync, readFileSync } from 'node:fs';
+import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
@@ -20,14 +19,17 @@ import { type AdminClient, connectAdmin } from '../../src/client/cluster/admin.t
 import type { Store } from '../../src/client/types/store_types.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
-import { eventually, freePorts, startChild, stopChild } from '../harness/processes.ts';
+import type { ProcessCluster } from '../../test/support/process_cluster.ts';
+import { eventually } from '../harness/processes.ts';
 import type { BenchOptions, Emit } from '../harness/result.ts';
+import { type BenchNode, benchCluster } from '../peers/kvorum_cluster.ts';
 
 const NODES = 3;
 const TIMEOUT_MS = 30_000;
 /** The failover counts as complete after this many acknowledged puts. */
 const ACKS_AFTER_FAILOVER = 20;
 const COMMAND = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
+const NODE_OPTIONS = { main: COMMAND, args: ['--log-level', 'info', '--etcd-listen', 'none'] };
 
 /** Durations of one failover and its phases, in milliseconds. */
 interface Failover {
@@ -67,33 +69,26 @@ interface RoleLogLine {
 }
 
 class FailoverCluster {
-  readonly #directory: string;
-  readonly #nodes: readonly { readonly id: number; readonly client: string; readonly peer: string }[];
-  readonly #children = new Map<number, ChildProcess>();
+  readonly #processes: ProcessCluster<BenchNode>;
   readonly #admin: AdminClient;
   #store!: Store;
   #ackTimesMs: number[] = [];
   #writeLoop: Promise<void> | undefined;
   #stopped = false;
 
-  private constructor(directory: string, ports: readonly number[]) {
-    this.#directory = directory;
-    this.#nodes = Array.from({ length: NODES }, (_, i) => ({
-      id: i + 1,
-      client: `127.0.0.1:${ports[i * 2]}`,
-      peer: `127.0.0.1:${ports[i * 2 + 1]}`,
-    }));
-    this.#admin = connectAdmin({ endpoints: this.#endpoints, ports: realPorts() });
+  private constructor(processes: ProcessCluster<BenchNode>) {
+    this.#processes = processes;
+    this.#admin = connectAdmin({ endpoints: processes.endpoints, ports: realPorts() });
   }
 
   static async start(options: BenchOptions): Promise<FailoverCluster> {
     const directory = join(options.directory, 'failover');
     mkdirSync(directory, { recursive: true });
-    const cluster = new FailoverCluster(directory, await freePorts(NODES * 2));
+    const cluster = new FailoverCluster(await benchCluster(NODES, directory));
     try {
-      for (const { id } of cluster.#nodes) cluster.#startNode(id);
+      await cluster.#processes.startAll(() => NODE_OPTIONS);
       await cluster.#waitForLeader();
-      cluster.#store = await connect({ endpoints: cluster.#endpoints, timeoutMs: TIMEOUT_MS });
+      cluster.#store = await connect({ endpoints: cluster.#processes.endpoints, timeoutMs: TIMEOUT_MS });
       cluster.#writeLoop = cluster.#write();
       return cluster;
     } catch (error) {
@@ -102,27 +97,23 @@ class FailoverCluster {
     }
   }
 
-  get #endpoints(): string[] {
-    return this.#nodes.map(({ client }) => client);
-  }
-
   async killLeader(): Promise<Failover> {
     const leader = await this.#waitForLeader();
     // Kill at a random point between two heartbeats.
     await sleep(Math.random() * 200);
     this.#ackTimesMs = [];
     const killedMs = Date.now();
-    this.#children.get(leader)!.kill('SIGKILL');
+    this.#processes.member(leader).node!.child.kill('SIGKILL');
     await this.#waitUntil(() => this.#ackTimesMs.length > ACKS_AFTER_FAILOVER);
     const { gap, endMs } = longestPause(killedMs, this.#ackTimesMs);
-    const lines = this.#nodes
+    const lines = this.#processes.members
       .filter(({ id }) => id !== leader)
       .flatMap(({ id }) => this.#readRoleChanges(id, killedMs));
     const first = (test: (line: RoleLogLine) => boolean): number =>
       Math.min(endMs, ...lines.filter(test).map(({ time }) => Date.parse(time)));
     const noticedMs = first((line) => line.leader !== leader);
     const electedMs = first((line) => line.role === 'leader');
-    this.#startNode(leader);
+    await this.#processes.start(leader, NODE_OPTIONS);
     return {
       gap,
       noticed: noticedMs - killedMs,
@@ -136,7 +127,7 @@ class FailoverCluster {
     await this.#writeLoop;
     await this.#store?.close();
     await this.#admin.close();
-    await Promise.all([...this.#children.values()].map(stopChild));
+    await this.#processes.stopAll();
   }
 
   /** Issues sequential puts until stopped, and records when each is acknowledged. */
@@ -145,15 +136,6 @@ class FailoverCluster {
       await this.#store.put('key', String(i));
       this.#ackTimesMs.push(Date.now());
     }
-  }
-
-  #startNode(id: number): void {
-    const { client, peer } = this.#nodes[id - 1]!;
-    const initialCluster = this.#nodes.map((node) => `${node.id}=${node.peer}/${node.client}`).join(',');
-    const args = [COMMAND, 'serve', '--data', join(this.#directory, `node-${id}`), '--log-level', 'info'];
-    args.push('--listen', client, '--peer-listen', peer, '--etcd-listen', 'none');
-    args.push('--id', String(id), '--cluster', initialCluster);
-    this.#children.set(id, startChild(process.execPath, args, this.#logPath(id)));
   }
 
   /** Waits until all nodes are up and agree on a leader. Resolves to the leader's id. */
@@ -173,13 +155,9 @@ class FailoverCluster {
     });
   }
 
-  #logPath(id: number): string {
-    return join(this.#directory, `node-${id}.log`);
-  }
-
   /** Returns the role changes that a node has logged since `sinceMs`. */
   #readRoleChanges(id: number, sinceMs: number): RoleLogLine[] {
-    const lines = readFileSync(this.#logPath(id), 'utf8').split('\n');
+    const lines = this.#processes.member(id).node!.log().split('\n');
     return lines
       .filter((line) => line.includes('"msg":"role"'))
       .map((line): RoleLogLine => JSON.parse(line))

@@ -89,7 +89,10 @@ export function forkChild(
 }
 
 /** Stops a child with SIGTERM, then with SIGKILL after a timeout. */
-export function stopChild(child: ChildProcess): Promise<void> {
+export const stopChild = (child: ChildProcess): Promise<void> => stopChildWith(child);
+
+/** Like `stopChild`, but the caller may choose the first signal. */
+export function stopChildWith(child: ChildProcess, signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
   if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null)
     return Promise.resolve();
   return new Promise((resolve) => {
@@ -98,7 +101,7 @@ export function stopChild(child: ChildProcess): Promise<void> {
       clearTimeout(timer);
       resolve();
     });
-    child.kill('SIGTERM');
+    child.kill(signal);
   });
 }
 

@@ -9,19 +9,42 @@ import { fileURLToPath } from 'node:url';
 import { connect } from 'kvorum';
 import type { ConnectOptions } from '../../src/client/connect_with.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
+import { type NodeProcess, ProcessCluster } from '../../test/support/process_cluster.ts';
 import {
   eventually,
   freePorts,
   rejectOnExit,
   residentMb,
   startChild,
-  stopChild,
+  stopChildWith,
 } from '../harness/processes.ts';
 import type { BenchOptions } from '../harness/result.ts';
 
 const NODES = 3;
 const START_TIMEOUT_MS = 30_000;
 const COMMAND = fileURLToPath(new URL('../../esm/cli/main.js', import.meta.url));
+
+export interface BenchNode extends NodeProcess {
+  readonly child: ChildProcess;
+  /** Returns the member's output across all restarts. */
+  log(): string;
+}
+
+/**
+ * Allocates a cluster whose nodes inherit the environment and log to files, so that the measuring process
+ * reads no output. Starting a member does not wait until it listens.
+ */
+export function benchCluster(count: number, directory: string): Promise<ProcessCluster<BenchNode>> {
+  return ProcessCluster.create<BenchNode>(count, directory, async (args, { data }, main = COMMAND) => {
+    const logFile = `${data}.log`;
+    const child = startChild(process.execPath, [main, ...args], logFile);
+    return {
+      child,
+      log: () => readFileSync(logFile, 'utf8'),
+      stop: (signal) => stopChildWith(child, signal),
+    };
+  });
+}
 
 export interface KvorumCluster {
   readonly store: Store;
@@ -55,37 +78,27 @@ export interface ClusterOptions {
  */
 export async function startKvorum(
   options: BenchOptions,
-  { count = NODES, nats, flagsOf, command = COMMAND, client: more }: ClusterOptions = {},
+  { count = NODES, nats, flagsOf, command, client: more }: ClusterOptions = {},
 ): Promise<KvorumCluster> {
-  const ports = await freePorts(count * 3);
-  const nodes = Array.from({ length: count }, (_, i) => ({
-    id: i + 1,
-    client: `127.0.0.1:${ports[i * 3]}`,
-    peer: nats === undefined ? `127.0.0.1:${ports[i * 3 + 1]}` : `nats://node-${i + 1}`,
-    etcd: `127.0.0.1:${ports[i * 3 + 2]}`,
-  }));
-  const initialCluster = nodes.map(({ id, peer, client }) => `${id}=${peer}/${client}`).join(',');
   // A new one: a node that found an earlier cluster's data would keep that cluster's members.
-  const directory = mkdtempSync(join(options.directory, 'kvorum-'));
-  const logPath = (id: number): string => join(directory, `node-${id}.log`);
-  const children: ChildProcess[] = nodes.map(({ id, peer, client, etcd }) =>
-    startChild(
-      process.execPath,
-      [
-        ...[command, 'serve', '--data', join(directory, `node-${id}`), '--durability', 'fsync'],
-        ...['--listen', client, '--etcd-listen', etcd],
-        ...(nats === undefined ? ['--peer-listen', peer] : ['--peer-listen', 'none', '--nats', nats]),
-        ...(count > 1 ? ['--id', String(id), '--cluster', initialCluster] : []),
-        ...['--log-level', 'warn'],
-        ...(flagsOf?.(id) ?? []),
-      ],
-      logPath(id),
-    ),
-  );
-  const connectOptions = { ...more, endpoints: nodes.map(({ client }) => client) };
-  const stopNodes = async (): Promise<void> => {
-    await Promise.all(children.map(stopChild));
-  };
+  const cluster = await benchCluster(count, mkdtempSync(join(options.directory, 'kvorum-')));
+  const etcdAddresses = (await freePorts(count)).map((port) => `127.0.0.1:${port}`);
+  if (nats !== undefined)
+    for (const member of cluster.members) {
+      member.peerListen = 'none';
+      member.peerAddress = `nats://node-${member.id}`;
+    }
+  const nodes = await cluster.startAll(({ id }) => ({
+    main: command,
+    bootstrap: count > 1 ? undefined : [],
+    args: [
+      ...['--durability', 'fsync', '--etcd-listen', etcdAddresses[id - 1]!, '--log-level', 'warn'],
+      ...(nats === undefined ? [] : ['--nats', nats]),
+      ...(flagsOf?.(id) ?? []),
+    ],
+  }));
+  const children = nodes.map(({ child }) => child);
+  const connectOptions = { ...more, endpoints: cluster.endpoints };
   try {
     const ready = eventually(START_TIMEOUT_MS, async () => {
       const opened = await connect(connectOptions);
@@ -101,18 +114,18 @@ export async function startKvorum(
     return {
       store,
       options: connectOptions,
-      etcdUrls: nodes.map(({ etcd }) => `http://${etcd}`),
+      etcdUrls: etcdAddresses.map((address) => `http://${address}`),
       pids: children.map((child) => child.pid!),
-      paths: nodes.map(({ id }) => join(directory, `node-${id}`)),
+      paths: cluster.members.map(({ data }) => data),
       residentMb: () => residentMb(children.map((child) => child.pid)),
       async stop() {
         await store.close();
-        await stopNodes();
+        await cluster.stopAll();
       },
     };
   } catch (cause) {
-    await stopNodes();
-    const logTails = nodes.map(({ id }) => readFileSync(logPath(id), 'utf8').trim().slice(-500)).join('\n');
+    await cluster.stopAll();
+    const logTails = nodes.map((node) => node.log().trim().slice(-500)).join('\n');
     throw new Error(`the cluster did not start: ${String(cause)}\n${logTails}`, { cause });
   }
 }

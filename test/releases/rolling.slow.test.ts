@@ -10,7 +10,7 @@ import { inspect } from 'node:util';
 import * as assert from 'uvu/assert';
 import type { connect } from '../../src/index.ts';
 import { FEATURES, MARKED_LEVEL, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
-import { killAll, kvorum, serve, temporaryDirectory } from '../support/processes.ts';
+import { killAll, kvorum, temporaryDirectory } from '../support/processes.ts';
 import { SeededRandom } from '../support/random.ts';
 import { test } from '../support/suite.ts';
 import { eventually } from '../support/waiting.ts';
@@ -110,17 +110,16 @@ async function upgradeFrom(release: string): Promise<void> {
   if (!needsFinish) return cluster.close();
   // The earlier release refuses a member's directory. If it joins, it is rejected and logs the reason.
   await cluster.stop(third!);
-  const listen = ['--listen', third!.endpoint, '--peer-listen', `127.0.0.1:${third!.peerPort}`];
+  const listen = ['--listen', third!.endpoint, '--peer-listen', third!.peerListen];
   const restart = await kvorum(['serve', '--data', third!.data, ...listen], { main });
   assert.is(restart.status, 1, restart.stderr);
   assert.match(restart.stderr, level < MARKED_LEVEL ? 'newer log format' : 'a newer release wrote it');
-  const stranger = await cluster.place();
-  stranger.node = await serve({ ...stranger, args: ['--join', first.endpoint], main });
-  const { command } = stranger.node;
+  const stranger = await cluster.startJoining(main, first);
+  const { command } = stranger.node!;
   await eventually('the refusal', () =>
     /does not support the cluster's feature level/.test(command.stderr) ? true : undefined,
   );
-  await cluster.admin.memberRemove(stranger.node.id);
+  await cluster.admin.memberRemove(stranger.node!.id);
   await cluster.stop(stranger);
   await cluster.startMember(third!, CURRENT_BUILD);
   await cluster.waitForCatchUp();

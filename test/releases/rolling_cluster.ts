@@ -5,43 +5,32 @@
 import { type AdminClient, connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
-import { freePorts } from '../support/free_ports.ts';
-import { type ServedNode, serve, temporaryDirectory } from '../support/processes.ts';
+import type { Member } from '../support/process_cluster.ts';
+import { type ServedCluster, type ServedNode, servedCluster } from '../support/processes.ts';
 import { eventually } from '../support/waiting.ts';
 import { DirectNode, type StoredEntry, type StoredEvent } from '../system/chaos/direct_node.ts';
 
-export interface RollingMember {
-  readonly id: number;
-  readonly endpoint: string;
-  readonly data: string;
-  readonly clientPort: number;
-  readonly peerPort: number;
-  node: ServedNode | undefined;
-}
+export type RollingMember = Member<ServedNode>;
 
 export class RollingCluster {
-  readonly members: RollingMember[] = [];
+  /** The members that have not been removed. */
+  readonly members: RollingMember[];
   admin: AdminClient;
   /** Further arguments for the members that start from now on. */
   args: readonly string[];
-  readonly #initialMembers: string;
+  readonly #processes: ServedCluster;
 
-  private constructor(members: RollingMember[], args: readonly string[]) {
-    this.members = members;
+  private constructor(processes: ServedCluster, args: readonly string[]) {
+    this.#processes = processes;
+    this.members = [...processes.members];
     this.args = args;
     this.admin = connectAdmin({ endpoints: this.endpoints, ports: realPorts() });
-    this.#initialMembers = members
-      .map(({ id, peerPort, endpoint }) => `${id}=127.0.0.1:${peerPort}/${endpoint}`)
-      .join(',');
   }
 
   /** @param main the program's entry point, or undefined for the current build */
   static async start(count: number, main: string | undefined, args: string[] = []): Promise<RollingCluster> {
-    const directory = temporaryDirectory();
-    const members: RollingMember[] = [];
-    for (let id = 1; id <= count; id++) members.push(await allocateMember(directory, id));
-    const cluster = new RollingCluster(members, args);
-    await Promise.all(members.map((member) => cluster.startMember(member, main)));
+    const cluster = new RollingCluster(await servedCluster(count), args);
+    await cluster.#processes.startAll(() => ({ args, main }));
     await cluster.waitForCatchUp();
     return cluster;
   }
@@ -57,24 +46,23 @@ export class RollingCluster {
   }
 
   member(id: number): RollingMember {
-    return this.members.find((member) => member.id === id)!;
+    return this.members.find((member) => member.node?.id === id)!;
   }
 
   async startMember(member: RollingMember, main: string | undefined): Promise<void> {
-    const args = ['--id', String(member.id), '--cluster', this.#initialMembers, ...this.args];
-    member.node = await serve({ ...member, args, main });
+    await this.#processes.start(member.id, { args: this.args, main });
   }
 
-  /** Allocates a directory and ports for another node. */
-  place(): Promise<RollingMember> {
-    return allocateMember(temporaryDirectory(), 0);
+  /** Starts another node with `--join`, and does not wait for it to catch up. */
+  async startJoining(main: string | undefined, through: RollingMember): Promise<RollingMember> {
+    const member = await this.#processes.allocate();
+    await this.#processes.start(member.id, { bootstrap: ['--join', through.endpoint], main });
+    return member;
   }
 
   /** Adds a node, which joins through a member. */
   async join(main: string | undefined, through: RollingMember): Promise<RollingMember> {
-    const place = await this.place();
-    const node = await serve({ ...place, args: ['--join', through.endpoint], main });
-    const member = { ...place, id: node.id, node };
+    const member = await this.startJoining(main, through);
     this.members.push(member);
     await this.waitForCatchUp();
     return member;
@@ -82,7 +70,7 @@ export class RollingCluster {
 
   /** Removes a member and waits for its process to exit. */
   async leave(member: RollingMember): Promise<void> {
-    await this.admin.memberRemove(member.id);
+    await this.admin.memberRemove(member.node!.id);
     this.members.splice(this.members.indexOf(member), 1);
     await member.node?.command.ended;
   }
@@ -95,8 +83,7 @@ export class RollingCluster {
   }
 
   async stop(member: RollingMember): Promise<void> {
-    await member.node?.command.stop();
-    member.node = undefined;
+    await this.#processes.stop(member.id);
   }
 
   /**
@@ -151,12 +138,6 @@ export class RollingCluster {
 
   async close(): Promise<void> {
     await this.admin.close();
-    await Promise.all(this.members.map((member) => this.stop(member)));
+    await this.#processes.stopAll();
   }
-}
-
-async function allocateMember(directory: string, id: number): Promise<RollingMember> {
-  const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
-  const data = `${directory}/node-${id}`;
-  return { id, data, clientPort, peerPort, endpoint: `127.0.0.1:${clientPort}`, node: undefined };
 }

@@ -13,8 +13,8 @@ import {
   issueCertificate,
   makeAuthority,
 } from '../../src/security/certificates/authority.ts';
-import { freePorts } from '../support/free_ports.ts';
-import { type ServedNode, serve, temporaryDirectory } from '../support/processes.ts';
+import type { NodeOptions } from '../support/process_cluster.ts';
+import { type ServedCluster, servedCluster, temporaryDirectory } from '../support/processes.ts';
 import { eventually } from '../support/waiting.ts';
 
 const IDS = [1, 2, 3] as const;
@@ -35,13 +35,12 @@ export class SecuredTrio {
   readonly caFile = join(this.directory, 'ca.pem');
   readonly jwtFile = join(this.directory, 'jwt.pem');
   readonly jwtKeyFile = join(this.directory, 'jwt-key.pem');
-  readonly #ports: readonly number[];
-  readonly #nodes: ServedNode[] = [];
+  readonly #cluster: ServedCluster;
   #authority: CertificateAndKey;
 
-  private constructor(ports: readonly number[]) {
-    this.#ports = ports;
-    this.endpoints = IDS.map((id) => `${HOST}:${ports[id - 1]}`);
+  private constructor(cluster: ServedCluster) {
+    this.#cluster = cluster;
+    this.endpoints = cluster.endpoints;
     this.#authority = newAuthority('first');
     this.trust([this.#authority]);
     for (const id of IDS) this.issueNode(id);
@@ -49,8 +48,8 @@ export class SecuredTrio {
   }
 
   static async start(): Promise<SecuredTrio> {
-    const trio = new SecuredTrio(await freePorts(6));
-    await Promise.all(IDS.map((id) => trio.#serve(id)));
+    const trio = new SecuredTrio(await servedCluster(IDS.length));
+    await trio.#cluster.startAll(({ id, data }) => trio.#prepareNode(id, data));
     const root = await trio.connect('root');
     await enableAuth(root);
     await root.close();
@@ -107,32 +106,24 @@ export class SecuredTrio {
   }
 
   async stop(): Promise<void> {
-    await Promise.all(this.#nodes.map(({ command }) => command.stop()));
+    await this.#cluster.stopAll();
   }
 
-  async #serve(id: number): Promise<void> {
-    const peerPort = (one: number): number => this.#ports[one + 2]!;
-    const founders = IDS.map((one) => `${one}=${HOST}:${peerPort(one)}/${this.endpoints[one - 1]}`).join(',');
+  #prepareNode(id: number, data: string): NodeOptions {
     const [certFile, keyFile] = [this.#path(`node-${id}`), this.#path(`node-${id}-key`)];
     const files = { certFile, keyFile, trustedCaFile: this.caFile };
-    const data = join(this.directory, `node-${id}`, 'data');
     mkdirSync(data, { recursive: true, mode: 0o700 });
-    this.#nodes.push(
-      await serve({
-        data,
-        clientPort: this.#ports[id - 1]!,
-        peerPort: peerPort(id),
-        config: {
-          tls: files,
-          peerTls: files,
-          auth: {
-            token: `jwt,pub-key=${this.jwtFile},priv-key=${this.jwtKeyFile},sign-method=ES256,ttl=${TOKEN_TTL_SECONDS}s`,
-          },
-          audit: { directory: this.auditDirectory(id) },
+    return {
+      config: {
+        tls: files,
+        peerTls: files,
+        auth: {
+          token: `jwt,pub-key=${this.jwtFile},priv-key=${this.jwtKeyFile},sign-method=ES256,ttl=${TOKEN_TTL_SECONDS}s`,
         },
-        args: ['--id', String(id), '--cluster', founders, '--etcd-listen', 'none'],
-      }),
-    );
+        audit: { directory: this.auditDirectory(id) },
+      },
+      args: ['--etcd-listen', 'none'],
+    };
   }
 
   #path(name: string): string {

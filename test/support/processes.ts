@@ -9,7 +9,7 @@
  *   output.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -17,6 +17,7 @@ import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { freePorts, reservePorts } from './free_ports.ts';
+import { type NodeOptions, type NodeProcess, ProcessCluster, serveArgs } from './process_cluster.ts';
 import { type ProcessResult, ReusedProcess } from './reused_process.ts';
 import { eventually } from './waiting.ts';
 
@@ -255,38 +256,43 @@ export async function kvorum(
   }
 }
 
-export interface ServeOptions {
+export interface ServeOptions extends NodeOptions {
   readonly data: string;
   readonly clientPort: number;
   readonly peerPort: number;
-  /** The contents of the --config file. */
-  readonly config?: Record<string, unknown>;
-  readonly args?: readonly string[];
-  /** See `CommandOptions.main`. */
-  readonly main?: string | undefined;
 }
 
-export interface ServedNode {
+export interface ServedNode extends NodeProcess {
   readonly command: Command;
   readonly id: number;
   readonly pid: number;
   readonly endpoint: string;
 }
 
+async function whenListening(command: Command, endpoint: string, limitMs?: number): Promise<ServedNode> {
+  const line = await command.line(/"event":"listening"/, limitMs).catch(async (error: unknown) => {
+    await command.stop('SIGKILL');
+    throw error;
+  });
+  const { node, pid }: { node: number; pid: number } = JSON.parse(line);
+  return { command, id: node, pid, endpoint, stop: (name) => command.stop(name) };
+}
+
 /** Starts `kvorum serve` and waits until it listens. */
 export async function serve(options: ServeOptions): Promise<ServedNode> {
-  const { data, clientPort, peerPort } = options;
+  const { data, clientPort, peerPort, main } = options;
   const endpoint = `127.0.0.1:${clientPort}`;
-  const args = ['serve', '--data', data, '--listen', endpoint, '--peer-listen', `127.0.0.1:${peerPort}`];
-  if (options.config !== undefined) {
-    mkdirSync(data, { recursive: true });
-    const file = join(data, '..', `config-${clientPort}.json`);
-    writeFileSync(file, JSON.stringify(options.config));
-    args.push('--config', file);
-  }
-  const command = new Command([...args, ...(options.args ?? [])], { main: options.main });
-  const { node, pid }: { node: number; pid: number } = JSON.parse(await command.line(/"event":"listening"/));
-  return { command, id: node, pid, endpoint };
+  const args = serveArgs({ data, endpoint, peerListen: `127.0.0.1:${peerPort}` }, options);
+  return whenListening(new Command(args, { main }), endpoint);
+}
+
+export type ServedCluster = ProcessCluster<ServedNode>;
+
+/** Allocates a cluster in a temporary directory. Starting a member waits until it listens. */
+export function servedCluster(count: number, startLimitMs?: number): Promise<ServedCluster> {
+  return ProcessCluster.create(count, temporaryDirectory(), (args, { endpoint }, main) =>
+    whenListening(new Command(args, { main }), endpoint, startLimitMs),
+  );
 }
 
 /**

@@ -8,8 +8,8 @@
  */
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import * as assert from 'uvu/assert';
-import { freePorts } from '../../support/free_ports.ts';
-import { killOnExit, type ServedNode, serve, statusOf, temporaryDirectory } from '../../support/processes.ts';
+import { freePort } from '../../support/free_ports.ts';
+import { killOnExit, type ServedCluster, servedCluster, statusOf } from '../../support/processes.ts';
 import { eventually } from '../../support/waiting.ts';
 import { nodeEndpointName, peerName } from '../../system/chaos/hello_names.ts';
 import type { Links } from '../../system/chaos/links.ts';
@@ -109,28 +109,23 @@ export interface ThreeNodeOptions {
 /** Three `kvorum serve` processes that bootstrap a cluster together. */
 export class ThreeNodeCluster {
   readonly endpoints: readonly string[];
-  readonly #ports: number[];
-  readonly #founders: string;
-  readonly #data = temporaryDirectory();
-  readonly #nodes = new Map<number, ServedNode>();
+  readonly #processes: ServedCluster;
   readonly #options: ThreeNodeOptions;
 
-  private constructor(ports: number[], options: ThreeNodeOptions) {
-    this.#ports = ports;
+  private constructor(processes: ServedCluster, options: ThreeNodeOptions) {
+    this.#processes = processes;
     this.#options = options;
-    this.endpoints = [1, 2, 3].map((id) => `127.0.0.1:${this.#clientPort(id)}`);
-    this.#founders = [1, 2, 3]
-      .map((id) => `${id}=127.0.0.1:${this.#advertisedPeerPort(id)}/127.0.0.1:${this.#clientPort(id)}`)
-      .join(',');
+    this.endpoints = processes.endpoints;
   }
 
   static async start(options: ThreeNodeOptions = {}): Promise<ThreeNodeCluster> {
-    const trio = new ThreeNodeCluster(await freePorts(9), options);
-    for (const id of [1, 2, 3]) {
-      const target = `127.0.0.1:${trio.#peerPort(id)}`;
-      const port = trio.#advertisedPeerPort(id);
-      await options.links?.open({ name: () => nodeEndpointName(id), target, port, nameOf: peerName });
-    }
+    const trio = new ThreeNodeCluster(await servedCluster(3), options);
+    if (options.links !== undefined)
+      for (const member of trio.#processes.members) {
+        const [target, port] = [member.peerListen, await freePort()];
+        await options.links.open({ name: () => nodeEndpointName(member.id), target, port, nameOf: peerName });
+        member.peerAddress = `127.0.0.1:${port}`;
+      }
     await Promise.all([1, 2, 3].map((id) => trio.startNode(id)));
     await trio.leader();
     return trio;
@@ -138,16 +133,14 @@ export class ThreeNodeCluster {
 
   async startNode(id: number): Promise<void> {
     const { links, config } = this.#options;
-    const args = ['--id', String(id), '--cluster', this.#founders, '--etcd-listen', 'none'];
-    if (links !== undefined) args.push('--peer-advertise', `127.0.0.1:${this.#advertisedPeerPort(id)}`);
-    const [clientPort, peerPort] = [this.#clientPort(id), this.#peerPort(id)];
-    const data = `${this.#data}/node-${id}`;
-    this.#nodes.set(id, await serve({ data, clientPort, peerPort, args, ...(config && { config }) }));
+    const args = ['--etcd-listen', 'none'];
+    if (links !== undefined) args.push('--peer-advertise', this.#processes.member(id).peerAddress);
+    await this.#processes.start(id, { args, config });
   }
 
   /** Sets the peer port of a node. Takes effect when the node next starts. */
   setPeerPort(id: number, peerPort: number): void {
-    this.#ports[(id - 1) * 2 + 1] = peerPort;
+    this.#processes.member(id).peerListen = `127.0.0.1:${peerPort}`;
   }
 
   endpoint(id: number): string {
@@ -160,17 +153,16 @@ export class ThreeNodeCluster {
   }
 
   async stopNode(id: number, name: NodeJS.Signals = 'SIGTERM'): Promise<void> {
-    await this.#nodes.get(id)?.command.stop(name);
-    this.#nodes.delete(id);
+    await this.#processes.stop(id, name);
   }
 
   async stop(): Promise<void> {
-    await Promise.all([...this.#nodes.keys()].map((id) => this.stopNode(id)));
+    await this.#processes.stopAll();
   }
 
   /** Waits until all running nodes follow one leader and returns its ID. */
   leader(): Promise<number> {
-    const endpoints = [...this.#nodes.keys()].map((id) => this.endpoint(id));
+    const endpoints = this.#processes.members.flatMap(({ node }) => node?.endpoint ?? []);
     return eventually('a leader that all follow', async () => {
       const nodes = await statusOf(endpoints);
       const terms = new Set(nodes.map(({ term }) => term));
@@ -178,18 +170,5 @@ export class ThreeNodeCluster {
         ? nodes.find(({ role }) => role === 'leader')?.id
         : undefined;
     });
-  }
-
-  #clientPort(id: number): number {
-    return this.#ports[(id - 1) * 2]!;
-  }
-
-  #peerPort(id: number): number {
-    return this.#ports[(id - 1) * 2 + 1]!;
-  }
-
-  /** Returns the port that peers dial: the proxy's if there is one, otherwise the node's own. */
-  #advertisedPeerPort(id: number): number {
-    return this.#options.links === undefined ? this.#peerPort(id) : this.#ports[5 + id]!;
   }
 }

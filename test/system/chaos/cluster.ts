@@ -15,6 +15,7 @@ import { KvError } from '../../../src/foundation/errors.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
 import type { MembersResponse, NodeStatus } from '../../../src/wire/messages/messages.ts';
+import { memberList, serveArgs } from '../../support/process_cluster.ts';
 import { Command, signal } from '../../support/processes.ts';
 import { eventually } from '../../support/waiting.ts';
 import { DirectNode } from './direct_node.ts';
@@ -122,9 +123,13 @@ export class Cluster {
       members.push(member);
     }
     const cluster = new Cluster(options, members);
-    cluster.#founders = members
-      .map(({ id, addresses }) => `${id}=${addresses.peerAdvertise}/${addresses.clientAdvertise}`)
-      .join(',');
+    cluster.#founders = memberList(
+      members.map(({ id, addresses }) => ({
+        id,
+        peerAddress: addresses.peerAdvertise,
+        endpoint: addresses.clientAdvertise,
+      })),
+    );
     try {
       await Promise.all(members.map((member) => cluster.startMember(member)));
       await cluster.leader(START_TIMEOUT_MS);
@@ -153,8 +158,8 @@ export class Cluster {
 
   async startMember(member: Member, join?: string): Promise<void> {
     const { clientListen, peerListen, clientAdvertise, peerAdvertise, nats } = member.addresses;
-    const words = ['serve', '--data', member.dataDirectory, '--config', this.#configFile];
-    words.push('--listen', clientListen, '--peer-listen', peerListen);
+    const place = { data: member.dataDirectory, endpoint: clientListen, peerListen };
+    const words = serveArgs(place, { args: ['--config', this.#configFile] });
     const places = nats === undefined ? peerAdvertise : `${peerAdvertise},nats://${nats.name}`;
     words.push('--advertise', clientAdvertise, '--peer-advertise', places);
     if (nats !== undefined) words.push('--nats', nats.servers);

@@ -54,7 +54,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     'Upgraded one after the other; they take TLS now, and write an audit log',
     async (tell) => {
       for (const place of IDS) {
-        await nodes.stop(place);
+        await nodes.cluster.stop(place);
         await nodes.start(place, { security: 'both' });
         await waitUntilHealthy(run);
         await waitForOrders(orders, orders.count + least);
@@ -71,7 +71,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
 
   await report.step('Nothing but TLS, and the upgrade is finished', async (tell) => {
     for (const place of IDS) {
-      await nodes.stop(place);
+      await nodes.cluster.stop(place);
       await nodes.start(place, { security: 'require' });
       await waitUntilHealthy(run);
     }
@@ -145,11 +145,11 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     await Promise.all([nodes.destroyNode(1), nodes.destroyNode(2)]);
     await waitForAlerts(prometheus, ['KvorumNoLeader', 'KvorumNodeDown']);
     tell('alerts: nodes are down, and there is no leader');
-    await nodes.stop(3);
+    await nodes.cluster.stop(3);
     await run.ok(['recover', nodes.dataOf(3), '--yes']);
-    await nodes.start(3, { security: 'require', args: [] });
+    await nodes.start(3, { security: 'require', bootstrap: [] });
     for (const place of [1, 2]) {
-      await nodes.start(place, { security: 'require', args: nodes.joinArgs(3) });
+      await nodes.start(place, { security: 'require', bootstrap: nodes.joinArgs(3) });
     }
     await eventually('three voters', async () => {
       const { members } = JSON.parse(await run.ok(['member', 'list', '--json'])) as { members: MemberInfo[] };
@@ -169,7 +169,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     tell('the audit logs are whole, no alert is raised');
     tell(assertNoFailures(orders));
     await store.close();
-    await nodes.stopAll();
+    await nodes.cluster.stopAll();
     await prometheus.stop();
     await objects.stop();
   });

@@ -9,8 +9,8 @@ import {
   issueCertificate,
   makeAuthority,
 } from '../../../src/security/certificates/authority.ts';
-import { freePorts } from '../../support/free_ports.ts';
-import { Command, temporaryDirectory } from '../../support/processes.ts';
+import type { MemberOptions } from '../../support/process_cluster.ts';
+import { type ServedCluster, servedCluster } from '../../support/processes.ts';
 
 const HOST = '127.0.0.1';
 const START_LIMIT_MS = 60_000;
@@ -21,15 +21,8 @@ export const IDS = [1, 2, 3] as const;
  */
 export type TlsMode = 'off' | 'both' | 'require';
 
-export interface StartOptions {
+export interface StartOptions extends Pick<MemberOptions, 'main' | 'bootstrap'> {
   readonly security: TlsMode;
-  /** Path to the CLI entry point of another release. */
-  readonly main?: string | undefined;
-  /**
-   * Replaces the initial member list: `--join HOST:PORT`, or empty for a data directory that is already
-   * initialized.
-   */
-  readonly args?: readonly string[];
 }
 
 export interface CertificateFiles {
@@ -38,63 +31,43 @@ export interface CertificateFiles {
 }
 
 export class DrilledNodes {
-  readonly directory = temporaryDirectory();
+  readonly cluster: ServedCluster;
+  readonly directory: string;
   readonly endpoints: readonly string[];
-  readonly caFile = join(this.directory, 'ca.pem');
-  readonly #ports: readonly number[];
+  readonly caFile: string;
   readonly #authority: CertificateAndKey = makeAuthority({ name: 'drill', nowMs: Date.now() });
-  readonly #running = new Map<number, Command>();
 
-  private constructor(ports: readonly number[]) {
-    this.#ports = ports;
-    this.endpoints = IDS.map((id) => `${HOST}:${ports[id - 1]}`);
+  private constructor(cluster: ServedCluster) {
+    this.cluster = cluster;
+    this.directory = cluster.directory;
+    this.endpoints = cluster.endpoints;
+    this.caFile = join(this.directory, 'ca.pem');
     writeFileSync(this.caFile, this.#authority.certificatePem);
   }
 
   static async create(): Promise<DrilledNodes> {
-    return new DrilledNodes(await freePorts(2 * IDS.length));
+    return new DrilledNodes(await servedCluster(IDS.length, START_LIMIT_MS));
   }
 
   dataOf(place: number): string {
-    return join(this.directory, `node-${place}`, 'data');
+    return this.cluster.member(place).data;
   }
 
   auditOf(place: number): string {
-    return join(this.directory, `node-${place}`, 'audit');
+    return join(this.directory, `audit-${place}`);
   }
 
   /** Starts the node in one of the three slots and waits until it listens. */
-  async start(
-    place: number,
-    { security, main, args = this.#initialClusterArgs() }: StartOptions,
-  ): Promise<void> {
-    const data = this.dataOf(place);
-    mkdirSync(data, { recursive: true, mode: 0o700 });
-    const config = join(this.directory, `node-${place}`, 'config.json');
-    writeFileSync(config, JSON.stringify(this.#config(place, security)));
-    const [client, peer] = [this.#ports[place - 1]!, this.#ports[place + 2]!];
-    const addresses = ['--listen', `${HOST}:${client}`, '--peer-listen', `${HOST}:${peer}`];
-    const flags = ['serve', '--data', data, ...addresses, '--config', config, ...args];
-    if (args.length > 0 && args[0] === '--cluster') flags.push('--id', String(place));
-    const command = new Command(flags, { main });
-    this.#running.set(place, command);
-    await command.line(/"event":"listening"/, START_LIMIT_MS);
-  }
-
-  async stop(place: number): Promise<void> {
-    await this.#running.get(place)?.stop();
-    this.#running.delete(place);
-  }
-
-  async stopAll(): Promise<void> {
-    await Promise.all([...this.#running.keys()].map((place) => this.stop(place)));
+  async start(place: number, { security, ...options }: StartOptions): Promise<void> {
+    mkdirSync(this.dataOf(place), { recursive: true, mode: 0o700 });
+    await this.cluster.start(place, { ...options, config: this.#config(place, security) });
   }
 
   /** Simulates the loss of a machine and its disk. */
   async destroyNode(place: number): Promise<void> {
-    await this.#running.get(place)?.stop('SIGKILL');
-    this.#running.delete(place);
-    rmSync(join(this.directory, `node-${place}`), { recursive: true, force: true });
+    await this.cluster.stop(place, 'SIGKILL');
+    for (const path of [this.dataOf(place), this.auditOf(place)])
+      rmSync(path, { recursive: true, force: true });
   }
 
   /** Issues a client certificate for a user. */
@@ -116,11 +89,6 @@ export class DrilledNodes {
       ...['--join', this.endpoints[through - 1]!],
       ...['--cacert', this.caFile, '--cert', certFile, '--key', keyFile],
     ];
-  }
-
-  #initialClusterArgs(): string[] {
-    const list = IDS.map((id) => `${id}=${HOST}:${this.#ports[id + 2]}/${this.endpoints[id - 1]}`);
-    return ['--cluster', list.join()];
   }
 
   #config(place: number, security: TlsMode): Record<string, unknown> {

@@ -6,16 +6,7 @@
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../../src/wire/messages/messages.ts';
-import { freePorts } from '../../support/free_ports.ts';
-import {
-  killAll,
-  kvorum,
-  reuseCommandProcess,
-  type ServedNode,
-  serve,
-  statusOf,
-  temporaryDirectory,
-} from '../../support/processes.ts';
+import { killAll, kvorum, reuseCommandProcess, servedCluster, statusOf } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 import { eventually, sleep } from '../../support/waiting.ts';
 
@@ -23,30 +14,19 @@ reuseCommandProcess();
 
 /** The replacement takes seconds, and each poll opens connections to all nodes. */
 const POLL_MS = 250;
-const directory = temporaryDirectory();
 
 test('replaces a killed member with the spare node, and tells it so when it restarts', async () => {
-  const ports = await freePorts(10);
-  const placeOf = (at: number) => ({ clientPort: ports[2 * at]!, peerPort: ports[2 * at + 1]! });
-  const founders = [0, 1, 2].map((at) => {
-    const { clientPort, peerPort } = placeOf(at);
-    return `${at + 1}=127.0.0.1:${peerPort}/127.0.0.1:${clientPort}`;
+  const cluster = await servedCluster(3);
+  const auditOf = (id: number): string => join(cluster.directory, `audit-${id}`);
+  const configOf = (id: number) => ({
+    membership: { replaceAfterMs: '15s', newLeaderWaitMs: '1s' },
+    audit: { directory: auditOf(id) },
   });
-  const start = (at: number, ...args: string[]): Promise<ServedNode> =>
-    serve({
-      data: join(directory, `node-${at}`),
-      ...placeOf(at),
-      config: {
-        membership: { replaceAfterMs: '15s', newLeaderWaitMs: '1s' },
-        audit: { directory: join(directory, `audit-${at}`) },
-      },
-      args,
-    });
-  const found = (at: number): Promise<ServedNode> =>
-    start(at, '--id', String(at + 1), '--cluster', founders.join());
-  const nodes = await Promise.all([0, 1, 2].map(found));
-  const spare = await start(3, '--join', nodes[0]!.endpoint, '--standby');
-  const endpoints = [...nodes, spare].map(({ endpoint }) => endpoint);
+  const nodes = await cluster.startAll(({ id }) => ({ config: configOf(id) }));
+  await cluster.allocate();
+  const bootstrap = ['--join', nodes[0]!.endpoint, '--standby'];
+  const spare = await cluster.start(4, { bootstrap, config: configOf(4) });
+  const { endpoints } = cluster;
   const find = (test: (node: NodeStatus) => boolean): Promise<NodeStatus> =>
     eventually('such a node', async () => {
       await sleep(POLL_MS);
@@ -73,7 +53,7 @@ test('replaces a killed member with the spare node, and tells it so when it rest
     [1, 3, 4].map((id) => [id, 'voter']),
   );
   const records = await eventually('the record of it', async () => {
-    const logs = [0, 2].map((at) => kvorum(['audit', 'show', join(directory, `audit-${at}`)]));
+    const logs = [1, 3].map((id) => kvorum(['audit', 'show', auditOf(id)]));
     const text = (await Promise.all(logs)).map((log) => log.stdout).join('');
     return text.includes('memberReplace') ? text : undefined;
   });
@@ -82,7 +62,7 @@ test('replaces a killed member with the spare node, and tells it so when it rest
     /\[cluster memberReplace\] +member=2 peerAddress=\S+ replacement=4 silentSeconds=\d+/,
   );
 
-  const back = await found(1);
+  const back = await cluster.start(2, { config: configOf(2) });
   const told = await back.command.ended;
   assert.is(told.status, 0);
   assert.match(told.stderr, /was removed from its cluster and has stopped \[REMOVED\]\. .*empty directory/);

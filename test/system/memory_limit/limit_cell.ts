@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { KvError, messageOf } from '../../../src/foundation/errors.ts';
 import { connect } from '../../../src/index.ts';
-import { freePorts } from '../../support/free_ports.ts';
+import { ProcessCluster } from '../../support/process_cluster.ts';
 import { type LimitedNode, showLimit, startLimitedNode } from './limited_node.ts';
 
 export const KINDS = ['put', 'get', 'scan', 'watch'] as const;
@@ -63,13 +63,14 @@ export async function runCell(cell: Cell): Promise<CellResult> {
   }, SAMPLE_MS);
   try {
     const prefix = showLimit(join(directory, 'cgroup'), cell.limitMib, cell.binary);
-    const endpoints = (await freePorts(2 * cell.members)).map((port) => `127.0.0.1:${port}`);
-    const peers = endpoints.splice(cell.members);
-    for (const [i, endpoint] of endpoints.entries()) {
-      const flags = ['--data', join(directory, `${i}`), '--listen', endpoint, '--peer-listen', peers[i]!];
-      if (i > 0) flags.push('--join', endpoints[0]!);
-      nodes.push(startLimitedNode(prefix, flags));
-      await nodes[i]!.listening;
+    const cluster = await ProcessCluster.create(cell.members, directory, async (args) =>
+      startLimitedNode(prefix, args),
+    );
+    const { endpoints } = cluster;
+    for (const { id } of cluster.members) {
+      const node = await cluster.start(id, { bootstrap: id === 1 ? [] : ['--join', endpoints[0]!] });
+      nodes.push(node);
+      await node.listening;
     }
     await load(cell, endpoints, result);
     if (nodes.some((node) => node.anonymousMib() === undefined)) result.problems.push('a node has ended');

@@ -45,8 +45,8 @@ export function showLimit(directory: string, limitMib: number, binary: string): 
 }
 
 /** @param prefix The result of `showLimit`. */
-export function startLimitedNode(prefix: readonly string[], flags: readonly string[]): LimitedNode {
-  const child = spawn('unshare', [...prefix, MAIN, 'serve', ...flags], {
+export function startLimitedNode(prefix: readonly string[], args: readonly string[]): LimitedNode {
+  const child = spawn('unshare', [...prefix, MAIN, ...args], {
     env: { KVORUM_SERVER_ETCD_LISTEN: 'none', KVORUM_NODE_LOG_LEVEL: 'error', ...process.env },
     stdio: ['ignore', 'pipe', 'inherit'],
   });

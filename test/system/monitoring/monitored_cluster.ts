@@ -10,13 +10,12 @@ import { parse, stringify } from 'yaml';
 import { connect } from '../../../src/client/connect.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { issueCertificate, makeAuthority } from '../../../src/security/certificates/authority.ts';
-import { freePorts } from '../../support/free_ports.ts';
-import { type ServedNode, serve, signal, temporaryDirectory } from '../../support/processes.ts';
+import type { NodeOptions } from '../../support/process_cluster.ts';
+import { type ServedCluster, servedCluster, temporaryDirectory } from '../../support/processes.ts';
 import { eventually } from '../../support/waiting.ts';
 import { PROMETHEUS_FOLDER } from './deploy_files.ts';
 import { Prometheus } from './prometheus.ts';
 
-const IDS = [1, 2, 3] as const;
 const HOST = '127.0.0.1';
 /** A short interval limits waits in tests to a few seconds. */
 const INTERVAL = '500ms';
@@ -36,22 +35,20 @@ interface PrometheusConfig {
 export class MonitoredCluster {
   readonly endpoints: readonly string[];
   readonly directory = temporaryDirectory();
-  readonly #ports: readonly number[];
+  readonly #processes: ServedCluster;
   readonly #authority = makeAuthority({ name: 'monitored', nowMs: Date.now() });
   readonly #caFile = join(this.directory, 'ca.pem');
-  /** Nodes by Prometheus instance label. */
-  readonly #nodes = new Map<string, ServedNode>();
   #stopLoad: (() => Promise<void>) | undefined;
 
-  private constructor(ports: readonly number[]) {
-    this.#ports = ports;
-    this.endpoints = IDS.map((id) => `${HOST}:${ports[id - 1]}`);
+  private constructor(processes: ServedCluster) {
+    this.#processes = processes;
+    this.endpoints = processes.endpoints;
     writeFileSync(this.#caFile, this.#authority.certificatePem);
   }
 
   static async start(): Promise<MonitoredCluster> {
-    const cluster = new MonitoredCluster(await freePorts(6));
-    await Promise.all(IDS.map((id) => cluster.#serve(id)));
+    const cluster = new MonitoredCluster(await servedCluster(3));
+    await cluster.#processes.startAll(({ id, data }) => cluster.#prepareNode(id, data));
     return cluster;
   }
 
@@ -117,34 +114,21 @@ export class MonitoredCluster {
     await stop?.();
   }
 
-  /** Kills a node with SIGKILL to simulate a crash. */
+  /** Kills the node with this Prometheus label, to simulate a crash. */
   async kill(instance: string): Promise<void> {
-    const node = this.#nodes.get(instance)!;
-    this.#nodes.delete(instance);
-    signal(node.pid, 'SIGKILL');
-    await node.command.ended;
+    await this.#processes.stop(Number(instance.replace('node-', '')), 'SIGKILL');
   }
 
   async stop(): Promise<void> {
     await this.stopLoad();
-    await Promise.all([...this.#nodes.values()].map(({ command }) => command.stop()));
+    await this.#processes.stopAll();
   }
 
-  async #serve(id: number): Promise<void> {
-    const peerPort = (one: number): number => this.#ports[one + 2]!;
-    const founders = IDS.map((one) => `${one}=${HOST}:${peerPort(one)}/${this.endpoints[one - 1]}`).join(',');
-    const data = join(this.directory, `node-${id}`, 'data');
+  #prepareNode(id: number, data: string): NodeOptions {
     mkdirSync(data, { recursive: true, mode: 0o700 });
     const tls = { ...this.#issueCert(`node-${id}`, 'node'), trustedCaFile: this.#caFile };
-    const node = await serve({
-      data,
-      clientPort: this.#ports[id - 1]!,
-      peerPort: peerPort(id),
-      // Small sizes trigger flushes and compactions early.
-      config: { tls, storage: { memtableSizeBytes: 1024 * 1024, tableSizeBytes: 1024 * 1024 } },
-      args: ['--id', String(id), '--cluster', founders],
-    });
-    this.#nodes.set(`node-${id}`, node);
+    // Small sizes trigger flushes and compactions early.
+    return { config: { tls, storage: { memtableSizeBytes: 1024 * 1024, tableSizeBytes: 1024 * 1024 } } };
   }
 
   #issueCert(name: string, usage: 'node' | 'client'): { certFile: string; keyFile: string } {
