@@ -53,7 +53,7 @@ export async function settleTree(
     await removeTables(disk, `${path}/tree`);
     if (kind === 'rocksdb') return identity;
     try {
-      await copyToTables(options, log);
+      await copyToTables(options, log, `${path}/tree`);
     } catch (error) {
       await removeTables(disk, `${path}/tree`).catch((cause: unknown) => {
         // The next start removes them. The first error says more.
@@ -67,7 +67,12 @@ export async function settleTree(
   return settled;
 }
 
-async function copyToTables({ disk, path, config, ports }: ConversionOptions, log: LogRange): Promise<void> {
+/** Writes and verifies tables in the directory `target` that hold all that RocksDB does. */
+export async function copyToTables(
+  { disk, path, config, ports }: ConversionOptions,
+  log: LogRange,
+  target: string,
+): Promise<void> {
   const treePath = `${path}/tree`;
   const source = await readTreeFiles(disk, treePath);
   const { applied, droppedIndex } = source;
@@ -80,11 +85,11 @@ async function copyToTables({ disk, path, config, ports }: ConversionOptions, lo
     );
   const withTables = async (use: (tree: Tree) => Promise<void>): Promise<void> => {
     const settings = { ...config.storage, blockCacheBytes: CACHE_BYTES };
-    const tree = await openTree('tables', disk, treePath, ports, settings);
+    const tree = await openTree('tables', disk, target, ports, settings);
     await use(tree).finally(() => tree.close());
   };
   await withTables(async (tree) => applied && tree.install(applied, source.records()));
-  const [damage] = (await verifyTree(disk, treePath)).damages;
+  const [damage] = (await verifyTree(disk, target)).damages;
   if (damage !== undefined) throw verificationError(`${damage.file}: ${damage.problem}`);
   await withTables((tree) => compareTrees(source, tree));
 }

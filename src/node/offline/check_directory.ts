@@ -171,7 +171,7 @@ interface TreeReport {
 }
 
 /** Reads every record, up to the first damage. */
-async function verifyRocksDb(disk: Disk, path: string): Promise<TreeReport> {
+export async function verifyRocksDb(disk: Disk, path: string): Promise<TreeReport> {
   const { readTreeFiles } = await import('../../storage/rocksdb/reader/tree_files.ts');
   let applied: AppliedState | undefined;
   try {

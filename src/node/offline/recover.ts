@@ -69,7 +69,7 @@ export interface RecoverResult {
 
 /**
  * Runs the recovery. Returns undefined if `confirm` declines it.
- * @throws KvError LOCKED, NOT_FOUND, INVALID_ARGUMENT (already a single-node cluster), UNSUPPORTED, CORRUPT,
+ * @throws KvError LOCKED, NOT_FOUND, INVALID_ARGUMENT (already a single-node cluster), CORRUPT,
  * NO_SPACE, STORAGE_FAILED
  */
 export async function recoverDirectory(options: RecoverOptions): Promise<RecoverResult | undefined> {
@@ -111,7 +111,13 @@ export async function buildRecoveredFiles(
   const { configuration, lastIndex } = survivor;
   const tree = `${path}/tree.recovered`;
   await removeRecoveredFiles(disk, path);
-  await linkTree(disk, `${path}/tree`, tree);
+  if (survivor.identity.tree === 'tables') await linkTree(disk, `${path}/tree`, tree);
+  else {
+    const { copyToTables } = await import('../directory/rocksdb_conversion.ts');
+    await makeDurableDirectory(disk, tree);
+    // The inspection has shown that the log begins early enough.
+    await copyToTables(options, { firstIndex: () => 0, lastIndex: () => lastIndex }, tree);
+  }
   const store = await OfflineStore.open({ disk, path: tree, ports, config, configuration });
   try {
     const first = store.index;

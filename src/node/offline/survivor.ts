@@ -17,7 +17,10 @@ import { decodeEntry, EntryReader } from '../../wire/commands/entry_codec.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
 import { detectMissingLog } from '../directory/node_storage.ts';
 import { decodeNodeState } from '../node_state.ts';
+import { verifyRocksDb } from './check_directory.ts';
 import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
+
+const OTHER_SOURCES = 'Recover from another member, or restore a backup';
 
 export interface Survivor {
   /** The data directory. */
@@ -75,20 +78,18 @@ export async function lockAndInspectSurvivor(disk: Disk, path: string): Promise<
 
 /**
  * REQUIRES: the directory is locked.
- * @throws KvError NOT_FOUND, UNSUPPORTED, CORRUPT (the data itself is lost), UNSUPPORTED_VERSION; DiskError
+ * @throws KvError NOT_FOUND, CORRUPT (the data itself is lost), UNSUPPORTED_VERSION; DiskError
  */
 export async function inspectSurvivor(disk: Disk, path: string, verified?: TreeReport): Promise<Survivor> {
   if (!(await disk.exists(`${path}/node.json`))) throw nodeNotFoundError(path);
   const hasLog = await disk.exists(`${path}/log`);
   const identity = hasLog ? await readIdentity(disk, path) : undefined;
   if (identity === undefined) throw new KvError('CORRUPT', `${path}/log is missing`);
-  if (identity.tree !== 'tables') {
-    throw new KvError(
-      'UNSUPPORTED',
-      `${path} uses the storage backend "${identity.tree}", which cannot be recovered in place: start the node, save a snapshot (kvorum snapshot save), and restore it (kvorum restore)`,
-    );
-  }
-  const applied = (await readManifest(disk, `${path}/tree`))?.applied;
+  const rocksDb = identity.tree === 'rocksdb' ? await verifyRocksDb(disk, `${path}/tree`) : undefined;
+  // A recovery copies every record of RocksDB, so it cannot pass over damage.
+  if (rocksDb?.damages[0] !== undefined)
+    throw new KvError('CORRUPT', `${rocksDb.damages[0].problem}. ${OTHER_SOURCES}`);
+  const applied = (rocksDb ?? (await readManifest(disk, `${path}/tree`)))?.applied;
   const flushedState = applied === undefined ? undefined : decodeNodeState(applied.state);
   const flushed = applied ?? { index: 0, term: 0 };
   const logDamages = await findLogDamage(disk, path);
@@ -101,7 +102,7 @@ export async function inspectSurvivor(disk: Disk, path: string, verified?: TreeR
   if (log.startIndex > flushed.index) {
     throw new KvError(
       'CORRUPT',
-      `${path}/tree holds entries up to ${flushed.index} only, and the log begins after entry ${log.startIndex}: the LSM tree is lost, or this node was waiting for a snapshot from a peer. Recover from another member, or restore a backup`,
+      `${path}/tree holds entries up to ${flushed.index} only, and the log begins after entry ${log.startIndex}: the LSM tree is lost, or this node was waiting for a snapshot from a peer. ${OTHER_SOURCES}`,
     );
   }
   // Without damage, what follows a gap is a torn tail, which was never acknowledged.
@@ -110,7 +111,7 @@ export async function inspectSurvivor(disk: Disk, path: string, verified?: TreeR
     const why = loss === undefined ? 'nothing was ever written' : `${logDamages[0]}; ${loss.message}`;
     throw new KvError('CORRUPT', `${path} holds no data: ${why}`);
   }
-  const treeDamages = (verified ?? (await verifyTree(disk, `${path}/tree`))).damages;
+  const treeDamages = (rocksDb ?? verified ?? (await verifyTree(disk, `${path}/tree`))).damages;
   return {
     path,
     identity,
