@@ -57,7 +57,7 @@ test('reads the programs that a test file needs from a comment in that file', ()
 
 test('every test file that requires a program declares it for --install', () => {
   const undeclared = findTestFiles().flatMap(({ name, source }) => {
-    if (name === 'binaries.test.js') return [];
+    if (name === 'support/binaries.test.js') return [];
     const declared: string[] = declaredBinaries(source);
     const required = source.match(/(?<=requireBinaries\(\[[^\]]*')[\w-]+(?=')/g) ?? [];
     return required.filter((program) => !declared.includes(program)).map((program) => `${name}: ${program}`);
