@@ -223,7 +223,7 @@ test('the test runner runs the quick files and a cluster by default, and says ho
     [CLUSTER_FILES[0]!]: passing,
   });
   const { lines } = runExactly(root);
-  assert.equal(verdicts(lines), ['ok end_to_end', 'ok a']);
+  assert.equal(verdicts(lines), ['ok system', 'ok a']);
   assert.match(lines.at(-2)!, /`npm test -- --all`.*`npm test -- --full`/);
   assert.equal(verdicts(runExactly(root, 'c.slow').lines), ['ok c']);
 });
