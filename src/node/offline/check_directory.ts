@@ -28,6 +28,7 @@ import { decodeNodeState } from '../node_state.ts';
 import { lockDirectory, nodeNotFoundError } from './locked_directory.ts';
 import { LOST_KEYS_FILE } from './recover.ts';
 import { LOSS_FILE, readLoss } from './survivor.ts';
+import { verifyRocksDb } from './verify_rocksdb.ts';
 
 const SET_ASIDE_NOTE = 'left over from a repair or recovery, and no longer used';
 const OLD_FILES_PATTERN = /^(log|tree)\.before-recovery-\d+$/;
@@ -168,21 +169,6 @@ interface TreeReport {
   readonly applied: AppliedState | undefined;
   readonly damages: readonly Damage[];
   readonly notes: readonly Damage[];
-}
-
-/** Reads every record, up to the first damage. */
-export async function verifyRocksDb(disk: Disk, path: string): Promise<TreeReport> {
-  const { readTreeFiles } = await import('../../storage/rocksdb/reader/tree_files.ts');
-  let applied: AppliedState | undefined;
-  try {
-    const files = await readTreeFiles(disk, path);
-    applied = files.applied;
-    for await (const _ of files.records());
-    return { applied, damages: [], notes: [] };
-  } catch (error) {
-    if (!isCorruptionError(error)) throw error;
-    return { applied, damages: [{ file: path, offset: undefined, problem: messageOf(error) }], notes: [] };
-  }
 }
 
 function checkTree(

@@ -17,8 +17,8 @@ import { decodeEntry, EntryReader } from '../../wire/commands/entry_codec.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
 import { detectMissingLog } from '../directory/node_storage.ts';
 import { decodeNodeState } from '../node_state.ts';
-import { verifyRocksDb } from './check_directory.ts';
 import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
+import { verifyRocksDb } from './verify_rocksdb.ts';
 
 const OTHER_SOURCES = 'Recover from another member, or restore a backup';
 
