@@ -276,7 +276,7 @@ export class ConnectionBudget implements ResponseMemory {
   readonly address: string | undefined;
   readonly share: AddressShare;
   readonly closeStalled: (reason: string) => void;
-  /** The same memory, with the right to the overdraft. */
+  /** Reserves memory for the pages of scans, which may exceed the limits one at a time. */
   readonly scans: ResponseMemory = { begin: () => this.begin(true) };
   /** Bytes held by responses being built and by unsent output. */
   heldBytes = 0;

@@ -1,5 +1,5 @@
 /**
- * How long work leaves the event loop to others. Choose by the shape of the work:
+ * The ways for long-running work to yield to the event loop. Choose by the shape of the work:
  *
  * - `nextTurn` between steps of a bounded size, such as pages.
  * - `TimeSlice` in one loop of very short steps.
