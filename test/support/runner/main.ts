@@ -138,7 +138,7 @@ function environmentOf(file: TestFile): NodeJS.ProcessEnv {
     FORCE_COLOR: '0',
     // Node parses this whole file at each start. Only these files download anything.
     ...(!LONG_FILES.includes(file.name) &&
-      !file.name.startsWith('package/') && { NODE_EXTRA_CA_CERTS: undefined }),
+      !file.name.startsWith('system/package/') && { NODE_EXTRA_CA_CERTS: undefined }),
     ...((options.full || options.long) && { KVORUM_FULL: '1' }),
     NODE_PATH: needsRocksDb(file) ? ROCKSDB_MODULES : undefined,
     ...(options.coverage && coverageVariables(file)),
