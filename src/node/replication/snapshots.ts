@@ -153,7 +153,9 @@ export class Snapshots implements SnapshotSource {
     });
     this.#snapshots = [...this.#snapshots.filter(({ isDropped }) => !isDropped), snapshot];
     await snapshot.measure();
-    if (this.#snapshots.length > MAX_SNAPSHOTS) this.#snapshots[0]!.drop();
+    // A crowd of readers fills several snapshots of RocksDB, which must not displace each other.
+    const counted = this.#snapshots.filter((one) => one.acceptsReaders || !one.isClaimed);
+    if (counted.length > MAX_SNAPSHOTS) counted[0]!.drop();
     const { sizeBytes } = snapshot;
     const { index, term, state } = snapshot.applied;
     this.#metas.set(snapshot, {
