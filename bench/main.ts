@@ -115,6 +115,7 @@ function parsePositive(name: string, text: string): number {
 
 interface Arguments {
   groups: string[];
+  help: boolean;
   json: boolean;
   compare: string | undefined;
   /** The options that a comparison passes on to each round. */
@@ -127,6 +128,7 @@ function parse(): Arguments {
     tokens: true,
     allowPositionals: true,
     options: {
+      help: { type: 'boolean', default: false },
       json: { type: 'boolean', default: false },
       etcd: { type: 'boolean', default: false },
       peers: { type: 'boolean', default: false },
@@ -166,6 +168,7 @@ function parse(): Arguments {
   process.env[WARM_UP_VARIABLE] = warmUp ?? String(usualWarmUp);
   return {
     groups: positionals.length > 0 ? positionals : DEFAULT_GROUPS,
+    help: values.help,
     json: values.json,
     compare: values.compare,
     roundArgs: tokens.flatMap((token) => {
@@ -280,6 +283,7 @@ async function main(): Promise<void> {
   let parsed: Arguments;
   try {
     parsed = parse();
+    if (parsed.help) return console.log(USAGE.replace('SECTIONS', SECTIONS.join(', ')));
     // Without the binding, the store would fall back to its own tables.
     if (process.env[TREE_VARIABLE] === 'rocksdb') await probeRocksDb({ timers: realPorts().timers });
   } catch (error) {
@@ -321,5 +325,4 @@ async function main(): Promise<void> {
   }
 }
 
-if (process.argv.includes('--help')) console.log(USAGE.replace('SECTIONS', SECTIONS.join(', ')));
-else await main();
+await main();

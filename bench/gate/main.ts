@@ -172,7 +172,15 @@ async function countCalls(
 
 async function main(): Promise<boolean> {
   const [text, flag] = [{ type: 'string' }, { type: 'boolean' }] as const;
-  const options = { against: text, only: text, of: text, move: flag, install: flag, 'build-only': flag };
+  const options = {
+    against: text,
+    only: text,
+    of: text,
+    move: flag,
+    install: flag,
+    'build-only': flag,
+    help: flag,
+  };
   const { values } = parseArgs({ options });
   const groups = GROUPS.filter((group) => group === (values.only ?? group));
   const countsBytes = (values.only ?? WRITTEN.group) === WRITTEN.group;
@@ -182,6 +190,10 @@ async function main(): Promise<boolean> {
     throw new Error(`--only is ${values.only}, allowed: ${GROUP_NAMES.join(', ')}`);
   if (values.move && (values.against ?? values.only) !== undefined)
     throw new Error('--move needs the whole gate: remove --against and --only');
+  if (values.help) {
+    console.log(USAGE);
+    return true;
+  }
   if (values.move && git('status', '--porcelain') !== '')
     throw new Error('--move needs all changes committed');
   cleanUpAtExit();
@@ -213,12 +225,10 @@ async function main(): Promise<boolean> {
   return failed === 0;
 }
 
-if (process.argv.includes('--help')) console.log(USAGE);
-else
-  await main().then(
-    (passes) => process.exit(passes ? 0 : 1),
-    (error: unknown) => {
-      console.error(`gate: ${messageOf(error)}`);
-      process.exit(1);
-    },
-  );
+await main().then(
+  (passes) => process.exit(passes ? 0 : 1),
+  (error: unknown) => {
+    console.error(`gate: ${messageOf(error)}`);
+    process.exit(1);
+  },
+);

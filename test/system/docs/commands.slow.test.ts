@@ -100,6 +100,13 @@ for (const page of canRun ? PAGES : []) {
   test(`runs the commands of ${page}`, () => ran);
 }
 
+for (const text of canRun ? ['npm run bench -- aged --only agd', 'npm run gate -- --only agd'] : [])
+  test(`a page fails on a misspelt option: ${text}`, async () => {
+    const page = 'docs/internals/benchmarking.md';
+    const outcome = await runPage(page, [{ ...blocksOf(page)[0]!, text }]).then(() => 'passed', String);
+    assert.match(outcome, /no section agd|--only is agd/);
+  });
+
 test('every code block in the manual names its language', () => {
   const unnamed = PAGES.flatMap(blocksOf).filter(({ language }) => language === '');
   assert.equal(

@@ -1,12 +1,13 @@
 /** Runs the commands of a documentation page in a shell, with its own addresses and directory. */
-import { execFile } from 'node:child_process';
+import { type ExecFileException, execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import { temporaryDirectory, UNMEASURED_MAIN } from '../../support/processes.ts';
 import { skipUnlessLinux, skipUnlessLoopbackRange } from '../../support/skip.ts';
 import { type Block, ROOT } from './blocks.ts';
 
-const LIMIT_MS = 120_000;
+/** Ends a page that hangs. The longest needs 40 s of processor time, and may get a quarter of a core. */
+const LIMIT_MS = 300_000;
 
 export interface PageSetting {
   /** Commands to run before each block, by block index. */
@@ -69,8 +70,8 @@ npm() {
     'run mutants'*) "$NODE" "$ROOT/build/test/system/mutants/main.js" --help ;;
     'run limits'*) shift 3; "$NODE" "$ROOT/build/test/system/largest_requests/main.js" "$@" --help ;;
     'run operator'*) shift 3; "$NODE" "$ROOT/build/test/system/operator/main.js" "$@" --seeds 1 ;;
-    'run bench'*) shift 2; "$NODE" "$ROOT/build/bench/main.js" "$@" --help ;;
-    'run gate'*) shift 2; "$NODE" "$ROOT/build/bench/gate/main.js" "$@" --help ;;
+    'run bench'*) "$NODE" "$ROOT/build/bench/main.js" "\${@:4}" --help ;;
+    'run gate'*) "$NODE" "$ROOT/build/bench/gate/main.js" "\${@:4}" --help ;;
     *) echo "no such command in the pages: npm $*"; return 1 ;;
   esac
 }
@@ -116,7 +117,8 @@ export async function runPage(
   try {
     await promisify(execFile)('bash', ['-c', script], { env, timeout: LIMIT_MS });
   } catch (error) {
-    const { stdout = '', stderr = '' } = error as { stdout?: string; stderr?: string };
-    assert.unreachable(`${page}: the commands failed\n${stdout.slice(-2_000)}\n${stderr.slice(-2_000)}`);
+    const { stdout = '', stderr = '', killed } = error as ExecFileException;
+    const how = killed ? `did not end within ${LIMIT_MS / 1_000} s` : 'failed';
+    assert.unreachable(`${page}: the commands ${how}\n${stdout.slice(-2_000)}\n${stderr.slice(-2_000)}`);
   }
 }
