@@ -153,7 +153,7 @@ export class Snapshots implements SnapshotSource {
     });
     this.#snapshots = [...this.#snapshots.filter(({ isDropped }) => !isDropped), snapshot];
     await snapshot.measure();
-    // A crowd of readers fills several snapshots of RocksDB, which must not displace each other.
+    // A RocksDB snapshot has a reader limit. Keep a full one while a client has it open.
     const counted = this.#snapshots.filter((one) => one.acceptsReaders || !one.isClaimed);
     if (counted.length > MAX_SNAPSHOTS) counted[0]!.drop();
     const { sizeBytes } = snapshot;
