@@ -36,7 +36,8 @@ test.after(async () => {
 
 const etcdClient = ({ certFile, keyFile }: CertificateFiles): Etcd3 =>
   new Etcd3({
-    hosts: trio.endpoints.map((one) => `https://${one}`),
+    // On Node 26, this client cannot use TLS with an IP address.
+    hosts: trio.endpoints.map((one) => `https://localhost:${one.split(':')[1]}`),
     credentials: {
       rootCertificate: readFileSync(trio.caFile),
       certChain: readFileSync(certFile),
@@ -67,6 +68,13 @@ class LoadLoop {
       await sleep(PAUSE_MS);
     }
   }
+}
+
+async function moreCalls(loads: readonly LoadLoop[], count: number): Promise<void> {
+  const passed = loads.map(({ calls }) => calls);
+  await eventually('more calls', () =>
+    loads.every(({ calls }, i) => calls > passed[i]! + count) ? true : undefined,
+  );
 }
 
 const writeAndRead =
@@ -133,7 +141,14 @@ if (binaries !== undefined) {
   test('rotates certificates, the CA and the signing key under load', async () => {
     const byPassword = await trio.connect('app', { user: 'app', password: PASSWORD });
     const byCertificate = await trio.connect('app');
-    const npm = etcdClient(trio.issueClient('app'));
+    let npm = etcdClient(trio.issueClient('app'));
+    const npmClients = [npm];
+    // This client does not reload its certificate files, so a new one takes over when they change.
+    const replaceNpm = async (): Promise<void> => {
+      npm = etcdClient(trio.issueClient('app'));
+      npmClients.push(npm);
+      await moreCalls(loads, 1);
+    };
     const loads = [
       new LoadLoop(writeAndRead(byPassword, 'password')),
       new LoadLoop(writeAndRead(byCertificate, 'certificate')),
@@ -159,27 +174,22 @@ if (binaries !== undefined) {
 
     // Rotate the CA: trust both, reissue all certificates from the new one, then remove the old one.
     trio.trust([first, second]);
+    await replaceNpm();
     trio.useAuthority(second);
     for (const id of [1, 2, 3]) trio.issueNode(id);
     trio.issueClient('app');
     await waitForCertificates('certificates of the new authority', (one) => one.issuer.includes('second'));
-    // This client does not reload its certificate files, so restart it when the old CA is removed.
-    await loads.pop()!.stop();
-    npm.close();
+    await replaceNpm();
     trio.trust([second]);
-    const later = etcdClient(trio.issueClient('app'));
-    loads.push(new LoadLoop(async (n) => void (await later.put('app/npm').value(n))));
-    const passed = loads.map(({ calls }) => calls);
-    await eventually('calls after all of this', () =>
-      loads.every(({ calls }, i) => calls > passed[i]! + scaledBudget(50)) ? true : undefined,
-    );
+    await replaceNpm();
+    await moreCalls(loads, scaledBudget(50));
 
     await Promise.all(loads.map((load) => load.stop()));
     assert.equal(
       loads.flatMap(({ failures }) => failures),
       [],
     );
-    later.close();
+    for (const client of npmClients) client.close();
     await Promise.all([byPassword.close(), byCertificate.close()]);
   });
 

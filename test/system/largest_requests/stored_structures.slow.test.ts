@@ -126,7 +126,8 @@ scenario(
 scenario('skips a schedule whose payload is deeper than the stack', async ({ store, rest }) => {
   await store.put(
     ['queue', 'deep', 'schedule', 's'],
-    `{"everyMs":1,"nextRunMs":1,"payload":${nested(60_000)}}`,
+    // Node 26 writes JSON without recursion, unless a key is an integer.
+    `{"everyMs":1,"nextRunMs":1,"payload":{"0":${nested(60_000)}}}`,
   );
   await rest.json('queues/deep/jobs', { ...POST, body: '1' });
   assert.is((await rest.json('queues/deep/claims', POST)).jobs[0].payload, 1);

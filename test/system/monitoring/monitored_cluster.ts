@@ -83,7 +83,8 @@ export class MonitoredCluster {
       connect({ endpoints: this.endpoints, tls: { caFile: this.#caFile, ...files }, keys: 'utf8' }),
     );
     const etcd = new Etcd3({
-      hosts: this.endpoints.map((one) => `https://${one}`),
+      // On Node 26, this client cannot use TLS with an IP address.
+      hosts: this.endpoints.map((one) => `https://localhost:${one.split(':')[1]}`),
       credentials: {
         rootCertificate: readFileSync(this.#caFile),
         certChain: readFileSync(files.certFile),
@@ -132,7 +133,7 @@ export class MonitoredCluster {
   }
 
   #issueCert(name: string, usage: 'node' | 'client'): { certFile: string; keyFile: string } {
-    const hosts = usage === 'node' ? { hosts: [HOST] } : {};
+    const hosts = usage === 'node' ? { hosts: [HOST, 'localhost'] } : {};
     const made = issueCertificate(this.#authority, { commonName: name, usage, nowMs: Date.now(), ...hosts });
     const [certFile, keyFile] = [
       join(this.directory, `${name}.pem`),
