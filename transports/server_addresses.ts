@@ -1,8 +1,7 @@
 /** Resolves a server's listen and advertised addresses from its configuration, and looks up host names. */
 import { lookup } from 'node:dns/promises';
-import { createServer } from 'node:net';
-import { formatAddress, parseAddress } from '../src/foundation/address.ts';
 import type { ListenerConfig } from '../src/foundation/settings/config.ts';
+import type { ChoosePort } from '../src/foundation/streams/held_ports.ts';
 
 export interface ServerAddresses {
   readonly clientListen: string;
@@ -15,10 +14,14 @@ export interface ServerAddresses {
   readonly client: string;
 }
 
-export async function resolveListenAddresses(config: ListenerConfig): Promise<ServerAddresses> {
+/** Replaces port 0, because members must know an address before the server listens on it. */
+export async function resolveListenAddresses(
+  config: ListenerConfig,
+  choosePort: ChoosePort,
+): Promise<ServerAddresses> {
   const { clientAdvertise, peerAdvertise } = config;
-  const clientListen = await withFreePort(config.clientListen);
-  const peerListen = config.peerListen === 'none' ? undefined : await withFreePort(config.peerListen);
+  const clientListen = await choosePort(config.clientListen);
+  const peerListen = config.peerListen === 'none' ? undefined : await choosePort(config.peerListen);
   return {
     clientListen,
     peerListen,
@@ -26,21 +29,6 @@ export async function resolveListenAddresses(config: ListenerConfig): Promise<Se
     peerAdvertise,
     client: clientAdvertise ?? clientListen,
   };
-}
-
-/** Replaces port 0 with a free port, because members must know the address before it is bound. */
-export async function withFreePort(address: string): Promise<string> {
-  const { host, port } = parseAddress(address);
-  if (port !== 0) return address;
-  return new Promise((resolve, reject) => {
-    const probe = createServer();
-    probe.once('error', reject);
-    probe.listen(0, host, () => {
-      const bound = probe.address();
-      const free = typeof bound === 'object' && bound !== null ? bound.port : 0;
-      probe.close(() => resolve(formatAddress(host, free)));
-    });
-  });
 }
 
 /** Returns a host's IP addresses, or an empty list if the lookup fails. */

@@ -10,13 +10,13 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, mkdirSync, openSync } from 'node:fs';
 import { delimiter, join, relative, resolve } from 'node:path';
 import type { Command } from 'commander';
-import { withFreePort } from '../../transports/server_addresses.ts';
 import { connectAdmin } from '../client/cluster/admin.ts';
 import { resolveTransport } from '../client/connect.ts';
 import { isError, KvError, listenFailed } from '../foundation/errors.ts';
 import { checkPrivateFile, shellQuote } from '../foundation/private_file.ts';
 import { realPorts } from '../foundation/real_ports.ts';
 import { checkPortIsFree } from '../foundation/streams/free_port.ts';
+import { holdingPorts } from '../foundation/streams/held_ports.ts';
 import { addGitignore } from '../storage/disk/data_directory.ts';
 import { refuseEmptyPath, refuseForeignDirectory } from '../storage/disk/foreign_directory.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
@@ -453,7 +453,9 @@ class LocalBroker {
   }
 
   async start(): Promise<void> {
-    this.address = (await isFree(NATS_ADDRESS)) ? NATS_ADDRESS : await withFreePort('127.0.0.1:0');
+    this.address = (await isFree(NATS_ADDRESS))
+      ? NATS_ADDRESS
+      : await holdingPorts((choose) => choose('127.0.0.1:0'));
     this.#spawn();
   }
 

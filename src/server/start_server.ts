@@ -27,6 +27,7 @@ import { withTimerBoundary } from '../foundation/observability/timer_boundary.ts
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import { realPorts } from '../foundation/real_ports.ts';
 import type { Config, ConfigInput } from '../foundation/settings/config.ts';
+import { type ChoosePort, holdingPorts } from '../foundation/streams/held_ports.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { KvService } from '../node/calls/kv_service.ts';
 import { AddressReconciler } from '../node/directory/address_reconciler.ts';
@@ -195,12 +196,20 @@ export interface RunningServer {
 }
 
 /** @throws KvError as `startServer` */
-export async function startServerOn(machine: Machine, input: CheckedOptions): Promise<RunningServer> {
+export function startServerOn(machine: Machine, input: CheckedOptions): Promise<RunningServer> {
+  return holdingPorts((choosePort) => start(machine, input, choosePort));
+}
+
+async function start(
+  machine: Machine,
+  input: CheckedOptions,
+  choosePort: ChoosePort,
+): Promise<RunningServer> {
   const { logger, transport } = input;
   const ports = withTimerBoundary(machine.ports, logger);
   const { config, custom } = configWithTransport(input.config, transport, processMemory().limitBytes);
   checkPeerTlsCoverage(config, custom, logger);
-  const addresses = await resolveListenAddresses(config.server);
+  const addresses = await resolveListenAddresses(config.server, choosePort);
   const listening = [transport?.address, addresses.peerListen].filter((one) => one !== undefined);
   const founders = withOwnId(input.founders, addresses.peerAdvertise ?? listening.join());
   const options = { ...input, founders };

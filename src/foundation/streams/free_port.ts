@@ -8,6 +8,7 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server } from 'node:net';
 import { formatAddress } from '../address.ts';
+import { releasePort } from './held_ports.ts';
 
 /** The kernel accepts or refuses a local connection at once, unless a firewall drops it. */
 const CONNECT_TIMEOUT_MS = 250;
@@ -24,7 +25,8 @@ export function listenIfFree(server: Server, port: number, host: string, listeni
   server.once('close', () => {
     isClosed = true;
   });
-  checkPortIsFree(port, host)
+  const free = releasePort(formatAddress(host, port)) ?? checkPortIsFree(port, host);
+  free
     .then(() => isClosed || server.listen(port, host, listening))
     .catch((error: unknown) => isClosed || server.emit('error', error));
   return server;

@@ -77,6 +77,7 @@ const NOT_SIMULATED = [
   'src/foundation/nats/nats_bus.ts',
   'src/foundation/nats/nats_connection.ts',
   'src/foundation/streams/free_port.ts',
+  'src/foundation/streams/held_ports.ts',
   'src/foundation/streams/net_streams.ts',
   'src/readers.ts',
   'src/security/bcrypt.ts',
