@@ -175,7 +175,8 @@ class HistoryGenerator {
 
   private steps(): Step[] {
     const chance = this.draw();
-    const keys = [...KEYS].sort(() => this.draw() - 0.5);
+    const left = [...KEYS];
+    const keys = KEYS.map(() => left.splice(this.int(left.length), 1)[0]!);
     if (chance < 0.45) return [this.put(keys[0]!)];
     if (chance < 0.6) return [{ type: 'delete', key: keys[0]! }];
     if (chance < 0.7) return [{ type: 'touch', key: keys[0]!, ttlMs: 200 + this.int(400) }];

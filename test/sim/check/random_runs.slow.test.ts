@@ -355,6 +355,11 @@ const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly m
 function rewriteWatchEvents(run: PerfectRun, other: OperationRecord, victim: OperationRecord): boolean {
   const step = victim.steps[0]!;
   if (step.type !== 'put') return false;
+  // A touch of unknown outcome would explain the repeated value.
+  const unknownSteps = run.operations.flatMap(({ outcome, steps, elseSteps }) =>
+    outcome === 'info' ? [...steps, ...elseSteps] : [],
+  );
+  if (unknownSteps.some((one) => one.type === 'touch' && one.key === step.key)) return false;
   let told = false;
   for (const { batches, start, end } of run.watchers) {
     for (const { events } of batches) {
