@@ -2,6 +2,7 @@
 import { type AddressInfo, Server } from 'node:net';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded/open.ts';
+import { holdingPorts } from '../../src/foundation/streams/held_ports.ts';
 import { startServer } from '../../src/server/start_server.ts';
 import { listenOn } from '../support/free_ports.ts';
 import { killAll, temporaryDirectory } from '../support/processes.ts';
@@ -54,6 +55,17 @@ test('gives its ports back when the start fails', async () => {
     servers.map(({ listening }) => listening),
     [false, false],
   );
+});
+
+test('keeps holding a port on which a connection could not be accepted', async () => {
+  const holders: Server[] = [];
+  onListening((server) => holders.push(server));
+  await holdingPorts(async (choose) => {
+    await choose('127.0.0.1:0');
+    const [holder] = holders;
+    assert.not.throws(() => holder!.emit('error', new Error('accept EMFILE')));
+    assert.ok(holder!.listening);
+  });
 });
 
 test.run();

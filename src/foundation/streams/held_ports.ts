@@ -16,6 +16,8 @@ export async function holdingPorts<T>(work: (choose: ChoosePort) => Promise<T>):
     if (port !== 0) return address;
     const holder = createServer((socket) => socket.destroy());
     await once(holder.listen({ port, host, exclusive: true }), 'listening');
+    // From now on only an accept can fail. The port stays bound, and the connection was to be dropped.
+    holder.on('error', () => undefined);
     const held = formatAddress(host, (holder.address() as AddressInfo).port);
     holders.set(held, holder);
     chosen.push(held);
@@ -28,7 +30,7 @@ export async function holdingPorts<T>(work: (choose: ChoosePort) => Promise<T>):
   }
 }
 
-/** Resolves when the port can be bound. Returns undefined if it is not held. */
+/** Closes the port's holder, and resolves when the port can be bound. Returns undefined if it is not held. */
 export function releasePort(address: string): Promise<unknown> | undefined {
   const holder = holders.get(address);
   holders.delete(address);
