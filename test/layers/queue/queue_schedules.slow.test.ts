@@ -287,15 +287,17 @@ test('reads only the due schedule to fire it', async () => {
 });
 
 test('lets other work run while it fires patterns that are slow to evaluate', async () => {
-  await using lab = await storeWithClock();
   const { clock } = realPorts();
   const { monotonicMs } = clock;
+  // Only a look at the clock takes time. The store keeps the function with which it was opened.
+  let nowMs = monotonicMs();
+  Object.assign(clock, { monotonicMs: () => nowMs++ });
+  await using lab = await storeWithClock().finally(() => Object.assign(clock, { monotonicMs }));
   await putRaw(lab.store, 40, { cron: '0 0 30 2 *', nextRunMs: Date.now() - 1 });
-  // Every look at the clock takes a millisecond.
-  let looks = 0;
-  Object.assign(clock, { monotonicMs: () => monotonicMs() + looks++ });
-  await lab.jobs.claim({ waitMs: 60_000 }).finally(() => Object.assign(clock, { monotonicMs }));
+  // A claim may return before all have fired.
+  for (let run = 0; run < 40; run++) assert.ok(await lab.jobs.claim({ waitMs: 60_000 }));
   const { entries } = await lab.store.range({ prefix: ['queue', 'jobs', 'value'] });
+  assert.is(entries.length, 40);
   assert.ok(new Set(entries.map(({ modRevision }) => modRevision)).size >= 3);
 });
 
