@@ -57,6 +57,7 @@ export interface TransactionInternals {
   /** @throws KvError CLOSED */
   checkOpen(): void;
   readonly writes: { find(key: Uint8Array): PutOp | DeleteOp | undefined };
+  readonly snapshot: { readonly at: { readonly revision: number } | undefined };
   /** Buffers writes of stored keys. */
   write(writes: readonly (PutOp | DeleteOp)[]): void;
   /** Reads a stored key from the snapshot, without this transaction's writes. */

@@ -20,6 +20,7 @@ import { KeyBuffer } from './requests/key_range.ts';
 import type { KnownOptions } from './requests/known_options.ts';
 import { type StoreLimits, unexpectedResult } from './requests/operations.ts';
 import { type SessionOptions, withSessions } from './retries/session_channel.ts';
+import { ScanHolds } from './scan_holds.ts';
 import type { StoreTime } from './store_time.ts';
 import type { KeyLocks } from './transactions/key_locks.ts';
 import type { NestedWrites } from './transactions/nested_writes.ts';
@@ -70,6 +71,7 @@ export interface ReadSource {
   /** Absent in a transaction, which reads its own snapshot. */
   readonly seen?: SeenRevisions;
   observeRevision(revision: number): void;
+  readonly scanHolds: () => ScanHolds;
   /** @throws KvError CLOSED */
   checkOpen(): void;
   /** @throws KvError CLOSED, INVALID_ARGUMENT */
@@ -97,6 +99,7 @@ export class StoreCore implements ReadSource {
   /** A remote channel keeps a command's bytes, so their buffer cannot be reused. */
   readonly isRemote: boolean;
   private readonly closeChannel: () => Promise<void>;
+  private holds: ScanHolds | undefined;
   private closing: Promise<void> | undefined;
   private isClosed = false;
   private hasWritten = false;
@@ -121,6 +124,12 @@ export class StoreCore implements ReadSource {
   checkOpen(): void {
     if (this.isClosed) throw new KvError('CLOSED', 'the store was closed');
   }
+
+  /** Created by the first scan that has a second page. */
+  readonly scanHolds = (): ScanHolds => {
+    this.holds ??= new ScanHolds(this.channel, this.ports.timers);
+    return this.holds;
+  };
 
   checked<O extends object>(known: KnownOptions, options: O, extra: unknown): O {
     this.checkOpen();
@@ -228,6 +237,7 @@ export class StoreCore implements ReadSource {
     this.closeController.abort();
     if (!this.order.isIdle) await this.finishWrites();
     this.isClosed = true;
+    this.holds?.clear();
     await this.closeChannel();
   }
 

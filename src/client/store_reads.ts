@@ -1,5 +1,7 @@
 /** The calls that read keys, which a store and a transaction share. */
+
 import { invalidArgument } from '../foundation/errors.ts';
+import { readsLatest, withRestarts } from '../foundation/restarted_read.ts';
 import type { GetRequest, GetResponse, ReadOptions } from '../wire/messages/messages.ts';
 import { continuedRequest, cursorAfter } from './requests/cursors.ts';
 import { storedKeyOf } from './requests/key_range.ts';
@@ -77,24 +79,33 @@ export class StoreReads<In, Out, K> {
     const options = source.checked(OPTIONS.getMany, input, extra);
     if (!Array.isArray(keys)) throw invalidArgument('getMany takes an array of keys');
     const stored = Array.from(keys, (key) => storedKeyOf(key, this.limits));
+    const read = readOptionsOf(options, source.seen);
+    const responses = await withRestarts(read, () => this.#getAll(stored, read, options));
+    return responses.map((response) => this.#valueOf(response));
+  }
+
+  async #getAll(
+    stored: readonly Uint8Array[],
+    read: ReadOptions,
+    options: ReadCallOptions,
+  ): Promise<GetResponse[]> {
     const responses: GetResponse[] = [];
     const readAll = async (indexes: readonly number[], read: ReadOptions): Promise<void> => {
       const readOne = async (at: number): Promise<void> => {
-        responses[at] = await source.channel.get(new KeyRequest(stored[at]!, read), options);
+        responses[at] = await this.source.channel.get(new KeyRequest(stored[at]!, read), options);
       };
       for (let from = 0; from < indexes.length; from += MAX_GETS_IN_FLIGHT)
         await Promise.all(indexes.slice(from, from + MAX_GETS_IN_FLIGHT).map(readOne));
     };
-    const read = readOptionsOf(options, source.seen);
     const indexes = [...stored.keys()];
     await readAll(indexes, read);
-    if (read.revision === 0 && read.atTimeMs === undefined) {
+    if (readsLatest(read)) {
       const revision = responses.reduce((newest, one) => Math.max(newest, one.revision), 0);
       const level = read.level === 'linearizable' ? 'sequential' : read.level;
       const overtaken = indexes.filter((at) => responses[at]!.revision < revision);
       await readAll(overtaken, { level, revision, minRevision: revision });
     }
-    return responses.map((response) => this.#valueOf(response));
+    return responses;
   }
 
   /** `Store` derives the type of the values from `keysOnly`. */
@@ -137,10 +148,12 @@ export class StoreReads<In, Out, K> {
     const options = readArguments<CountOptions>(OPTIONS.count, args, limits.strict);
     if (!hasFilters(options)) return (await this.range({ ...options, countOnly: true })).count;
     // A node counts a range without its filters, as etcd does.
-    let count = 0;
-    for await (const one of scanEntries(source, limits, { ...options, keysOnly: true }, () => 1))
-      count += one;
-    return count;
+    return withRestarts(options, async () => {
+      let count = 0;
+      for await (const one of scanEntries(source, limits, { ...options, keysOnly: true }, () => 1))
+        count += one;
+      return count;
+    });
   }
 }
 

@@ -4,6 +4,7 @@
  * Invariants:
  * - All pages of a scan are read at one revision.
  * - At most one page is prefetched.
+ * - A scan holds its revision while its consumer takes entries (scan_holds.ts).
  * - A watch starts at the revision of its call. Until it is iterated it holds only that number.
  * - A watch ends normally when its signal aborts or the store closes. Any other end throws.
  */
@@ -18,6 +19,7 @@ import { splitByRevision } from '../wire/messages/watch_revisions.ts';
 import { type KeyScope, keysOf } from './requests/key_range.ts';
 import { checkRevision, type EntryCodec, entryOf } from './requests/operations.ts';
 import { readOptionsOf, type ScanPlan, scanPlan } from './requests/ranges.ts';
+import { ScanHold } from './scan_holds.ts';
 import type { ReadSource, StoreCore } from './store_core.ts';
 import type {
   RevisionUpdate,
@@ -38,7 +40,8 @@ export function scanEntries<T>(
 ): AsyncGenerator<T, void, undefined> {
   // Copy the keys now: the caller may reuse their buffers before it iterates.
   const plan = scanPlan(options, scope);
-  return new PageItems(scanPages(core, plan, options), (record) => {
+  const hold = new ScanHold(core.scanHolds);
+  return new PageItems(scanPages(core, plan, options, hold), hold, (record) => {
     core.checkOpen();
     return convert(record);
   });
@@ -48,6 +51,7 @@ async function* scanPages(
   core: ReadSource,
   plan: ScanPlan,
   options: ScanOptions,
+  hold: ScanHold,
 ): AsyncGenerator<readonly StoredRecord[], void, undefined> {
   core.checkOpen();
   const { level, minRevision, revision, atTimeMs } = readOptionsOf(options, core.seen);
@@ -80,6 +84,7 @@ async function* scanPages(
     nextPage = undefined;
     const last = page.records.at(-1);
     if (page.more && remaining > 0 && last !== undefined) {
+      hold.keep(request, page.revision);
       request = { ...nextPageRequest(request, page, last.key), limit: pageLimit() };
       nextPage = core.channel.scan(request, options);
       // Prevent an unhandled rejection if the consumer stops early. Otherwise the error is thrown when the
@@ -210,17 +215,23 @@ function openWatch(core: StoreCore, scope: KeyScope, options: RevisionWatchOptio
         maxBytes: PAGE_BYTES,
       };
       let next: ScanPageRequest = { ...bounds, ...readOptionsOf({}) };
+      const hold = new ScanHold(core.scanHolds);
       try {
         while (!signal.aborted) {
           const page = await core.channel.scan(next, call);
           core.observeRevision(page.revision);
           const last = page.more ? page.records.at(-1) : undefined;
-          if (last !== undefined) next = nextPageRequest(next, page, last.key);
+          if (last !== undefined) {
+            hold.keep(next, page.revision);
+            next = nextPageRequest(next, page, last.key);
+          }
           yield { ...page, more: last !== undefined };
           if (last === undefined) return;
         }
       } catch (error) {
         if (!signal.aborted) throw error;
+      } finally {
+        hold.end();
       }
     },
     async *batches(stateRevision) {
@@ -247,13 +258,14 @@ function openWatch(core: StoreCore, scope: KeyScope, options: RevisionWatchOptio
 }
 
 /**
- * Iterates over the items of a sequence of pages.
+ * Iterates over the items of a sequence of pages, and ends the scan's hold with the iteration.
  *
  * It behaves like an async generator with two nested loops, but needs one promise for each item instead of
  * three.
  */
 export class PageItems<Item, T> implements AsyncGenerator<T, void, undefined> {
   readonly #pages: AsyncGenerator<readonly Item[], void, undefined>;
+  readonly #hold: ScanHold;
   readonly #convert: (item: Item) => T;
   #page: readonly Item[] = [];
   #at = 0;
@@ -261,8 +273,13 @@ export class PageItems<Item, T> implements AsyncGenerator<T, void, undefined> {
   #queuedCalls = 0;
   #lastCall: Promise<unknown> = Promise.resolve();
 
-  constructor(pages: AsyncGenerator<readonly Item[], void, undefined>, convert: (item: Item) => T) {
+  constructor(
+    pages: AsyncGenerator<readonly Item[], void, undefined>,
+    hold: ScanHold,
+    convert: (item: Item) => T,
+  ) {
     this.#pages = pages;
+    this.#hold = hold;
     this.#convert = convert;
   }
 
@@ -288,6 +305,7 @@ export class PageItems<Item, T> implements AsyncGenerator<T, void, undefined> {
   }
 
   #take(): IteratorResult<T, void> | Promise<never> {
+    this.#hold.use();
     try {
       return { done: false, value: this.#convert(this.#page[this.#at++]!) };
     } catch (error) {
@@ -297,7 +315,12 @@ export class PageItems<Item, T> implements AsyncGenerator<T, void, undefined> {
 
   readonly #fetchAndTake = async (): Promise<IteratorResult<T, void>> => {
     while (this.#at === this.#page.length) {
-      const step = await this.#pages.next();
+      let step: IteratorResult<readonly Item[], void> | undefined;
+      try {
+        step = await this.#pages.next();
+      } finally {
+        if (step?.done !== false) this.#hold.end();
+      }
       if (step.done) return step;
       this.#page = step.value;
       this.#at = 0;
@@ -307,6 +330,7 @@ export class PageItems<Item, T> implements AsyncGenerator<T, void, undefined> {
 
   async #end(): Promise<IteratorResult<T, void>> {
     this.#at = this.#page.length;
+    this.#hold.end();
     await this.#pages.return();
     return { done: true, value: undefined };
   }

@@ -20,6 +20,7 @@ import type { AnyKey, ReadCallOptions, Store } from '../client/types/store_types
 import { closeOnExit, keepProcessAlive } from '../foundation/close_on_exit.ts';
 import type { Clock } from '../foundation/ports.ts';
 import { realPorts, unrefPorts } from '../foundation/real_ports.ts';
+import { withRestarts } from '../foundation/restarted_read.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../kv/model/keyspace.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
 import { refuseAdvance } from './test_time.ts';
@@ -83,11 +84,13 @@ export function storeView(settings: OpenSettings, parts: StoreParts): AnyStore {
       if (idle().length === 0 || !isLatest || !Array.isArray(keys)) return getManyHere(keys, call);
       // A scan tells the revision that the call's level requires, and deletes the expired keys first.
       const { core } = internalsOf(store);
-      const { revision } = await channel.scan({ ...FIRST_KEY, ...readOptionsOf(call, core.seen) }, call);
-      core.observeRevision(revision);
-      const values = await withSignalAndTimeout(call, false, ports.timers, () =>
-        getMany(keys.map(flatKey), revision, idle(), (key) => store.get(key, { revision })),
-      );
+      const values = await withRestarts(call, async () => {
+        const { revision } = await channel.scan({ ...FIRST_KEY, ...readOptionsOf(call, core.seen) }, call);
+        core.observeRevision(revision);
+        return withSignalAndTimeout(call, false, ports.timers, () =>
+          getMany(keys.map(flatKey), revision, idle(), (key) => store.get(key, { revision })),
+        );
+      });
       if (codec === undefined) return values;
       const { decode } = checkedCodec(codec);
       return values.map((bytes, i) => bytes && decode(bytes, storedKeyOf(keys[i]!, config.limits)));

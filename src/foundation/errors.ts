@@ -231,3 +231,10 @@ export function outcomeCode(error: unknown, answer: unknown): string {
     typeof answer === 'object' && answer !== null && 'type' in answer && answer.type === 'failed';
   return refused && 'code' in answer && typeof answer.code === 'string' ? answer.code : 'OK';
 }
+
+/** @param what Says what is gone, such as "revision 5 has been compacted". */
+export function compactedError(what: string, compactRevision: number): KvError {
+  return new KvError('COMPACTED', `${what}; the oldest available revision is ${compactRevision}`, {
+    details: { compactRevision },
+  });
+}

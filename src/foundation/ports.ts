@@ -11,6 +11,8 @@ export interface Clock {
 
 export interface TimerHandle {
   cancel(): void;
+  /** Lets the process exit although this timer is pending. */
+  unref?(): void;
 }
 
 /** An asynchronous callback returns its promise, so that a rejection reaches timer_boundary.ts. */

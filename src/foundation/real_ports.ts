@@ -50,7 +50,7 @@ function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): P
       afterRealTime,
       every(intervalMs, run) {
         const timer = configureTimer(setInterval(run, intervalMs));
-        return { cancel: () => clearInterval(timer) };
+        return { cancel: () => clearInterval(timer), unref: () => void timer.unref?.() };
       },
       // A microtask without the bookkeeping of queueMicrotask.
       soon: (run) => void resolvedPromise.then(run),

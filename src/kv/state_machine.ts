@@ -274,8 +274,8 @@ export class StateMachine {
   /** Restores a captured state. The engine must hold the data from the same point in the log. */
   restore(state: KvState): void {
     this.writer.revision = state.revision;
-    this.engine.restoredAt?.(state.revision);
     this.compactedAt = state.compactRevision;
+    this.engine.restoredAt?.(state.revision, this.oldestWatchable - 1);
     this.entryIndex = 0;
     this.writer.timeMs = state.timeMs;
     this.writer.reset();

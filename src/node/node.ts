@@ -16,6 +16,7 @@ import type { LeaderDuties } from './background/leader_duties.ts';
 import type { MaintenanceDuties } from './background/maintenance_duties.ts';
 import { MemberStatuses } from './background/member_tracking.ts';
 import { PeriodicTasks } from './background/periodic_tasks.ts';
+import { PinReports } from './background/pin_reports.ts';
 import { Repair } from './background/repair.ts';
 import { sleeperOf } from './background/sleeper.ts';
 import { AuthGate } from './calls/auth/auth_gate.ts';
@@ -62,6 +63,11 @@ const OVERDUE_MS = 3_000;
 const REMOVED_LINGER_MS = 250;
 const PROGRESS_CHECK_MS = 500;
 
+interface StartOptions extends NodeOptions {
+  /** The class that is otherwise loaded on first use. A simulation cannot wait for that. */
+  readonly ReclaimService?: typeof ReclaimService | undefined;
+}
+
 /** A node's internal components, exposed read-only for simulator checks and metrics. */
 export interface NodeParts {
   readonly storage: NodeStorage;
@@ -88,6 +94,7 @@ export class KvorumNode {
   readonly #housekeeping: Housekeeping;
   readonly #diskReserve: DiskReserve;
   readonly #diskWatch: DiskWatch;
+  readonly #pinReports: PinReports;
   readonly #repair: Repair;
   readonly #duties: LeaderDuties;
   readonly #time: ClockSync;
@@ -106,7 +113,7 @@ export class KvorumNode {
   readonly features: FeatureGate;
 
   /** Starts a node. @throws KvError if the directory cannot be opened or an address is in use */
-  static async start(options: NodeOptions): Promise<KvorumNode> {
+  static async start(options: StartOptions): Promise<KvorumNode> {
     const fitted = { ...options, config: await fitToDisk(options.disk, options.path, options.config) };
     const storage = await openStorage(fitted);
     let node: KvorumNode | undefined;
@@ -126,7 +133,7 @@ export class KvorumNode {
     return node;
   }
 
-  private constructor(options: NodeOptions, storage: NodeStorage, record: EpochRecord) {
+  private constructor(options: StartOptions, storage: NodeStorage, record: EpochRecord) {
     this.#options = options;
     this.#storage = storage;
     const { config, ports } = options;
@@ -203,6 +210,15 @@ export class KvorumNode {
       this.#housekeepingFailed(error),
     );
     this.#duties = makeLeaderDuties(replicator, reserve, space, this.#watches);
+    this.#pinReports = new PinReports({
+      pins: replicator.pinnedRevisions,
+      rpc,
+      logger: options.logger,
+      followedLeader: () =>
+        raft.role !== 'leader' && !raft.standsAside && replicator.health.state === 'ok' && !engine.isDiscarded
+          ? raft.leader
+          : 0,
+    });
 
     // Calls.
     const gate = new AuthGate(stateMachine.auth, clock);
@@ -231,8 +247,9 @@ export class KvorumNode {
     const memberDuties = makeMemberDuties(replicator, membership, statuses);
     this.#maintenanceDuties = makeMaintenanceDuties(replicator, maintenance, space, memberDuties);
     this.#reclaims = lazy(async () => {
-      const { ReclaimService } = await import('./calls/reclaim/reclaim_service.ts');
-      return new ReclaimService(replicator, {
+      const Service =
+        options.ReclaimService ?? (await import('./calls/reclaim/reclaim_service.ts')).ReclaimService;
+      return new Service(replicator, {
         rpc,
         submitter,
         reserve,
@@ -273,6 +290,7 @@ export class KvorumNode {
       queue: (query) => this.#queues.answer(query),
       queueActivity: (query) => this.#queues.answerActivity(query),
       reclaim: async (query) => (await this.#reclaims()).answer(query),
+      pin: (query) => this.#pinReports.answer(query),
       clocks: () => this.#queues.answerClocks(),
     });
   }
@@ -473,6 +491,7 @@ export class KvorumNode {
   #sweep(): void {
     const nowMs = this.#options.ports.clock.monotonicMs();
     this.#diskWatch.run(nowMs);
+    this.#pinReports.run(nowMs);
     this.#replicator.proposals.sweep(nowMs);
     this.#replicator.reads.sweep();
     this.#rpc.sweep();

@@ -1,6 +1,8 @@
 /** PageItems behaves like the async generator that it replaces, for any sequence of calls. */
+
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
+import { ScanHold } from '../../src/client/scan_holds.ts';
 import { PageItems } from '../../src/client/store_streams.ts';
 import { test } from '../support/suite.ts';
 
@@ -38,7 +40,12 @@ test('a paged iterator gives the same results, errors and cleanup with or withou
       }
       return [await Promise.all(outcomes), closed];
     };
-    assert.equal(await play((source) => new PageItems(source, convert)), await play(model));
+    assert.equal(
+      await play(
+        (source) => new PageItems(source, new ScanHold(() => assert.unreachable() as never), convert),
+      ),
+      await play(model),
+    );
   });
   await fc.assert(property, { numRuns: 1_000 });
 });

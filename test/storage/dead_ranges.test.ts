@@ -147,7 +147,7 @@ test('caches deleted key ranges after a restart only once the newest revision is
     lab.engine = lab.newEngine();
     assert.equal(await lab.scan({ revision: allDeleted }), []);
     assert.equal(await lab.scan(), [50]);
-    lab.engine.restoredAt(lab.revision);
+    lab.engine.restoredAt(lab.revision, 0);
     assert.ok((await lab.cost()) > 100);
     assert.ok((await lab.cost()) < 10);
   }));

@@ -91,6 +91,10 @@ export class Attempt implements ReadSource, TransactionInternals {
 
   observeRevision(): void {}
 
+  get scanHolds(): StoreCore['scanHolds'] {
+    return this.core.scanHolds;
+  }
+
   checkOpen(): void {
     this.core.checkOpen();
     if (this.#hasEnded)

@@ -6,13 +6,15 @@
  * - A weaker read needs the copy to have reached a read index that is at most `maxStaleMs` old.
  * - Every read sees the writes that `sawWrite` has reported.
  */
+
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { SeenRevisions } from '../../client/types/seen_revisions.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { elapsedMs } from '../../foundation/moment.ts';
 import { processWarnings } from '../../foundation/observability/logger.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
-import { type MaybePromise, ownedRecord } from '../../foundation/record.ts';
+import { type MaybePromise, ownedRecord, type StoredRecord } from '../../foundation/record.ts';
+import { isOvertaken } from '../../foundation/restarted_read.ts';
 import { emitWarning } from '../../foundation/warnings.ts';
 import { checkedRevision } from '../../node/calls/reads/key_reads.ts';
 import { RangeReads } from '../../node/calls/reads/range_reads.ts';
@@ -105,20 +107,32 @@ export class ApplicationReplica {
   }
 
   getValue(key: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined> {
-    if (level !== 'linearizable' && this.#isReadable(this.seen.minRevision(level))) return this.#value(key);
+    if (level !== 'linearizable' && this.#isReadable(this.seen.minRevision(level)))
+      return this.#value(key, level);
     return this.#valueLater(key, level);
   }
 
   /** A separate method, so that a read within the call allocates no closure context. */
   #valueLater(key: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined> {
     const minRevision = this.seen.minRevision(level);
-    return this.whenReadable({ level, minRevision, revision: 0 }, undefined, () => this.#value(key));
+    return this.whenReadable({ level, minRevision, revision: 0 }, undefined, () => this.#value(key, level));
   }
 
-  #value(key: Uint8Array): MaybePromise<Uint8Array | undefined> {
+  #value(key: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined> {
     const { engine, stateMachine } = this.copy;
     const found = engine.get(key, stateMachine.revision, true);
-    return found instanceof Promise ? found.then((one) => one && ownedRecord(one).value) : found?.value;
+    return found instanceof Promise ? this.#valueWhenRead(found, key, level) : found?.value;
+  }
+
+  #valueWhenRead(
+    read: Promise<StoredRecord | undefined>,
+    key: Uint8Array,
+    level: ReadLevel,
+  ): Promise<Uint8Array | undefined> {
+    return read.then(
+      (record) => record && ownedRecord(record).value,
+      restartWith({ revision: 0 }, () => this.getValue(key, level)),
+    );
   }
 
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {
@@ -127,7 +141,10 @@ export class ApplicationReplica {
       const { revision } = stateMachine;
       const found = engine.get(request.key, checkedRevision(request.revision, stateMachine));
       return found instanceof Promise
-        ? found.then((record) => ({ revision, record }))
+        ? found.then(
+            (record) => ({ revision, record }),
+            restartWith(request, () => this.get(request, options)),
+          )
         : { revision, record: found };
     });
   }
@@ -135,10 +152,17 @@ export class ApplicationReplica {
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
     return this.whenReadable(request, options, () => {
       const { engine, stateMachine } = this.copy;
-      const revision = checkedRevision(request.revision, stateMachine);
+      const revision = request.continuesLatest
+        ? request.revision
+        : checkedRevision(request.revision, stateMachine);
       const { start, end, reverse, limit, maxBytes, keysOnly } = request;
       const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision });
-      return page instanceof Promise ? page.then((read) => ({ ...read, revision })) : { ...page, revision };
+      return page instanceof Promise
+        ? page.then(
+            (read) => ({ ...read, revision }),
+            restartWith(request, () => this.scan(request, options)),
+          )
+        : { ...page, revision };
     });
   }
 
@@ -287,6 +311,14 @@ export class ApplicationReplica {
     const message = `the replica was last known to be current ${staleMs} ms ago, but maxStaleMs is ${maxStaleMs}${why}`;
     return new KvError('STALE', message, { cause, details: { staleMs } });
   }
+}
+
+/** Returns a rejection handler that starts an overtaken read of the latest state again. */
+function restartWith<T>(request: Pick<ReadOptions, 'revision'>, reread: () => T): (error: unknown) => T {
+  return (error) => {
+    if (!isOvertaken(error, request)) throw error;
+    return reread();
+  };
 }
 
 function inParentheses(cause: KvError | undefined): string {

@@ -164,7 +164,7 @@ export class LocalCopy {
       };
       this.#isInstallUnfinished = true;
       await this.#applier.pause();
-      await this.engine.install(reader.applied, followedBy(reader.records(), block));
+      await this.engine.install(reader.applied, followedBy(reader.records(), block), kv.compactRevision);
       if (this.failure !== undefined) throw this.failure;
       this.watches.beforeRestore();
       this.stateMachine.restore(kv);

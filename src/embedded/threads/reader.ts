@@ -25,6 +25,7 @@ import {
   TIMEOUT,
 } from '../../client/requests/option_names.ts';
 import { readArguments, type ScanPlan, scanPlan } from '../../client/requests/ranges.ts';
+import { RENEW_MS, renewalOf } from '../../client/scan_holds.ts';
 import { createStore } from '../../client/store.ts';
 import type {
   AnyKey,
@@ -35,7 +36,7 @@ import type {
   Store,
   Value,
 } from '../../client/types/store_types.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { compactedError, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { copyRecord, FLAG_TOMBSTONE, keyAfter, type StoredRecord } from '../../foundation/record.ts';
 import type { MemtableReads } from '../../storage/memtable/memtable_reads.ts';
@@ -44,8 +45,8 @@ import { ReaderView } from '../../storage/threads/reader_view.ts';
 import { encodeCommand, encodePut } from '../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { decodeResult } from '../../wire/commands/result_codec.ts';
-import type { GetResponse, ScanPageRequest } from '../../wire/messages/messages.ts';
-import { REQUEST, type ReaderHandle, type ReaderLimits } from './mailbox.ts';
+import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
+import { REQUEST, type ReaderHandle } from './mailbox.ts';
 import { MailboxChannel } from './mailbox_channel.ts';
 import { MailboxClient } from './mailbox_client.ts';
 
@@ -154,7 +155,7 @@ export class Reader {
    * @throws KvError, with the same codes as `get`.
    */
   scan(...args: ReaderScanArguments): IterableIterator<KeyEntry> {
-    return scanPages(this.#client, this.#handle.limits, args, () => this.#checkOpen().visibleRevision);
+    return this.#scan(args, 0);
   }
 
   /** Returns a snapshot at the current revision. */
@@ -179,7 +180,8 @@ export class Reader {
         `revision ${revision} does not exist yet; the current revision is ${visibleRevision}`,
       );
     }
-    if (revision < compactRevision || revision === 0) throw compactedError(revision, compactRevision);
+    if (revision < compactRevision || revision === 0)
+      throw compactedError(`revision ${revision} has been compacted`, compactRevision);
     return this.#snapshotAt(revision);
   }
 
@@ -263,8 +265,22 @@ export class Reader {
         this.#checkNoOptions(options, list);
         return this.#read(key, revision, entryOfMemtable, entryOfRecord);
       },
-      scan: (...args) => scanPages(this.#client, this.#handle.limits, args, () => revision),
+      scan: (...args) => this.#scan(args, revision),
     };
+  }
+
+  /**
+   * Returns a lazy iterator. A `revision` of 0 reads the revision of the first page.
+   * @throws KvError immediately for invalid options, or during iteration if a read fails.
+   */
+  #scan(args: ReaderScanArguments, revision: number): IterableIterator<KeyEntry> {
+    const { limits } = this.#handle;
+    const options = readArguments<ReaderScanOptions>(SCAN_OPTIONS, args, limits.strict);
+    const readPage = (request: ScanPageRequest): ScanPageResponse => {
+      if (request.revision === 0) this.#checkOpen();
+      return this.#client.scan(request, limits.requestTimeoutMs);
+    };
+    return iterateEntries(readPage, this.#clock, scanPlan(options, limits), revision);
   }
 
   #writeSync(command: Uint8Array, timeoutMs = this.#requestTimeoutMs) {
@@ -323,7 +339,7 @@ export class Reader {
     const { compactRevision } = this.#view;
     if (compactRevision > revision) {
       if (isLatest) return RETRY;
-      throw compactedError(revision, compactRevision);
+      throw compactedError(`revision ${revision} has been compacted`, compactRevision);
     }
     return record === undefined || (record.flags & FLAG_TOMBSTONE) !== 0 ? undefined : record;
   }
@@ -355,14 +371,6 @@ export class Reader {
 }
 
 const RETRY = Symbol('read again');
-
-function compactedError(revision: number, compactRevision: number): KvError {
-  return new KvError(
-    'COMPACTED',
-    `revision ${revision} has been compacted; the oldest available revision is ${compactRevision}`,
-    { details: { compactRevision } },
-  );
-}
 
 function copyOfValue(memtable: MemtableReads, handle: number): Uint8Array {
   return memtable.valueCopy(handle);
@@ -418,28 +426,16 @@ function toKeyEntry(record: StoredRecord): KeyEntry {
 }
 
 /**
- * Scans on a reader thread. Each page is fetched on demand with a blocking call to the store's thread.
+ * Scans on a reader thread. Each page is fetched on demand with a blocking call to the store's thread. The
+ * thread may never run a timer, so the loop renews the pin of its revision between two entries.
  *
  * Invariant: all pages of a scan are read at the same revision.
- *
- * Returns a lazy scan iterator. Calls `revision` when iteration starts.
- * @throws KvError immediately for invalid options, or during iteration if a read fails.
  */
-function scanPages(
-  client: MailboxClient,
-  limits: ReaderLimits,
-  args: ReaderScanArguments,
-  revision: () => number,
-): IterableIterator<KeyEntry> {
-  const options = readArguments<ReaderScanOptions>(SCAN_OPTIONS, args, limits.strict);
-  return iterateEntries(client, limits.requestTimeoutMs, scanPlan(options, limits), revision);
-}
-
 function* iterateEntries(
-  client: MailboxClient,
-  timeoutMs: number,
+  readPage: (request: ScanPageRequest) => ScanPageResponse,
+  clock: Ports['clock'],
   { range, reverse, keysOnly, limit, select, recordsToRead }: ScanPlan,
-  revision: () => number,
+  revision: number,
 ): Generator<KeyEntry, void, undefined> {
   if (range === undefined) return;
   let left = limit;
@@ -447,21 +443,28 @@ function* iterateEntries(
     ...range,
     level: 'eventual',
     minRevision: 0,
-    revision: revision(),
+    revision,
     reverse,
     keysOnly,
     limit: 0,
     maxBytes: PAGE_BYTES,
   };
   for (;;) {
-    const page = client.scan({ ...request, limit: Math.min(recordsToRead(left), PAGE_RECORDS) }, timeoutMs);
+    const page = readPage({ ...request, limit: Math.min(recordsToRead(left), PAGE_RECORDS) });
+    request = { ...request, revision: page.revision };
     const records = select(page.records, left);
-    // Copy the key before the caller owns it.
-    const lastKey = page.records.at(-1)?.key;
-    const last = lastKey && new Uint8Array(lastKey);
-    for (const record of records) yield toKeyEntry(record);
     left -= records.length;
-    if (!page.more || left === 0 || last === undefined) return;
+    // Copy the key before the caller owns it.
+    const lastKey = page.more && left > 0 ? page.records.at(-1)?.key : undefined;
+    const last = lastKey && new Uint8Array(lastKey);
+    let pinnedAtMs = clock.monotonicMs();
+    for (const record of records) {
+      yield toKeyEntry(record);
+      if (last === undefined || clock.monotonicMs() - pinnedAtMs < RENEW_MS) continue;
+      readPage({ ...renewalOf(request), level: 'eventual' });
+      pinnedAtMs = clock.monotonicMs();
+    }
+    if (last === undefined) return;
     request = reverse ? { ...request, end: last } : { ...request, start: keyAfter(last) };
   }
 }

@@ -6,6 +6,7 @@
  * - Level wants a snapshot taken within a synchronous call, which a cluster cannot give, so `supports` denies
  *   snapshots. An iterator still reads one revision from its first read to its next seek.
  */
+
 import {
   type AbstractClearOptions,
   type AbstractDatabaseOptions,
@@ -17,6 +18,7 @@ import { internalsOf } from '../../client/internals.ts';
 import { rangeOf } from '../../client/requests/key_range.ts';
 import { KnownOptions } from '../../client/requests/known_options.ts';
 import { decodeTupleFrom } from '../../client/requests/tuples.ts';
+import { ScanHold } from '../../client/scan_holds.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { nextPageRequest, PAGE_BYTES, PAGE_RECORDS } from '../../client/store_streams.ts';
 import type { BatchOperation, KeyBounds, Store, Tuple } from '../../client/types/store_types.ts';
@@ -161,6 +163,7 @@ class ScanIterator<Database> extends AbstractIterator<Database, Data, Data> {
   #start: KeyBounds | undefined;
   /** The next page. Undefined at the end, or after a seek beyond the bounds, which ends a Level iterator. */
   #request: ScanPageRequest | undefined;
+  readonly #hold: ScanHold;
   #page: readonly StoredRecord[] = [];
   #at = 0;
 
@@ -171,6 +174,11 @@ class ScanIterator<Database> extends AbstractIterator<Database, Data, Data> {
     this.#bounds = boundsOf(options);
     this.#skipped = internalsOf(view).limits.below!.start.length;
     this.#start = this.#bounds;
+    this.#hold = new ScanHold(internalsOf(view).core.scanHolds);
+  }
+
+  protected async _close(): Promise<void> {
+    this.#hold.end();
   }
 
   protected _next(): Promise<Entry | undefined> | Entry | undefined {
@@ -195,6 +203,7 @@ class ScanIterator<Database> extends AbstractIterator<Database, Data, Data> {
 
   #entryOf({ key, value }: StoredRecord): Entry {
     const { keys, values, keyEncoding, valueEncoding } = this.#options;
+    this.#hold.use();
     return [
       keys ? levelKeyOf(key, this.#skipped, keyEncoding) : undefined,
       values ? slice(value, 0, value.length, valueEncoding) : undefined,
@@ -226,6 +235,8 @@ class ScanIterator<Database> extends AbstractIterator<Database, Data, Data> {
     const page = await core.channel.scan({ ...this.#request, limit }, NO_OPTIONS);
     core.observeRevision(page.revision);
     const last = page.more ? page.records.at(-1) : undefined;
+    if (last === undefined) this.#hold.end();
+    else this.#hold.keep(this.#request, page.revision);
     this.#request = last && { ...nextPageRequest(this.#request, page, last.key), limit: 4 * limit };
     this.#page = page.records;
     this.#at = 0;

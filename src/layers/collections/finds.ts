@@ -7,6 +7,7 @@
  */
 
 import { storedValueOf } from '../../client/rich_codec.ts';
+import { ScanHold } from '../../client/scan_holds.ts';
 import { NO_OPTIONS, TRANSIENT } from '../../client/store_core.ts';
 import { PageItems } from '../../client/store_streams.ts';
 import { LATEST, Snapshot } from '../../client/transactions/snapshot.ts';
@@ -14,6 +15,7 @@ import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions, Page } from '../../client/types/store_types.ts';
 import { hasCode, invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
+import { withRestarts } from '../../foundation/restarted_read.ts';
 import { below } from '../../foundation/tuple_layout.ts';
 import { type CollectionContext, scanOf, type Tx } from './context.ts';
 import { CANNOT_WRITE, type IndexBuilder, waitFor } from './index_builder.ts';
@@ -105,7 +107,8 @@ export class Finds {
     options: RecordScanOptions & CallOptions,
   ): AsyncIterable<Found> {
     const { core } = this.#context;
-    return new PageItems(this.#batches(joined, selection, options), (match) => {
+    const hold = new ScanHold(core.scanHolds);
+    return new PageItems(this.#batches(joined, selection, options, hold), hold, (match) => {
       (joined ?? core).checkOpen();
       return foundOf(match);
     });
@@ -115,6 +118,7 @@ export class Finds {
     joined: Tx | undefined,
     selection: Selection,
     options: RecordScanOptions & CallOptions,
+    hold: ScanHold,
   ): AsyncGenerator<Match[], void, undefined> {
     const { core, keys } = this.#context;
     const { signal, timeoutMs } = options;
@@ -135,6 +139,7 @@ export class Finds {
         new Snapshot(core, (own = NO_OPTIONS) => limited ?? own, snapshot.at),
         beganMs,
       );
+    const revision = (snapshot ?? joined?.snapshot)?.at?.revision;
     const yielded = new Set<string>();
     for (;;) {
       if (joined !== undefined) {
@@ -144,6 +149,7 @@ export class Finds {
         batch = batch.filter((match) => !isMoved(match));
         for (const { id } of batch) yielded.add(id.encoded);
       }
+      if (revision !== undefined && matches.hasMore) hold.keep(scanOf(selection.whole, 1, true), revision);
       yield batch.slice(0, left);
       left -= batch.length;
       if (left <= 0 || !matches.hasMore) return;
@@ -154,8 +160,14 @@ export class Finds {
 
   async count(joined: Tx | undefined, selection: Selection, options: CallOptions): Promise<number> {
     const { index, ranges } = selection;
-    if (index === undefined) return (await this.#countKeys(joined, ranges, options)).count;
-    const counted = joined === undefined ? await this.#countEntries(index, selection, options) : undefined;
+    if (index === undefined) {
+      const countKeys = () => this.#countKeys(joined, ranges, options);
+      return (await (joined === undefined ? withRestarts(LATEST, countKeys) : countKeys())).count;
+    }
+    const counted =
+      joined === undefined
+        ? await withRestarts(LATEST, () => this.#countEntries(index, selection, options))
+        : undefined;
     if (counted !== undefined) return counted;
     return this.#whenReady(joined, selection, FIRST_SCAN_RECORDS, options, async (matches, first) => {
       let count = first.length;

@@ -37,6 +37,7 @@ import {
   SUPPORTED_LEVEL,
 } from '../upgrade/features.ts';
 import { noLeaderError } from '../waiters.ts';
+import { readLatest } from './reads/latest_read.ts';
 
 const FINISH_HINT = 'run "kvorum upgrade finish"';
 
@@ -253,9 +254,10 @@ export class FeatureGate {
   }
 
   async #activeLevel(): Promise<number> {
-    const { engine, stateMachine, pendingInstall } = this.#replicator;
+    const { engine, pendingInstall } = this.#replicator;
     for (let wait = pendingInstall(); wait !== undefined; wait = pendingInstall()) await wait;
-    this.#level = Math.max(this.#level, await readLevel(engine, stateMachine.revision));
+    const level = await readLatest(this.#replicator, (revision) => readLevel(engine, revision));
+    this.#level = Math.max(this.#level, level);
     if (!this.#separatesValues && this.isKnownActive('separatedValues')) this.#separateValues();
     return this.#level;
   }

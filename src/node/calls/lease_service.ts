@@ -19,6 +19,7 @@ import type {
 import type { Replicator } from '../replication/replicator.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import type { Forwarding } from './forwarding.ts';
+import { readLatest } from './reads/latest_read.ts';
 
 const PAGE_KEYS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
@@ -78,11 +79,16 @@ export class NodeLeaseService implements LeaseService {
 
   /** @throws KvError REQUEST_TOO_LARGE if the lease's keys exceed the response size limit */
   async timeToLive(id: bigint, withKeys: boolean, options?: CallOptions): Promise<LeaseTimeToLiveResponse> {
-    const { stateMachine, storeClock } = this.#replicator;
     const { gate, barrier } = this.#options;
     await barrier();
     if (gate.auth.enabled) gate.userOf(options?.identity);
-    const { revision } = stateMachine;
+    const response = await readLatest(this.#replicator, (revision) => this.#describe(id, withKeys, revision));
+    if (response.remainingMs >= 0) gate.checkLeaseKeys(options?.identity, id, response.keys);
+    return response;
+  }
+
+  async #describe(id: bigint, withKeys: boolean, revision: number): Promise<LeaseTimeToLiveResponse> {
+    const { stateMachine, storeClock } = this.#replicator;
     const lease = stateMachine.leases.get(id);
     if (lease === undefined) return { revision, lease: id, ttlMs: 0, remainingMs: -1, keys: [] };
     const { ttlMs } = lease;
@@ -90,7 +96,6 @@ export class NodeLeaseService implements LeaseService {
     const leftMs = Math.min(Math.max(0, lease.expiresAtMs - storeClock.estimateMs()), ttlMs);
     const remainingMs = stateMachine.imports.state === undefined ? leftMs : ttlMs;
     const keys = withKeys && lease.keys > 0 ? await this.#keysOf(id, revision) : [];
-    gate.checkLeaseKeys(options?.identity, id, keys);
     return { revision, lease: id, ttlMs, remainingMs, keys };
   }
 

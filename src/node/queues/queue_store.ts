@@ -6,7 +6,7 @@
 
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { keyAfter, type StoredRecord } from '../../foundation/record.ts';
+import { keyAfter, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { nextTurn } from '../../foundation/turns.ts';
 import type { Compare, OperationResult, TxnOp } from '../../kv/model/command.ts';
@@ -25,6 +25,7 @@ import { lapsedClaimsOf, nextJobOf, notesOf, type QueueRules } from '../../wire/
 import { fitsSection } from '../../wire/queue/record_sizes.ts';
 import { MAX_SCHEDULE_BYTES, runOfId } from '../../wire/queue/schedule_rule.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
+import { readLatest } from '../calls/reads/latest_read.ts';
 import type { Replicator } from '../replication/replicator.ts';
 import { Attempts, type QueueActivity } from './activity.ts';
 
@@ -117,15 +118,19 @@ export class QueueStore {
   }
 
   async get(parts: Parts): Promise<Entry | undefined> {
-    const { engine, stateMachine } = this.#replicator;
-    const found = engine.get(this.keys.key(parts), stateMachine.revision);
+    const found = this.#record(parts, false);
     const record = found instanceof Promise ? await found : found;
     return record && entryOf(parts, record);
   }
 
   async bytes(parts: Parts): Promise<Uint8Array | undefined> {
-    const { engine, stateMachine } = this.#replicator;
-    return (await engine.get(this.keys.key(parts), stateMachine.revision, true))?.value;
+    return (await this.#record(parts, true))?.value;
+  }
+
+  #record(parts: Parts, copiesValue: boolean): MaybePromise<StoredRecord | undefined> {
+    const { engine } = this.#replicator;
+    const key = this.keys.key(parts);
+    return readLatest(this.#replicator, (revision) => engine.get(key, revision, copiesValue));
   }
 
   /** Reads what the end of a claim depends on. `guards` hold until a producer changes that. */
@@ -158,17 +163,10 @@ export class QueueStore {
 
   /** Returns the first entries of a range, and the rest of it if more follow. Skips foreign keys. */
   async page({ start, end }: Range, limit = PAGE_RECORDS): Promise<{ entries: Entry[]; rest?: Range }> {
-    const { engine, stateMachine } = this.#replicator;
-    const { revision } = stateMachine;
-    const read = engine.scan({
-      start,
-      end,
-      revision,
-      reverse: false,
-      limit,
-      maxBytes: PAGE_BYTES,
-      keysOnly: false,
-    });
+    const { engine } = this.#replicator;
+    const read = readLatest(this.#replicator, (revision) =>
+      engine.scan({ start, end, revision, reverse: false, limit, maxBytes: PAGE_BYTES, keysOnly: false }),
+    );
     const { records, more } = read instanceof Promise ? await read : read;
     const entries: Entry[] = [];
     for (const record of records) {

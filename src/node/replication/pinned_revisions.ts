@@ -1,23 +1,58 @@
 /**
  * Temporarily protects revisions from automatic compaction while a paginated read, such as a scan, uses them.
+ * Clients renew the pin of a slow scan (scan_holds.ts), and followers report theirs (pin_reports.ts).
  *
- * Invariant: a pin expires `PIN_MS` after its last use, or up to `PERIOD_MS` later, so an abandoned scan
+ * Invariant: a pin expires a fixed time after its last use, or up to `PERIOD_MS` later, so an abandoned scan
  * cannot retain history forever.
  */
 const PIN_MS = 30_000;
+/** A follower repeats its report every second. */
+const REPORT_MS = 10_000;
 const PERIOD_MS = 1_000;
 
 export class PinnedRevisions {
-  /** The lowest revision that was used in each period, oldest period first. */
-  readonly #periods: { readonly startMs: number; lastUseMs: number; revision: number }[] = [];
-  readonly #nowMs: () => number;
+  readonly #own: ExpiringMinimum;
+  readonly #reported: ExpiringMinimum;
 
   constructor(nowMs: () => number) {
-    this.#nowMs = nowMs;
+    this.#own = new ExpiringMinimum(nowMs, PIN_MS);
+    this.#reported = new ExpiringMinimum(nowMs, REPORT_MS);
   }
 
-  /** Marks a revision as in use from now for PIN_MS. */
+  /** Marks a revision as in use on this node. */
   touch(revision: number): void {
+    this.#own.add(revision);
+  }
+
+  /** Marks a revision as in use on a follower. */
+  report(revision: number): void {
+    this.#reported.add(revision);
+  }
+
+  /** The lowest pinned revision; Infinity when nothing is pinned. */
+  lowest(): number {
+    return Math.min(this.#own.lowest(), this.#reported.lowest());
+  }
+
+  /** As `lowest`, without the reports, which two nodes would otherwise renew for each other. */
+  lowestOwn(): number {
+    return this.#own.lowest();
+  }
+}
+
+/** The lowest of the revisions that were added within the last `lifeMs`. */
+class ExpiringMinimum {
+  /** The lowest revision that was added in each period, oldest period first. */
+  readonly #periods: { readonly startMs: number; lastUseMs: number; revision: number }[] = [];
+  readonly #nowMs: () => number;
+  readonly #lifeMs: number;
+
+  constructor(nowMs: () => number, lifeMs: number) {
+    this.#nowMs = nowMs;
+    this.#lifeMs = lifeMs;
+  }
+
+  add(revision: number): void {
     const nowMs = this.#nowMs();
     const period = this.#periods.at(-1);
     if (period === undefined || nowMs - period.startMs >= PERIOD_MS) {
@@ -29,13 +64,13 @@ export class PinnedRevisions {
     }
   }
 
-  /** The lowest pinned revision; Infinity when nothing is pinned. */
   lowest(): number {
+    if (this.#periods.length === 0) return Number.POSITIVE_INFINITY;
     this.#dropExpired(this.#nowMs());
     return Math.min(...this.#periods.map(({ revision }) => revision));
   }
 
   #dropExpired(nowMs: number): void {
-    while ((this.#periods[0]?.lastUseMs ?? nowMs) + PIN_MS <= nowMs) this.#periods.shift();
+    while ((this.#periods[0]?.lastUseMs ?? nowMs) + this.#lifeMs <= nowMs) this.#periods.shift();
   }
 }

@@ -228,6 +228,7 @@ export class SnapshotInstaller {
       await engine.install(
         applied,
         this.#thenSwitch(storage.levelMark.raisingFor(reader.records()), incoming),
+        state.kv.compactRevision,
       );
     } catch (error) {
       this.#endSwitchover();

@@ -5,6 +5,7 @@
  * Invariants:
  * - An entry never spans memtables. Only `afterEntry` and `checkpoint` rotate, with that entry's state.
  * - Reads take the first match in: the active memtable, frozen ones from newest to oldest, the tree.
+ * - `get`, `getHeader`, `scan` and `versions` return a complete result or fail (read_guard.ts).
  * - A flush uses the compact revision as of the memtable's last entry, and the tree receives that revision
  *   only after the flush. Log replay therefore finds every version that it read originally.
  * - With an asynchronous tree, a memtable flushed after a `load` stays until the entry is applied
@@ -16,6 +17,7 @@ import type { Clock, Ports, Timers } from '../../foundation/ports.ts';
 import {
   type AppliedState,
   FLAG_TOMBSTONE,
+  type KeyRange,
   liveRecord,
   type MaybePromise,
   type ReadMeter,
@@ -34,12 +36,13 @@ import { type ReclaimOptions, type Tree, type TreeSnapshot, VERSION_OVERHEAD_BYT
 import type { CountsFile } from './counts_file.ts';
 import { DeadRanges } from './dead_ranges.ts';
 import { FlushQueue, IdleMemory, isNoSpace, type Layer, Layers, memtablePoolFor } from './engine_layers.ts';
-import { runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
+import { type ReadPace, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
 import type { HistoryCounts } from './history_counts.ts';
 import { MemtablePrefault } from './memtable_prefault.ts';
 import { MemtableRetention } from './memtable_retention.ts';
 import { NEWEST, Prefetch } from './prefetch.ts';
+import { ReadGuard } from './read_guard.ts';
 import { SpaceKeeper } from './space_keeper.ts';
 import { memtablePressure, SpaceGate, WriteThrottle } from './write_throttle.ts';
 
@@ -72,6 +75,8 @@ export class StorageEngine implements Engine {
     throw error;
   };
   onDamage: (error: Error) => void = () => undefined;
+  /** Set by simulations, so that reads of a few keys span flushes, merges and installs. */
+  readPace: ((range: KeyRange) => ReadPace) | undefined;
   readonly space: SpaceKeeper;
   readonly spaceGate = new SpaceGate();
   readonly #tree: Tree;
@@ -93,8 +98,7 @@ export class StorageEngine implements Engine {
   #compactRevision = 0;
   /** The log index of the last memtable freeze, initially the tree's durable index. */
   #frozenIndex: number;
-  /** Set while the contents are discarded. The reads that wait for the next install. */
-  #waitingReads: (() => void)[] | undefined;
+  readonly #guard = new ReadGuard();
   #failed = false;
   #closed = false;
 
@@ -115,7 +119,9 @@ export class StorageEngine implements Engine {
     this.#active = this.#layers.active;
     this.#layers.ceiling = tree.largestKey?.();
     this.#dead = new DeadRanges(tree.durable === undefined ? 0 : NEWEST);
-    this.#prefetch = new Prefetch(tree, this.#layers, this, ports.timers, options.maxLoadedBytes);
+    // A write may name a compacted revision in a branch that it does not take, so its reads bypass the guard.
+    const scanner = { scan: (request: ScanRequest) => this.#scanPage(request, undefined) };
+    this.#prefetch = new Prefetch(tree, this.#layers, scanner, ports.timers, options.maxLoadedBytes);
     this.#prefault = new MemtablePrefault((tail) => tree.prefault?.(tail));
     this.#idleMemory = new IdleMemory(this.#layers, pool, tree);
     this.#frozenIndex = tree.durable?.index ?? 0;
@@ -225,7 +231,8 @@ export class StorageEngine implements Engine {
     if (this.#bytesSinceUpdate >= THROTTLE_UPDATE_BYTES) this.#updateThrottle();
   }
 
-  restoredAt(revision: number): void {
+  restoredAt(revision: number, oldestRevision: number): void {
+    this.#guard.compact(oldestRevision);
     this.#dead = new DeadRanges(revision);
     this.space.restoredAt(revision);
   }
@@ -274,49 +281,57 @@ export class StorageEngine implements Engine {
     copiesValue = false,
     meter?: ReadMeter,
   ): MaybePromise<StoredRecord | undefined> {
-    if (this.isDiscarded) return this.#getLater(key, revision, copiesValue, meter);
+    if (!this.#guard.admits(revision)) return this.#getGuarded(undefined, key, revision, copiesValue, meter);
     const record = this.#layers.find(key, revision, copiesValue) ?? this.#tree.get(key, revision, meter);
-    return record instanceof Promise ? record.then(liveRecord) : liveRecord(record);
+    return record instanceof Promise
+      ? this.#getGuarded(record, key, revision, copiesValue, meter)
+      : liveRecord(record);
   }
 
   /** A separate method, so that `get` allocates no closure context. */
-  #getLater(...request: Parameters<Engine['get']>): MaybePromise<StoredRecord | undefined> {
-    return this.#withContents(() => this.get(...request));
-  }
-
-  /** A read that began before `discard` must not take the empty tree for the truth. */
-  #withContents<T>(read: () => MaybePromise<T>): MaybePromise<T> {
-    const waiting = this.#waitingReads;
-    if (waiting === undefined) return read();
-    this.#assertUsable();
-    return new Promise<void>((resolve) => waiting.push(resolve)).then(() => this.#withContents(read));
-  }
-
-  #scanTree(round: ScanRequest): MaybePromise<ScanPage> {
-    return this.#withContents(() => this.#tree.scan(round));
+  #getGuarded(
+    started: Promise<StoredRecord | undefined> | undefined,
+    ...request: Parameters<Engine['get']>
+  ): MaybePromise<StoredRecord | undefined> {
+    const [, revision] = request;
+    const get = (): MaybePromise<StoredRecord | undefined> => this.get(...request);
+    if (started === undefined) return this.#guard.read(revision, get);
+    return this.#guard.confirm(started, revision, get).then(liveRecord);
   }
 
   getHeader(key: Uint8Array, revision: number): MaybePromise<RecordHeader | undefined> {
-    if (this.#tree.header === undefined || this.isDiscarded) return this.get(key, revision);
-    const header = this.#layers.findForWrite(key, revision) ?? this.#tree.header(key, revision);
+    const tree = this.#tree;
+    if (tree.header === undefined) return this.get(key, revision);
+    const header = this.#guard.read(
+      revision,
+      () => this.#layers.findForWrite(key, revision) ?? tree.header!(key, revision),
+    );
     return header instanceof Promise ? header.then(liveRecord) : liveRecord(header);
   }
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {
-    // A metered scan checks a write, and must read all that `page` will.
-    const mayPeek = request.meter === undefined || request.meter.isForMemory === true;
-    const merge = new ScanMerge(request, this.#dead, mayPeek);
-    return this.#scan(merge, (round) =>
-      merge.takeYield() ? nextTurn(this.#timers).then(() => this.#scanTree(round)) : this.#scanTree(round),
-    );
+    return this.#guard.read(request.revision, () => this.#scanPage(request, this.readPace?.(request)));
   }
 
-  versions(request: VersionsRequest): MaybePromise<ScanPage> {
-    return runMerge(
-      new VersionsMerge(request),
-      this.#layers,
-      (layer, round) => layer.memtable.versions(round),
-      (round) => this.#withContents(() => this.#tree.versions(round)),
+  #scanPage(request: ScanRequest, pace: ReadPace | undefined): MaybePromise<ScanPage> {
+    // A metered scan checks a write, and must read all that `page` will.
+    const mayPeek = request.meter === undefined || request.meter.isForMemory === true;
+    const merge = new ScanMerge(request, this.#dead, mayPeek, pace);
+    return this.#scan(merge, (round) => {
+      const pause = merge.takeYield() ? nextTurn(this.#timers) : pace?.pause?.();
+      return pause === undefined ? this.#tree.scan(round) : pause.then(() => this.#tree.scan(round));
+    });
+  }
+
+  versions(request: VersionsRequest, sinceRevision = NEWEST): MaybePromise<ScanPage> {
+    const pace = this.readPace?.(request);
+    return this.#guard.read(sinceRevision, () =>
+      runMerge(
+        new VersionsMerge(request, pace),
+        this.#layers,
+        (layer, round) => layer.memtable.versions(round),
+        (round) => pace?.pause?.().then(() => this.#tree.versions(round)) ?? this.#tree.versions(round),
+      ),
     );
   }
 
@@ -340,12 +355,12 @@ export class StorageEngine implements Engine {
   }
 
   get isDiscarded(): boolean {
-    return this.#waitingReads !== undefined;
+    return this.#guard.isBlockedBy('discarded');
   }
 
   /** Until `resumeReads`, reads wait and checkpoints fail. */
   markDiscarded(): void {
-    this.#waitingReads ??= [];
+    this.#guard.block('discarded');
   }
 
   /** Deletes all records to make space for an `install`. The tree then holds `emptyState` at index 0. */
@@ -356,16 +371,20 @@ export class StorageEngine implements Engine {
 
   /** Ends `markDiscarded`. Call it once the state machine knows which history the new contents lack. */
   resumeReads(): void {
-    for (const wake of this.#waitingReads ?? []) wake();
-    this.#waitingReads = undefined;
+    this.#guard.unblock('discarded');
   }
 
-  async install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
+  async install(
+    applied: AppliedState,
+    records: AsyncIterable<StoredRecord[]>,
+    compactRevision = 0,
+  ): Promise<void> {
     this.#assertUsable();
     await this.#queue.suspend();
     try {
       this.#layers.ceiling = undefined;
-      await this.#tree.install(applied, records);
+      await this.#tree.install(applied, this.#thenBlockReads(records));
+      this.#guard.replaced(compactRevision);
       this.#layers.replaceAll();
       this.#active = this.#layers.active;
       this.#layers.ceiling = this.#tree.largestKey?.();
@@ -377,8 +396,15 @@ export class StorageEngine implements Engine {
     } catch (error) {
       throw this.#handleTreeError(error);
     } finally {
+      this.#guard.unblock('switching');
       this.#queue.resume();
     }
+  }
+
+  /** After the last record, the tree switches to the new contents some turns before the memtables do. */
+  async *#thenBlockReads(records: AsyncIterable<StoredRecord[]>): AsyncGenerator<StoredRecord[]> {
+    yield* records;
+    this.#guard.block('switching');
   }
 
   separateValues(): void {
@@ -389,6 +415,7 @@ export class StorageEngine implements Engine {
     this.#assertUsable();
     this.#compactRevision = Math.max(this.#compactRevision, revision);
     this.history.compacted(revision);
+    this.#guard.compact(revision);
     this.space.compact(revision);
     await this.#tree.reclaim?.(options);
     return this.#tree.reclaim !== undefined;
@@ -417,7 +444,7 @@ export class StorageEngine implements Engine {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    for (const wake of this.#waitingReads ?? []) wake();
+    this.#guard.close();
     this.#queue.fail(new KvError('CLOSED', 'the storage engine is closed'));
     await this.#queue.suspend();
     await this.#tree.close();
@@ -443,6 +470,7 @@ export class StorageEngine implements Engine {
 
   #freeze(index: number, term: number, captureState: () => Uint8Array): void {
     this.#layers.freeze({ index, term, state: captureState() }, this.#compactRevision);
+    this.#guard.compact(this.#compactRevision);
     this.space.frozen();
     this.#prefault.rotated(this.#active, this.#layers.active);
     this.#active = this.#layers.active;

@@ -37,6 +37,16 @@ const TOMBSTONES_PER_TURN = 2048;
 /** The seeks of a round take about as long as passing this many keys. */
 const ROUND_COST_KEYS = 32;
 
+/** Makes reads of a few keys as long as those of millions. */
+export interface ReadPace {
+  /** The most records that a round takes from each source. At least 2. */
+  readonly roundRecords: number;
+  /** The most records of a page. */
+  readonly pageRecords: number;
+  /** Each round waits for it first. */
+  readonly pause: (() => Promise<void>) | undefined;
+}
+
 type MergedPage = { -readonly [Field in keyof ScanPage]: ScanPage[Field] };
 
 /** The merge state of one request across rounds. */
@@ -55,18 +65,20 @@ interface PageMerge<Request> {
 /** Enforces the record and byte limits for scan pages and version pages. */
 class PageLimits {
   readonly page: MergedPage = { records: [], more: false, owned: true };
+  protected readonly maxRoundRecords: number;
   readonly #limit: number;
   readonly #maxBytes: number;
   #bytes = 0;
 
-  constructor(limit: number, maxBytes: number) {
-    this.#limit = limit;
+  constructor(limit: number, maxBytes: number, pace: ReadPace | undefined) {
+    this.maxRoundRecords = pace?.roundRecords ?? ROUND_RECORDS;
+    this.#limit = pace === undefined ? limit : Math.min(limit, pace.pageRecords);
     this.#maxBytes = maxBytes;
   }
 
   /** The remaining record limit, plus one to detect whether more records follow. */
   get roundRecords(): number {
-    return Math.min(this.#limit - this.page.records.length + 1, ROUND_RECORDS);
+    return Math.min(this.#limit - this.page.records.length + 1, this.maxRoundRecords);
   }
 
   get roundBytes(): number {
@@ -102,8 +114,8 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
    * REQUIRES: the request does not ask for tombstones.
    * @param mayPeek Whether the record that shows `more` may be read without its value.
    */
-  constructor(request: ScanRequest, dead: DeadRanges, mayPeek = false) {
-    super(request.limit, request.maxBytes);
+  constructor(request: ScanRequest, dead: DeadRanges, mayPeek = false, pace?: ReadPace) {
+    super(request.limit, request.maxBytes, pace);
     this.#request = request;
     this.#mayPeek = mayPeek && !request.keysOnly;
     this.#gaps = new GapTracker(dead, request);
@@ -181,7 +193,7 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
     // A full page only needs to know whether a key follows, whose value may take megabytes.
     const keysOnly = this.#request.keysOnly || (this.#mayPeek && this.isFull);
     // Rounds double while they meet tombstones.
-    const limit = Math.min(this.roundRecords + this.#tombstones, ROUND_RECORDS);
+    const limit = Math.min(this.roundRecords + this.#tombstones, this.maxRoundRecords);
     const maxBytes = this.roundBytes;
     const maxValues = this.#mayPeek ? limit - 1 : limit;
     return {
@@ -204,8 +216,8 @@ export class VersionsMerge extends PageLimits implements PageMerge<VersionsReque
   readonly #request: VersionsRequest;
   round: VersionsRequest;
 
-  constructor(request: VersionsRequest) {
-    super(request.limit, request.maxBytes);
+  constructor(request: VersionsRequest, pace?: ReadPace) {
+    super(request.limit, request.maxBytes, pace);
     this.#request = request;
     this.round = this.#roundAfter(request.after);
   }

@@ -55,8 +55,11 @@ export interface KvEngine {
     expiresAtMs: number,
     replacedLength?: number,
   ): void;
-  /** Declares that no stored version is above `revision`, which the engine does not know after a start. */
-  restoredAt?(revision: number): void;
+  /**
+   * Declares what the engine does not know after a start: no stored version is above `revision`, and the
+   * history below `oldestRevision` may be incomplete.
+   */
+  restoredAt?(revision: number, oldestRevision: number): void;
   /**
    * Declares that there will be no more reads below `revision`. The engine may discard versions superseded at
    * or below it.
@@ -174,6 +177,7 @@ export interface Engine extends KvEngine {
   afterEntry(index: number, term: number, captureState: () => Uint8Array): void;
   /**
    * Point read for the APIs: omits tombstones. Without `copiesValue` the value is valid for this turn only.
+   * @throws KvError COMPACTED if versions may be gone before the read ends, as the other reads do
    */
   get(
     key: Uint8Array,
@@ -185,13 +189,18 @@ export interface Engine extends KvEngine {
   getHeader(key: Uint8Array, revision: number): MaybePromise<RecordHeader | undefined>;
   /** Records may be views, valid for this turn only. */
   scan(request: ScanRequest): MaybePromise<ScanPage>;
-  versions(request: VersionsRequest): MaybePromise<ScanPage>;
+  /** @param sinceRevision The result must hold the state at this revision, and every later version. */
+  versions(request: VersionsRequest, sinceRevision?: number): MaybePromise<ScanPage>;
   /** Freezes the memtable and flushes everything; afterwards `durable.index` is at least `index`. */
   checkpoint(index: number, term: number, captureState: () => Uint8Array): Promise<void>;
   /** Returns a consistent view as of the last flush. Call `checkpoint` first. */
   snapshot(): Promise<TreeSnapshot>;
-  /** Replaces all data with a snapshot's content. */
-  install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void>;
+  /** Replaces all data with a snapshot's content, which lacks the history below `compactRevision`. */
+  install(
+    applied: AppliedState,
+    records: AsyncIterable<StoredRecord[]>,
+    compactRevision?: number,
+  ): Promise<void>;
   /**
    * Removes from the tree's files every version that was superseded up to `revision`, and the tombstones up
    * to it. Resolves with false if the tree cannot do that on request.

@@ -49,6 +49,11 @@ export interface ScanPageRequest extends ReadOptions {
   readonly limit: number;
   readonly maxBytes: number;
   readonly keysOnly: boolean;
+  /**
+   * The page continues a read of the latest state that this node has begun at `revision`. A compaction then
+   * fails it only once versions may be gone. Not sent over the wire.
+   */
+  readonly continuesLatest?: boolean | undefined;
 }
 export interface ScanPageResponse {
   /** Revision at which the page was read. Request the next page at the same revision. */

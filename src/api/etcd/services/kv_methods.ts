@@ -4,10 +4,12 @@
  * Single-key reads take a fast path. The record may be a view that is valid only in the current event loop
  * turn, so the response is encoded in the same turn.
  */
+
 import { BatchSize } from '../../../foundation/batch_size.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
+import { withRestarts } from '../../../foundation/restarted_read.ts';
 import { nextTurn } from '../../../foundation/turns.ts';
 import type { CommandResult, DeleteResult } from '../../../kv/model/command.ts';
 import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
@@ -184,8 +186,12 @@ class KvMethods {
     return this.#range({ ...selection, key, end, level, minRevision: 0, revision, maxBytes: 0 }, options);
   }
 
+  #range(query: RangeToRead, options: CallOptions): Promise<RangeResponse | LargeResponse> {
+    return withRestarts(query, () => this.#readRange(query, options));
+  }
+
   /** Reads a range. Results up to `MAX_BUFFERED_BYTES` are buffered, and larger ones are streamed. */
-  async #range(query: RangeToRead, options: CallOptions): Promise<RangeResponse | LargeResponse> {
+  async #readRange(query: RangeToRead, options: CallOptions): Promise<RangeResponse | LargeResponse> {
     const { service } = this.#context;
     const { end, limit, revision, sortTarget } = query;
     const header = (headerRevision: number): ResponseHeader => this.#headers.header(headerRevision);

@@ -3,6 +3,7 @@
  * `store.lock`, `store.election` and etcd's recipes. An election is a lock whose holder publishes an
  * arbitrary value.
  */
+
 import * as z from 'zod';
 import {
   dequeueLease,
@@ -13,6 +14,7 @@ import {
 } from '../../../client/recipes/lock_queue.ts';
 import { WaitDeadline, withWaitDeadline } from '../../../client/recipes/waiting.ts';
 import { KvError } from '../../../foundation/errors.ts';
+import { withRestarts } from '../../../foundation/restarted_read.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
 import { Contender } from '../../contender.ts';
@@ -160,7 +162,7 @@ export const LOCK_ROUTES: readonly Route[] = [
     summary: 'Searches the keys for the holders and waiters of locks and elections.',
     query: SEARCH_QUERY,
     answer: Contenders,
-    handle: (call) => searchContenders(call, call.query),
+    handle: (call) => withRestarts(call.query.cursor ?? {}, () => searchContenders(call, call.query)),
   }),
   jsonRoute({
     operationId: 'lock',

@@ -65,15 +65,18 @@ export async function hashRange(
   for (let pages = 1; ; pages++) {
     for (let wait = options.pendingInstall(); wait !== undefined; wait = options.pendingInstall()) await wait;
     check();
-    const page = await engine.versions({
-      start,
-      end,
-      after,
-      minRevision: 0,
-      maxRevision: revision,
-      limit: PAGE_RECORDS,
-      maxBytes: PAGE_BYTES,
-    });
+    const page = await engine.versions(
+      {
+        start,
+        end,
+        after,
+        minRevision: 0,
+        maxRevision: revision,
+        limit: PAGE_RECORDS,
+        maxBytes: PAGE_BYTES,
+      },
+      compactRevision,
+    );
     // The records are views, valid only until the next await.
     walk.add(page.records);
     // A page read after compaction may lack versions that the hash must cover.

@@ -4,16 +4,18 @@
  *
  * Invariants:
  * - No read runs during a snapshot install.
+ * - A read that names no revision starts again if a compaction or a snapshot overtakes it.
  * - A linearizable read on the leader deletes expired keys first, even if the expiry task has not run yet.
  */
 
-import { KvError } from '../../../foundation/errors.ts';
+import { compactedError, hasCode, KvError } from '../../../foundation/errors.ts';
 import {
   type MaybePromise,
   ownedRecord,
   type ScanPage,
   type StoredRecord,
 } from '../../../foundation/record.ts';
+import { isOvertaken, readsLatest } from '../../../foundation/restarted_read.ts';
 import { TurnShare } from '../../../foundation/turns.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { CallOptions } from '../../../service/service.ts';
@@ -119,7 +121,13 @@ export class KeyReads {
     key: Uint8Array,
     isRetry: boolean,
   ): Promise<Uint8Array | undefined> {
-    return read.then((record) => this.#valueOf(record && ownedRecord(record), key, isRetry));
+    return read.then(
+      (record) => this.#valueOf(record && ownedRecord(record), key, isRetry),
+      (error: unknown) => {
+        if (!hasCode(error, 'COMPACTED')) throw error;
+        return this.#afterInstall(() => this.#getValue(key, isRetry));
+      },
+    );
   }
 
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
@@ -217,12 +225,12 @@ export class KeyReads {
     try {
       found = engine.get(request.key, this.#revisionToRead(request), false, memory);
     } catch (error) {
-      return this.#restartGet(error, request, memory);
+      return this.#restartGet(error, request, options, memory);
     }
     if (found instanceof Promise)
       return found.then(
         (record) => this.#finishGet({ revision, record }, request, options, memory, isRetry),
-        (error) => this.#restartGet(error, request, memory),
+        (error) => this.#restartGet(error, request, options, memory),
       );
     const answer = { revision, record: found };
     // Fast path for the common case: a small value without a TTL or lease.
@@ -240,7 +248,16 @@ export class KeyReads {
     return options?.responseMemory && new ReadMemory(this.#replicator, options, freeBytes);
   }
 
-  #restartGet(error: unknown, request: GetRequest, memory: ReadMemory | undefined): Promise<GetResponse> {
+  #restartGet(
+    error: unknown,
+    request: GetRequest,
+    options: CallOptions | undefined,
+    memory: ReadMemory | undefined,
+  ): MaybePromise<GetResponse> {
+    if (isOvertaken(error, request)) {
+      memory?.release();
+      return this.#afterInstall(() => this.#get(request, options));
+    }
     if (memory === undefined) throw error;
     return memory.restart(error, (call) => this.get(request, call));
   }
@@ -267,7 +284,7 @@ export class KeyReads {
       memory?.finish(record?.value.length ?? 0);
       return answer;
     } catch (error) {
-      return this.#restartGet(error, request, memory);
+      return this.#restartGet(error, request, options, memory);
     }
   }
 
@@ -282,7 +299,7 @@ export class KeyReads {
   }
 
   #hidesExpired(request: ReadOptions): boolean {
-    if (request.revision !== 0 || request.atTimeMs !== undefined) return false;
+    if (!readsLatest(request)) return false;
     // Weaker reads must work without a quorum, so they cannot wait for a delete.
     return (
       this.#replicator.isSingleNode() ||
@@ -318,8 +335,12 @@ export class KeyReads {
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
     const isShort = request.maxBytes <= SHORT_PAGE_BYTES;
     const memory = this.#memoryOf(options, isShort ? LARGE_SHORT_PAGE_BYTES : LARGE_PAGE_BYTES);
-    if (memory === undefined) return this.#loadPage(request, undefined);
     const restart = (error: unknown): MaybePromise<ScanPageResponse> => {
+      if (isOvertaken(error, request)) {
+        memory?.release();
+        return this.#afterInstall(() => this.#scan(request, options));
+      }
+      if (memory === undefined) throw error;
       if (!isShort) {
         memory.cancel(error);
         return this.scan({ ...request, maxBytes: SHORT_PAGE_BYTES }, options);
@@ -338,7 +359,7 @@ export class KeyReads {
 
   #loadPage(request: ScanPageRequest, meter: ReadMemory | undefined): MaybePromise<ScanPageResponse> {
     const { engine, pinnedRevisions } = this.#replicator;
-    const revision = this.#revisionToRead(request);
+    const revision = request.continuesLatest ? request.revision : this.#revisionToRead(request);
     const { start, end, reverse, limit, maxBytes, keysOnly } = request;
     const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision, meter });
     // Pin the revision only if the client may request another page.
@@ -374,7 +395,7 @@ export function checkedRevision(revision: number, store: StateMachine): number {
     );
   }
   if (revision < store.compactRevision)
-    throw compactedError(`revision ${revision} has been compacted`, store);
+    throw compactedError(`revision ${revision} has been compacted`, store.compactRevision);
   return revision;
 }
 
@@ -391,13 +412,7 @@ function revisionOfTime(
     });
   }
   const found = store.revisionAt(atTimeMs);
-  if (found === undefined) throw compactedError(`history at time ${atTimeMs} has been compacted`, store);
+  if (found === undefined)
+    throw compactedError(`history at time ${atTimeMs} has been compacted`, store.compactRevision);
   return found;
-}
-
-function compactedError(what: string, { compactRevision }: StateMachine): KvError {
-  const details = { compactRevision };
-  return new KvError('COMPACTED', `${what}; the oldest available revision is ${compactRevision}`, {
-    details,
-  });
 }

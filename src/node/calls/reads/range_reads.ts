@@ -9,9 +9,11 @@
  * - An oversized response without a limit is rejected, never truncated.
  * - A response with `more` holds a record after which to continue.
  */
+
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../../foundation/record.ts';
+import { isOvertaken, readsLatest } from '../../../foundation/restarted_read.ts';
 import { Slab, VALUE_SLAB_BYTES } from '../../../foundation/slab.ts';
 import { nextTurn } from '../../../foundation/turns.ts';
 import { recordBytes } from '../../../kv/model/limits.ts';
@@ -40,8 +42,6 @@ const KEYS_ONLY_PAGE_RECORDS = 4_000;
 const PAGE_BYTES = 256 * 1024;
 /** This many records of up to 2 KiB fit a page. */
 const ONE_PAGE_RECORDS = 128;
-/** Maximum attempts for a read whose revision is compacted during the scan. */
-const MAX_ATTEMPTS = 3;
 /** What the objects of one buffered record take on the heap, which dwarfs a small key and value. */
 const RECORD_HEAP_BYTES = 320;
 /** The records of one response to a remote client. More would exhaust the heap while they are encoded. */
@@ -137,7 +137,7 @@ export class RangeReads {
     const maxBytes = this.#maxBytesOf(request);
     const hold = options?.responseMemory?.begin();
     try {
-      for (let attempts = 1; ; ) {
+      for (;;) {
         const collector = new RangeCollector(request, maxBytes);
         const counting =
           request.end !== undefined && isCounted(request)
@@ -158,10 +158,8 @@ export class RangeReads {
           counting?.end(count, more && collector.isPlain && !scansReverse(request) ? records : []);
           return { revision, records, more, count };
         } catch (error) {
-          // A manual compaction overtook the scan. A read of the latest state can retry at a newer revision.
-          const retryable =
-            error instanceof KvError && error.code === 'COMPACTED' && attempts++ < MAX_ATTEMPTS;
-          if (!retryable || request.revision !== 0 || request.atTimeMs !== undefined) throw error;
+          if (!isOvertaken(error, request)) throw error;
+          this.#checkDeadline(deadlineMs);
         } finally {
           counting?.abandon();
         }
@@ -197,7 +195,7 @@ export class RangeReads {
     const fullScan = needsFullScan(request);
     // A read of the latest state reports the scanned revision, so that a watch started from it misses
     // nothing.
-    const isHistorical = request.revision !== 0 || request.atTimeMs !== undefined;
+    const isHistorical = !readsLatest(request);
     let from = request.key;
     let to = compareKeys(from, end) < 0 ? end : from;
     // A page says whether more follows. Only a sort needs the record itself.
@@ -225,6 +223,7 @@ export class RangeReads {
           limit,
           maxBytes: PAGE_BYTES,
           keysOnly,
+          continuesLatest: !isHistorical && revision !== 0,
         },
         // Before its first page the read holds nothing, so that page can wait before it is loaded.
         taken === 0 && hold !== undefined ? { ...options, responseMemory: lend(hold) } : pageOptions,
@@ -247,10 +246,13 @@ export class RangeReads {
       if (reverse) to = lastKey;
       else from = keyAfter(lastKey);
       await nextTurn(this.#ports.timers);
-      if (this.#ports.clock.monotonicMs() > deadlineMs) {
-        throw new KvError('TIMEOUT', 'the range read timed out');
-      }
+      this.#checkDeadline(deadlineMs);
     }
+  }
+
+  #checkDeadline(deadlineMs: number): void {
+    if (this.#ports.clock.monotonicMs() > deadlineMs)
+      throw new KvError('TIMEOUT', 'the range read timed out');
   }
 
   /** A separate method, so that the garbage collector can free a page while the read awaits the next. */

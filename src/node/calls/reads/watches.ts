@@ -271,8 +271,10 @@ export class Watches {
         try {
           await this.#catchUp(watcher);
         } catch (error) {
-          if (!(error instanceof KvError && isCorruptionError(error))) throw error;
-          this.#hub.fail(watcher.id, this.#corruptHistoryError(error));
+          if (!(error instanceof KvError)) throw error;
+          if (error.code === 'COMPACTED') this.#hub.fail(watcher.id, error);
+          else if (isCorruptionError(error)) this.#hub.fail(watcher.id, this.#corruptHistoryError(error));
+          else throw error;
         }
       }
     }
@@ -314,15 +316,18 @@ export class Watches {
     let { start } = watcher;
     let after: { key: Uint8Array; modRevision: number } | undefined;
     for (;;) {
-      const page: ScanPage = await engine.versions({
-        start,
-        end,
-        after,
-        minRevision: collector.minRevision,
-        maxRevision: collector.maxRevision,
-        limit: PAGE_RECORDS,
-        maxBytes: Math.min(MAX_PAGE_BYTES, config.maxWatchQueueBytes),
-      });
+      const page: ScanPage = await engine.versions(
+        {
+          start,
+          end,
+          after,
+          minRevision: collector.minRevision,
+          maxRevision: collector.maxRevision,
+          limit: PAGE_RECORDS,
+          maxBytes: Math.min(MAX_PAGE_BYTES, config.maxWatchQueueBytes),
+        },
+        Math.max(1, fromRevision - 1),
+      );
       collector.feed(page.records);
       const last = page.records.at(-1);
       if (!page.more || last === undefined) break;

@@ -241,8 +241,8 @@ export class LossyReplay implements Replay {
     this.#engine.put(...version);
   }
 
-  restoredAt(revision: number): void {
-    this.#engine.restoredAt?.(revision);
+  restoredAt(revision: number, oldestRevision: number): void {
+    this.#engine.restoredAt?.(revision, oldestRevision);
   }
 
   compact(revision: number): void {

@@ -1,0 +1,63 @@
+/**
+ * Tells the leader which revision the scans on this follower still read.
+ *
+ * The leader decides when to compact, but any node may serve a scan. A follower therefore reports its lowest
+ * pinned revision, and the leader pins it too, until the reports stop. A leader of an earlier release
+ * ignores them.
+ *
+ *     query := { pin: REVISION }        answer := { pin: true }        as in status_queries.ts
+ *
+ * Invariant: a follower that cannot apply entries reports nothing. Its scans all read one old revision, and
+ * would stop the compaction of the whole cluster.
+ */
+import * as z from 'zod';
+import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { NodeId } from '../../raft/types.ts';
+import { encodeJson } from '../../wire/peer_codec.ts';
+import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
+import { askPeer } from '../peers/status_queries.ts';
+import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
+
+const REPORT_MS = 1_000;
+
+const querySchema = lazy(() => z.object({ pin: z.number().int().min(0) }));
+
+interface PinReportsOptions {
+  readonly pins: PinnedRevisions;
+  readonly rpc: PeerRpc;
+  readonly logger: Logger;
+  /** Returns the leader, or 0 unless this node follows one and applies its entries. */
+  readonly followedLeader: () => NodeId;
+}
+
+export class PinReports {
+  readonly #options: PinReportsOptions;
+  #last = { leader: 0, revision: 0, atMs: 0 };
+
+  constructor(options: PinReportsOptions) {
+    this.#options = options;
+  }
+
+  /** Call several times a second. Reports a lower pin or a change of leader at once. */
+  run(nowMs: number): void {
+    const { pins, rpc, logger, followedLeader } = this.#options;
+    const leader = followedLeader();
+    const revision = leader === 0 ? Number.POSITIVE_INFINITY : pins.lowestOwn();
+    if (revision === Number.POSITIVE_INFINITY) return;
+    const last = this.#last;
+    if (leader === last.leader && revision >= last.revision && nowMs - last.atMs < REPORT_MS) return;
+    this.#last = { leader, revision, atMs: nowMs };
+    askPeer(rpc, leader, { pin: revision }, z.unknown(), REPORT_MS).catch((error: unknown) => {
+      const level = error instanceof KvError ? 'debug' : 'warn';
+      logger[level]('failed to report a pinned revision to the leader; retrying', { error });
+    });
+  }
+
+  /** Handles a follower's report. */
+  async answer(body: Uint8Array): Promise<Uint8Array> {
+    this.#options.pins.report(parsePeerJson(querySchema(), body).pin);
+    return encodeJson({ pin: true });
+  }
+}
