@@ -88,7 +88,7 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
     ...leases.violations(clocks.clocks.alwaysAccurate, options.pauses),
     ...checkTtlPeriods(leases.ttlPeriods(), clocks),
     ...checkNested(operations, history).violations,
-    ...checkCompactions(operations, history, retainedRevisions, usesReplica),
+    ...checkCompactions(operations, history, retainedRevisions, usesReplica, recorder.reclaims),
     ...(rights === undefined ? [] : checkPermissions(operations, watchers, history, rights).violations),
     ...(contention === undefined
       ? []

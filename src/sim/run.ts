@@ -186,7 +186,15 @@ class Run {
     this.#plan = addsFaults ? withQueueFaults(plan, random.fork('queue faults'), scope) : plan;
     const config = mergeSettings(drawConfig(random.fork('config')), options.config);
     const admin = parts.has('rights') ? ROOT_LOGIN : undefined;
-    const world = new World({ seed, nodes: this.#nodes, config, broker, record: options.record, admin });
+    const world = new World({
+      seed,
+      nodes: this.#nodes,
+      config,
+      broker,
+      slowReads: parts.has('pages'),
+      record: options.record,
+      admin,
+    });
     this.#world = world;
     this.#admin = admin;
     this.#hazards = new Hazards(world);
@@ -247,6 +255,7 @@ class Run {
     workload.start();
     if (this.#scheduling !== undefined) await workload.started.then(() => this.#scheduling?.run());
     await workload.done;
+    if (this.#world.slowReads !== undefined) this.#world.slowReads.pauses = false;
     const endDisturbance = this.#disturbances.begin();
     await hazards.end({
       majorityFirst: this.#random.fork('majority').chance(0.5),
@@ -365,6 +374,7 @@ const PART_CHANCES: { readonly [part in LoadPart]?: number } = {
   applications: 0.35,
   replicas: 0.35,
   schedules: 0.15,
+  reclaims: 0.35,
 };
 
 /** Usually picks one of the common values, otherwise a rare one. */

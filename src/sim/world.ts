@@ -46,6 +46,7 @@ import type { SimConfig } from './machines/sim_config.ts';
 import { mergeSettings, simConfig } from './machines/sim_config.ts';
 import type { SimDisk } from './machines/sim_disk.ts';
 import { SimNode } from './machines/sim_node.ts';
+import { SlowReads } from './machines/slow_reads.ts';
 import { type StreamFault, StreamNetwork } from './machines/streams.ts';
 import { tracedChannel } from './machines/traced_channel.ts';
 
@@ -60,6 +61,8 @@ export interface WorldOptions {
   readonly config?: ConfigInput | undefined;
   /** If set, nodes communicate through a message broker with these limits. Default: direct links. */
   readonly broker?: BrokerLimits | undefined;
+  /** Gives reads tiny pages and pauses, so that they span flushes, merges and snapshot installs. */
+  readonly slowReads?: boolean | undefined;
   /** Keeps the events for the timeline. */
   readonly record?: boolean | undefined;
   /** Credentials for `admin()`, if authentication is enabled. */
@@ -111,6 +114,8 @@ export class World {
   readonly broker: MessageBroker | undefined;
   /** The network between clients and nodes. */
   readonly streams: StreamNetwork;
+  /** Undefined if reads run at their usual pace. */
+  readonly slowReads: SlowReads | undefined;
   readonly nodes = new Map<NodeId, SimNode>();
   readonly clients: SimClient[] = [];
   /** All changes to machine clocks, with their virtual times. */
@@ -142,6 +147,7 @@ export class World {
     this.trace = new Trace(options.record === true, () => this.scheduler.nowMs);
     this.scheduler.trace = this.trace;
     const { scheduler, trace, random } = this;
+    this.slowReads = options.slowReads ? new SlowReads(random.fork('slow reads')) : undefined;
     const { broker } = options;
     if (broker !== undefined)
       this.broker = new MessageBroker(scheduler, trace, random.fork('broker'), broker);
@@ -466,6 +472,7 @@ export class World {
           this.config.storage.tree,
         ),
       streams: this.streams,
+      slowReads: this.slowReads,
     });
     this.nodes.set(id, node);
     return node;

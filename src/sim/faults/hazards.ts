@@ -11,7 +11,7 @@
  * `world.run` rejects with `InvariantViolated` at the first violation.
  */
 
-import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import { hasCode, isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { Checks } from '../invariants/checks.ts';
@@ -261,6 +261,7 @@ async function checkConvergence(options: LivenessOptions): Promise<void> {
         if (stateMachine.quotas.active) await recountQuotas(member.id, stateMachine, engine, checks.report);
       }
     } catch (error) {
+      if (hasCode(error, 'COMPACTED')) continue;
       // The scan hit latent corruption, which triggers a repair. Wait for it and retry.
       if (!isCorruptionError(error)) throw error;
       await world.sleep(1_000);

@@ -209,6 +209,7 @@ export class CallGenerator implements CallSource {
         ...this.#range(),
         reverse: random.chance(0.3),
         limit: random.chance(0.5) ? 0 : random.int(1, 12),
+        atOnce: random.chance(0.4),
       };
       const atRevision = random.chance(0.2) ? this.#pastRevision(seenRevision) : 0;
       return { kind: 'scan', steps: [step], level: this.#level(0.5), atRevision };

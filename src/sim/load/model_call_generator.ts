@@ -31,6 +31,8 @@ export const LOAD_PARTS = [
   'applications',
   'replicas',
   'schedules',
+  'reclaims',
+  'pages',
 ] as const;
 export type LoadPart = (typeof LOAD_PARTS)[number];
 

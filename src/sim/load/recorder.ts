@@ -7,6 +7,7 @@
  * Invariants: each client has at most one operation in flight. Events are recorded in order. An operation
  * that never settles keeps the outcome `info`.
  */
+
 import type { Channel } from '../../client/types/channel.ts';
 import type {
   BatchOperation,
@@ -30,6 +31,7 @@ import type {
 } from '../history/events/observations.ts';
 import type { ModelTxn } from '../history/events/reference_txn.ts';
 import type { ApplicationRecord } from '../history/guarantees/application_check.ts';
+import type { CompactionSeen } from '../history/guarantees/compaction_check.ts';
 import type { ContentionRecord } from '../history/guarantees/contention_check.ts';
 import type { IncrementSeen } from '../history/guarantees/counter_check.ts';
 import type { MaintenanceRecord } from '../history/guarantees/maintenance_check.ts';
@@ -84,6 +86,7 @@ export class Recorder {
   /** Set if the run uses locks and elections. */
   contention: ContentionRecord | undefined;
   readonly increments: IncrementSeen[] = [];
+  readonly reclaims: CompactionSeen[] = [];
   /** Set if the run uses transactions, collections, queues and mirrors. */
   applications: ApplicationRecord | undefined;
   /** Set if some clients use replicas. */
@@ -337,6 +340,12 @@ export class ClientRecorder implements ChannelObserver {
       const { start, end, reverse, limit } = step;
       const entries: EntrySeen[] = [];
       const options = { ...reading, start, end, reverse, ...(limit === 0 ? {} : { limit }) };
+      if (step.atOnce) {
+        const answer = await store.range(options);
+        if (answer.more && answer.entries.length < limit)
+          throw new KvError('REQUEST_TOO_LARGE', 'the range does not fit one response');
+        return [{ type: 'scan', entries: answer.entries.map(entrySeen) }];
+      }
       for await (const entry of store.scan(options)) entries.push(entrySeen(entry));
       return [{ type: 'scan', entries }];
     }

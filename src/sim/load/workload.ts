@@ -8,6 +8,7 @@
  * Invariants: clients make at most `ops` calls, and all are recorded (recorder.ts). Call `settle` and then
  * `judge`, once each.
  */
+
 import type { Channel } from '../../client/types/channel.ts';
 import type { StoreMaintenance } from '../../client/types/maintenance_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
@@ -26,6 +27,7 @@ import { notingUnmarked } from './indexing.ts';
 import { MaintenanceLoad } from './maintenance_load.ts';
 import { type LoadPart, ModelCallGenerator, SharedModel } from './model_call_generator.ts';
 import { type Login, PermissionsLoad, ROOT_LOGIN, type SlotKind } from './permissions_load.ts';
+import { runReclaims } from './reclaiming.ts';
 import { type ClientRecorder, Recorder } from './recorder.ts';
 import type { SimReplica } from './replica_machine.ts';
 import { type Caller, Replicas } from './replicas.ts';
@@ -90,6 +92,8 @@ const LOCKS_SLOTS: readonly [number, number] = [3, 5];
 const COUNTER_SLOTS: readonly [number, number] = [2, 4];
 const APPLICATION_SLOTS: readonly [number, number] = [4, 6];
 const REPLICA_SLOTS: readonly [number, number] = [2, 3];
+/** At most, because a reclaim takes time too. */
+const RECLAIMS_PER_RUN = [3, 10, 40];
 /** Factors applied to the normal pause between two calls. */
 const RESTRICTED_PAUSE_FACTOR = 0.1;
 const CONTENDER_PAUSE_FACTOR = 0.3;
@@ -164,6 +168,7 @@ export class Workload {
       void this.#observe(client);
     }
     if (this.#parts.has('quotas')) void this.#runMaintenance();
+    if (this.#parts.has('reclaims')) void this.#reclaim();
     this.#kinds.forEach((kind, at) => {
       void this.#runSlot(kind, this.#random.fork(`slot ${at}`));
     });
@@ -177,6 +182,15 @@ export class Workload {
     this.recorder.maintenance = load.record;
     await load.run(() => this.#running > 0, this.#applications !== undefined);
     await load.sweepAlarms(() => !this.#stopped);
+  }
+
+  #reclaim(): Promise<void> {
+    const { nowMs, sleep, spreadMs, lullMs = 0, connect } = this.#options;
+    const { store } = connect('operator', undefined, this.#permissions && ROOT_LOGIN);
+    const random = this.#random.fork('reclaims');
+    const pauseMs = (spreadMs + lullMs) / random.pick(RECLAIMS_PER_RUN);
+    const isRunning = (): boolean => this.#callsLeft > 0;
+    return runReclaims({ store, random, nowMs, sleep, pauseMs, isRunning }, this.recorder.reclaims);
   }
 
   async #enableAuth(permissions: PermissionsLoad): Promise<void> {
@@ -509,6 +523,8 @@ const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set([
   'applications',
   'replicas',
   'schedules',
+  'reclaims',
+  'pages',
 ]);
 const NO_PARTS: ReadonlySet<LoadPart> = new Set();
 

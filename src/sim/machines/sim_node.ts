@@ -11,6 +11,7 @@ import { startTcpListener, type TcpListener } from '../../api/tcp/listener.ts';
 import { asError, isError, type KvError } from '../../foundation/errors.ts';
 import type { LogFields, Logger } from '../../foundation/observability/logger.ts';
 import { VERSION } from '../../foundation/version.ts';
+import { ReclaimService } from '../../node/calls/reclaim/reclaim_service.ts';
 import type { Identity } from '../../node/directory/identity.ts';
 import { startAutoPromotion } from '../../node/directory/joining.ts';
 import { KvorumNode } from '../../node/node.ts';
@@ -25,6 +26,7 @@ import type { Trace } from '../core/trace.ts';
 import type { NodeNetwork, NodeTransport } from './node_network.ts';
 import type { SimConfig } from './sim_config.ts';
 import { SimDisk } from './sim_disk.ts';
+import type { SlowReads } from './slow_reads.ts';
 import type { StreamNetwork } from './streams.ts';
 
 /**
@@ -50,6 +52,7 @@ export interface SimNodeOptions {
   /** Returns the identity to use if the data directory is new. */
   readonly create: () => Promise<Identity>;
   readonly streams: StreamNetwork;
+  readonly slowReads?: SlowReads | undefined;
 }
 
 export class SimNode {
@@ -132,6 +135,7 @@ export class SimNode {
         pid: this.id,
         rssBytes: () => 0,
         passwords: PASSWORDS,
+        ReclaimService,
         create: this.#options.create,
         transport: (identity) => {
           this.#transport = network.transport(identity, member.peerAddress, incarnation);
@@ -144,6 +148,7 @@ export class SimNode {
         },
       });
       this.node = node;
+      node.parts.storage.engine.readPace = this.#options.slowReads?.paceOn(incarnation.ports.timers);
       this.#listener = await this.#openApi(node, incarnation);
       this.#promotion = startAutoPromotion(node, incarnation.ports, logger);
       if (this.state === 'starting') this.state = 'up';

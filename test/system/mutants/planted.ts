@@ -952,6 +952,15 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [{ find: ' && atMs - audited.atMs < AUDIT_INTERVAL_MS', replace: ' && atMs >= 0' }],
   },
   {
+    name: 'range-checked-only-before',
+    what: 'A read checks the compact revision only before it starts: beside a reclaim, a range lacks keys that exist.',
+    file: 'read_guard.ts',
+    settings: { faults: { version: 1, steps: [] }, parts: ['reclaims', 'pages'], nodes: 1 },
+    ops: 1_500,
+    by: ['revision', 'read level'],
+    edits: [{ find: 'this.#checkRevision(revision); return result;', replace: 'return result;' }],
+  },
+  {
     name: 'archiver-trusts-the-cluster-id',
     what: 'An archiver continues a generation if cluster id, index and term fit: a cluster that was rolled back is appended to its old archive.',
     file: 'history_anchor.ts',

@@ -66,6 +66,8 @@ export type Step =
       /** The maximum number of entries, or 0 for no limit. */
       readonly limit: number;
       readonly reverse: boolean;
+      /** Read with one `range` call, instead of page by page. */
+      readonly atOnce?: boolean | undefined;
     }
   | { readonly type: 'grant'; readonly ttlMs: number }
   | { readonly type: 'revoke'; readonly lease: string }

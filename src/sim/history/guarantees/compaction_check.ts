@@ -1,6 +1,6 @@
 /**
  * Checks that reads below an acknowledged compaction fail with COMPACTED, and that reads of uncompacted
- * revisions never do.
+ * revisions never do. Neither does a get or a range that names no revision.
  *
  * Only linearizable reads are checked, because a node that serves a weaker read may not have compacted yet.
  * Interrupted reads (a timeout, a lost node) are ignored. The check allows for automatic compaction by the
@@ -24,6 +24,15 @@ const INTERRUPTION_CODES: ReadonlySet<string> = new Set([
   'client gone',
 ]);
 
+/** A manual compaction, or a reclaim. */
+export interface CompactionSeen {
+  readonly invokedMs: number;
+  /** Infinity for a reclaim that gave no answer, which may have compacted any revision. */
+  revision: number;
+  /** When a response proved that the revision is compacted, or Infinity. */
+  completedMs: number;
+}
+
 /**
  * @param retainedRevisions The minimum number of revisions that nodes retain, or undefined if automatic
  * compaction is off.
@@ -34,20 +43,23 @@ export function checkCompactions(
   history: EventHistory,
   retainedRevisions: number | undefined,
   usesReplica: (client: string) => boolean = () => false,
+  reclaims: readonly CompactionSeen[] = [],
 ): readonly Violation[] {
   const violations = new Violations('compaction');
-  const compactions: OperationRecord[] = operations.filter(({ kind }) => kind === 'compact');
+  const compactions = [...operations.filter(({ kind }) => kind === 'compact').map(compactionOf), ...reclaims];
   const autoCompacted = retainedRevisions === undefined ? 0 : history.lastRevision - retainedRevisions;
   for (const read of operations) {
     const { id, atRevision, level, outcome, errorCode, invokedMs, settledMs } = read;
+    if (atRevision === 0 && errorCode === 'COMPACTED' && hasOneResponse(read))
+      violations.add(`read ${id} named no revision, and failed with COMPACTED`, { operation: id });
     if (atRevision === 0 || level !== 'linearizable') continue;
     const details = { operation: id, atRevision };
     const completed = (usesReplica(read.client) ? [] : compactions).find(
-      (one) => hasCompacted(one) && one.settledMs < invokedMs && revisionOf(one) > atRevision,
+      (one) => one.completedMs < invokedMs && one.revision > atRevision,
     );
     if (completed !== undefined && outcome === 'ok') {
       violations.add(
-        `read ${id} was answered at revision ${atRevision}, below the compaction to ${revisionOf(completed)}`,
+        `read ${id} was answered at revision ${atRevision}, below the compaction to ${completed.revision}`,
         details,
       );
     } else if (
@@ -60,7 +72,7 @@ export function checkCompactions(
         violations.add(`read ${id} below a compaction was refused with ${errorCode}`, details);
     } else if (errorCode === 'COMPACTED' && atRevision >= autoCompacted) {
       const mayBeCompacted = compactions.some(
-        (one) => one.invokedMs < settledMs && revisionOf(one) > atRevision,
+        (one) => one.invokedMs < settledMs && one.revision > atRevision,
       );
       if (!mayBeCompacted)
         violations.add(
@@ -72,12 +84,20 @@ export function checkCompactions(
   return violations.list;
 }
 
-/** Returns whether the response proves that the revision is compacted, by this request or an earlier one. */
-function hasCompacted({ outcome, errorCode }: OperationRecord): boolean {
-  return outcome === 'ok' || errorCode === 'COMPACTED';
+/** A scan cannot start again, because its consumer has seen the first pages. */
+function hasOneResponse({ kind, steps: [step] }: OperationRecord): boolean {
+  return kind === 'get' || kind === 'range' || (step?.type === 'scan' && step.atOnce === true);
 }
 
-function revisionOf({ steps }: OperationRecord): number {
-  const [step] = steps;
-  return step?.type === 'compact' ? step.revision : 0;
+function compactionOf({
+  steps: [step],
+  invokedMs,
+  settledMs,
+  outcome,
+  errorCode,
+}: OperationRecord): CompactionSeen {
+  // COMPACTED proves that an earlier request has compacted the revision.
+  const hasCompacted = outcome === 'ok' || errorCode === 'COMPACTED';
+  const revision = step?.type === 'compact' ? step.revision : 0;
+  return { invokedMs, revision, completedMs: hasCompacted ? settledMs : Number.POSITIVE_INFINITY };
 }

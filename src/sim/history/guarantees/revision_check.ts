@@ -19,6 +19,7 @@ import {
   hasWrites,
   inRange,
   isWrite,
+  type NestedCall,
   type OperationRecord,
   takenSteps,
   type Violation,
@@ -97,7 +98,8 @@ function checkResponse(operation: OperationRecord, judge: StateChecker, violatio
       : atRevision;
   const details = { operation: id, client, kind, revision, level: operation.level };
   if (operation.nested !== undefined) {
-    // nested_check.ts checks the response.
+    // nested_check.ts checks the response, unless the history has a gap.
+    if (kind === 'range') checkNoKeyMissing(operation.nested, at, judge, violations, details);
     if (writes) checkNoExtraWrites(operation, judge.history, violations);
     return;
   }
@@ -138,6 +140,24 @@ function checkResponse(operation: OperationRecord, judge: StateChecker, violatio
     }
   }
   if (writes) checkNoExtraWrites(operation, judge.history, violations);
+}
+
+/** Checks that a range without a limit or a filter has every key that certainly exists. */
+function checkNoKeyMissing(
+  { asked, answer }: NestedCall,
+  at: number,
+  judge: StateChecker,
+  violations: Violations,
+  details: Violation['details'],
+): void {
+  const [range] = asked.success;
+  const [result] = answer?.results ?? [];
+  if (range?.type !== 'range' || result?.type !== 'range' || result.more || range.countOnly) return;
+  if (range.minModRevision + range.maxModRevision + range.minCreateRevision + range.maxCreateRevision > 0)
+    return;
+  for (const key of judge.keysIn(range.key, range.end ?? `${range.key}\0`))
+    if (!result.entries.some((entry) => entry.key === key))
+      judge.checkEntry(key, undefined, at, violations, details);
 }
 
 function checkBranch(

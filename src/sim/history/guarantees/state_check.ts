@@ -139,7 +139,8 @@ export class StateChecker {
     return history.maybeDeleted(key) || history.maybeExpiring(key) || history.maybeLeased(key);
   }
 
-  private *keysIn(start: string, end: string): Iterable<string> {
+  /** Yields the keys of a range that have ever existed. */
+  *keysIn(start: string, end: string): Iterable<string> {
     const keys = this.sortedKeys;
     let low = 0;
     let high = keys.length;

@@ -1,0 +1,53 @@
+/**
+ * Makes the reads of a simulated store as long as those of a large one.
+ *
+ * A simulated range has a few dozen keys, which the engine would read within one event. With tiny rounds and
+ * pages, and pauses between the rounds, a read spans flushes, merges, reclaims and snapshot installs.
+ *
+ * Invariant: only reads of the workload's plain keys pause. Checkers hold expiry and queues to deadlines.
+ */
+import type { Timers } from '../../foundation/ports.ts';
+import { compareKeys, type KeyRange } from '../../foundation/record.ts';
+import { sleep } from '../../foundation/sleep.ts';
+import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
+import type { ReadPace } from '../../storage/engine/engine_pages.ts';
+import type { SeededRandom } from '../core/seeded_random.ts';
+
+const keyOf = (text: string): Uint8Array => storedKey(new TextEncoder().encode(text));
+/** The prefixes k/, l/ and n/. */
+const PLAIN_KEYS = { start: keyOf('k'), end: keyOf('o') };
+const USER_KEYS = { start: USER_SPACE_START, end: USER_SPACE_END };
+/** The share of the pages that pause before each round. */
+const SLOW_PAGE_CHANCE = 0.2;
+
+export class SlowReads {
+  /** Clear it to end the pauses. */
+  pauses = true;
+  readonly #random: SeededRandom;
+  readonly #roundRecords: number;
+  readonly #pageRecords: number;
+  readonly #maxPauseMs: number;
+
+  constructor(random: SeededRandom) {
+    this.#random = random;
+    this.#roundRecords = random.pick([2, 2, 3, 8]);
+    this.#pageRecords = random.pick([3, 8, 1_000]);
+    this.#maxPauseMs = random.pick([20, 100, 300]);
+  }
+
+  /** Returns the `readPace` of an engine whose process has these timers. */
+  paceOn(timers: Timers): (range: KeyRange) => ReadPace {
+    const random = this.#random;
+    const pause = (): Promise<void> => sleep({ timers }, random.int(1, this.#maxPauseMs));
+    return (range) => ({
+      roundRecords: this.#roundRecords,
+      pageRecords: startsIn(range, USER_KEYS) ? this.#pageRecords : Number.POSITIVE_INFINITY,
+      pause:
+        this.pauses && startsIn(range, PLAIN_KEYS) && random.chance(SLOW_PAGE_CHANCE) ? pause : undefined,
+    });
+  }
+}
+
+function startsIn({ start }: KeyRange, area: { start: Uint8Array; end: Uint8Array }): boolean {
+  return compareKeys(start, area.start) >= 0 && compareKeys(start, area.end) < 0;
+}
