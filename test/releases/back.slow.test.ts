@@ -9,7 +9,7 @@ import { startEmbeddedNode } from '../../src/embedded/embedded_node.ts';
 import { keepProcessAlive } from '../../src/foundation/close_on_exit.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { connect, open, richCodec, type Store } from '../../src/index.ts';
+import { connect, open, richCodec, type Store, startServer } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
@@ -21,8 +21,9 @@ import { test } from '../support/suite.ts';
 import { until } from '../support/waiting.ts';
 import { contentOf, fill, stateOf } from './content.ts';
 import { KEPT_RELEASES, levelOf, unpackProgram } from './kept_program.ts';
+import { type Library, serveAtCustomAddress } from './level_5.ts';
 
-const importLibrary = (index: string): Promise<{ open: typeof open; connect: typeof connect }> =>
+const importLibrary = (index: string): Promise<Library & { connect: typeof connect }> =>
   import(pathToFileURL(index).href);
 
 async function storedLevel(path: string): Promise<number> {
@@ -56,7 +57,7 @@ async function rotateSecret({ auth }: Store): Promise<void> {
   await auth.rotate();
 }
 
-/** The calls that raise a store to each level, from level 1 on. */
+/** The calls that raise a store to each level, from 1 to 4. Level 5 takes a server. */
 const RAISES = [grantAction, grantAction, claimAtQuota, rotateSecret];
 
 test('a store that uses no new feature opens in each earlier release, and again in this one', async () => {
@@ -135,10 +136,12 @@ for (const release of KEPT_RELEASES.filter((one) => levelOf(one) > 0)) {
       const path = temporaryDirectory();
       let store = await earlier.open({ path });
       await store.put('a', '1');
-      if (isOwnRaise) await (level < 4 ? grantAction(store, level) : rotateSecret(store));
+      if (isOwnRaise && level < 5) await (level < 4 ? grantAction(store, level) : rotateSecret(store));
       await store.close();
+      if (level === 5)
+        await (await serveAtCustomAddress(isOwnRaise ? earlier : { open, startServer }, path)).stop();
       store = await open({ path });
-      if (!isOwnRaise) await RAISES[level - 1]!(store, level);
+      if (!isOwnRaise && level < 5) await RAISES[level - 1]!(store, level);
       // Neither write needs a higher level.
       await store.increment('n');
       await store.put('of this release', 'x');

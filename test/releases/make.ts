@@ -11,10 +11,12 @@ import { pathToFileURL } from 'node:url';
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { queue } from '../../src/layers/queue.ts';
 import type { ClusterLab } from '../node/cluster_lab.ts';
+import { temporaryDirectory } from '../support/processes.ts';
 import { contentOf, fill } from './content.ts';
 import { filesOf, type ReleaseFixture, writeFixture } from './kept_files.ts';
 import { CLUSTER_CONFIG, filesOfDisk, MEMBERS, type Open, STORES } from './kinds.ts';
 import { fillLevel4 } from './level_4.ts';
+import { fillLevel5, type Library } from './level_5.ts';
 
 const [checkout, out] = process.argv.slice(2);
 if (checkout === undefined || out === undefined) throw new Error('usage: make.js CHECKOUT OUT');
@@ -57,6 +59,13 @@ async function makeLevel4(open: Open): Promise<ReleaseFixture> {
   }
 }
 
+async function makeLevel5(library: Library): Promise<ReleaseFixture> {
+  const root = temporaryDirectory();
+  const main = resolve(checkout!, 'build/src/cli/main.js');
+  const content = await fillLevel5(library, main, root, temporaryDirectory());
+  return { content, files: filesOf(root) };
+}
+
 async function makeCluster(): Promise<ReleaseFixture> {
   const { ClusterLab: Lab } = await importBuilt<{ ClusterLab: typeof ClusterLab }>(
     'test/node/cluster_lab.js',
@@ -74,9 +83,11 @@ async function makeCluster(): Promise<ReleaseFixture> {
   return { content, files };
 }
 
-const { open } = await importBuilt<{ open: Open }>('src/index.js');
+const library = await importBuilt<Library>('src/index.js');
+const { open } = library;
 mkdirSync(out, { recursive: true });
 for (const name of ['closed', 'killed', 'rocksdb'] as const) saveFixture(name, await makeStore(open, name));
 saveFixture('level_4', await makeLevel4(open));
+saveFixture('level_5', await makeLevel5(library));
 saveFixture('cluster', await makeCluster());
 process.exit(0);

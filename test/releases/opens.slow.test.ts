@@ -20,6 +20,7 @@ import { extractFiles, readFixture } from './kept_files.ts';
 import { FIXTURES_DIR, KEPT_RELEASES, levelOf } from './kept_program.ts';
 import { CLUSTER_CONFIG, extractToDisk, MEMBERS, STORES } from './kinds.ts';
 import { checkLevel4 } from './level_4.ts';
+import { checkLevel5Cluster, checkLevel5Stores } from './level_5.ts';
 
 assert.ok(KEPT_RELEASES.length > 0, 'no release is kept');
 const rocksdb = await loadOrSkip();
@@ -49,13 +50,21 @@ for (const release of KEPT_RELEASES) {
       const path = temporaryDirectory();
       extractFiles(keptAs('level_4').files, path);
       assert.ok((await readManifest(new NodeDisk(), `${path}/tree`))!.levels.values.size > 0);
-      assert.match(
-        (await kvorum(['upgrade', 'status', '--data', path])).stdout,
-        `active feature level: ${levelOf(release)}`,
-      );
+      assert.match((await kvorum(['upgrade', 'status', '--data', path])).stdout, 'active feature level: 4');
       await using store = await open({ path, config: { storage: STORES.closed } });
       await checkLevel4(store, queue);
     });
+
+  if (levelOf(release) >= 5) {
+    const { content, files } = keptAs('level_5');
+    const root = temporaryDirectory();
+    extractFiles(files, root);
+    test(`reads the counted, reclaimed and salvaged stores of release ${release}`, () =>
+      checkLevel5Stores(root, content));
+
+    test(`resumes a cluster of release ${release} with the addresses of a custom transport`, () =>
+      checkLevel5Cluster(root, content));
+  }
 
   test(`starts a server on data from release ${release}, and restores that release's snapshot`, async () => {
     const { content, files } = keptAs('served');

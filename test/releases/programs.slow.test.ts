@@ -127,6 +127,16 @@ const COMMANDS: Readonly<
     ['upgrade finish', 0, /active feature level: [4-9]/],
     ['upgrade status --json', 0, /^\{"level":[4-9]/],
   ],
+  '0.6.0': [
+    ['lock jobs/nightly --wait 0 --held-status 9 -- node --version', 0, /^v\d+\.\d+\.\d+\n$/],
+    ['role add clerks', 0, /./],
+    ['role grant clerks readwrite lines --collection', 0, /./],
+    ['quota set lines --collection --keys 100', 0, /^set\n$/],
+    ['quota remove lines --collection', 0, /^removed\n$/],
+    ['reclaim --keep-history --json', 0, /"complete":true/],
+    ['reclaim --yes --json', 0, /"complete":true/],
+    ['upgrade finish', 0, /active feature level: [5-9]/],
+  ],
 };
 
 reuseCommandProcess();

@@ -16,6 +16,7 @@ import { type Block, ROOT } from './blocks.ts';
 const LIMIT_MS = 30_000;
 /** The other packages that the pages import. */
 export const LIBRARIES = [
+  '@nats-io',
   '@fastify',
   'express',
   'express-rate-limit',
@@ -38,9 +39,12 @@ export function prelude(text: string): string {
   const others = ['connect', 'KvError', 'open'].filter(
     (one) => !imported.includes(one) && !text.includes(`const ${one} =`),
   );
-  lines.push(`import { ${others.join(', ')} } from 'kvorum';`);
+  // Node's sockets and the NATS client have a `connect` too.
+  const connect = /import \{ connect\b.* from '(?!kvorum)/.test(text) ? 'connectStore' : 'connect';
+  const names = others.map((one) => (one === 'connect' ? `connect as ${connect}` : one));
+  lines.push(`import { ${names.join(', ')} } from 'kvorum';`);
   if (!/const store\b/.test(text))
-    lines.push("const store = await connect({ endpoints: ['127.0.0.1:7400'] });");
+    lines.push(`const store = await ${connect}({ endpoints: ['127.0.0.1:7400'] });`);
   if (text.includes('await work(')) lines.push('const work = async (..._: unknown[]) => undefined;');
   // An observer would run forever.
   if (text.includes('.observe()')) lines.push('setTimeout(() => process.exit(), 1_500);');
