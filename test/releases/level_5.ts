@@ -1,6 +1,6 @@
 /**
- * Defines the fixture `level_5` of releases from 0.6.0 on. Its directories are a store with counted garbage, a
- * reclaimed one, a salvaged one, and three members with the addresses of a custom transport. `fillLevel5`
+ * Defines the fixture `level_5` of releases from 0.6.0 on. Its directories are a store with counted garbage,
+ * a reclaimed one, a salvaged one, and three members with the addresses of a custom transport. `fillLevel5`
  * runs with the release's build, and the checks with later ones.
  */
 import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -54,7 +54,7 @@ export async function serveAtCustomAddress(
 ): Promise<Server> {
   const server = await library.startServer(serverOptions(path, customTransport(network, 'a')));
   await server.whenLed(WAIT_MS);
-  await server.service.memberUpdate(server.nodeId, { peerAddress: addressOf('a') });
+  await server.service.memberUpdate(server.nodeId, addressOf('a'));
   return server;
 }
 
