@@ -8,6 +8,7 @@ import { basename } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { type BuildOptions, build, type Plugin } from 'esbuild';
 import { chunkGroups, type ImportGraph, loadedBy } from './chunk_groups.ts';
+import { renameChunks } from './chunk_names.ts';
 import { CONSOLE_ASSETS } from './console.ts';
 import { minifyChunk } from './minify_chunk.ts';
 import { filesBelow, type Step } from './step.ts';
@@ -62,6 +63,7 @@ const COMMON_JS: BuildOptions = {
 const inputs = (): string[] => [
   'scripts/bundles.ts',
   'scripts/chunk_groups.ts',
+  'scripts/chunk_names.ts',
   'scripts/minify_chunk.ts',
   'package.json',
   'node_modules/esbuild/package.json',
@@ -70,6 +72,8 @@ const inputs = (): string[] => [
 /** Writes the bundles, and resolves to the files that went into them. */
 async function bundle(...bundles: BuildOptions[]): Promise<ImportGraph> {
   const results = await Promise.all(bundles.map((one) => build({ ...OPTIONS, ...one, metafile: true })));
+  for (const [at, { metafile }] of results.entries())
+    if (bundles[at]!.splitting) renameChunks(metafile.outputs);
   return Object.fromEntries(results.flatMap(({ metafile }) => Object.entries(metafile.inputs)));
 }
 
@@ -82,7 +86,7 @@ const replaceModule = (fileName: string, contents: string): Plugin => ({
     ),
 });
 
-/** Chunks are named by their content, so a new build does not overwrite the old ones. */
+/** The names of chunks change, so a new build may not overwrite the old ones. */
 function removeOutputs(step: Step): void {
   for (const path of step.outputs()) rmSync(path);
 }
@@ -171,9 +175,10 @@ export const entryPoints: Step = {
       format: 'esm',
       splitting: true,
     });
-    rmSync(`build/esm/${basics.out}.js`);
     for (const [chunk, { inputs }] of Object.entries(metafile.outputs))
       if (IN_CHUNKS_OF_OPEN.some((module) => module in inputs)) await optimizeLoading(chunk);
+    renameChunks(metafile.outputs);
+    rmSync(`build/esm/${basics.out}.js`);
     writeFileSync('build/esm/load_pino.cjs', "exports.loadPino = () => require('pino');\n");
     copyFileSync('build/src/foundation/observability/load_pino.js', 'build/esm/load_pino.js');
     for (const entry of ENTRIES) await declareCommonJsTypes(entry);
