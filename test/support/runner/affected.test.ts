@@ -15,7 +15,7 @@ const SOURCES = Object.entries({
 
 function chosenFor(changed: string, seconds: number): string[] {
   const files = ['far', 'near', 'page', 'starts', 'types'].map((word) => {
-    return { name: `${word}.test.js`, path: word, source: '', slow: false, seconds };
+    return { name: `${word}.test.js`, path: word, sourcePath: word, source: '', slow: false, seconds };
   });
   return chooseAffected(files, distancesFrom([changed], SOURCES)).chosen.map(({ path }) => path);
 }

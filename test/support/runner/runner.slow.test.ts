@@ -150,7 +150,7 @@ test('the test runner kills the process and reports the file that leaves a handl
     'c.js': oneTest(),
   });
   const files = ['a.js', 'b.js', 'c.js'].map((name) => {
-    return { name, path: join(root, name), source: '', slow: false, seconds: 1 };
+    return { name, path: join(root, name), sourcePath: '', source: '', slow: false, seconds: 1 };
   });
   const results: FileResult[] = [];
   const left = await runInOneProcess(files, {

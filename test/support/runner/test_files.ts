@@ -60,7 +60,7 @@ const NEW_QUICK_SECONDS = 1;
 const NEW_SLOW_SECONDS = 30;
 
 /** An alternative folder of compiled tests, which are their own sources. The runner's own test sets it. */
-const rootOverride = process.env['KVORUM_TEST_ROOT'];
+export const rootOverride = process.env['KVORUM_TEST_ROOT'];
 const builtRoot = rootOverride ?? join(projectRoot, 'build', 'test');
 const RECORD = join(rootOverride ?? join(projectRoot, 'test', 'support', 'runner'), 'seconds.json');
 
@@ -68,6 +68,7 @@ export interface TestFile {
   /** The compiled file's path below build/test/. */
   readonly name: string;
   readonly path: string;
+  readonly sourcePath: string;
   readonly source: string;
   readonly slow: boolean;
   /** The recorded duration, or an estimate. */
@@ -91,7 +92,7 @@ export function findTestFiles(): TestFile[] {
       if (!existsSync(sourcePath)) return [];
       const slow = name.endsWith('.slow.test.js');
       const seconds = record[name] ?? (slow ? NEW_SLOW_SECONDS : NEW_QUICK_SECONDS);
-      return { name, path, source: readFileSync(sourcePath, 'utf8'), slow, seconds };
+      return { name, path, sourcePath, source: readFileSync(sourcePath, 'utf8'), slow, seconds };
     });
 }
 
