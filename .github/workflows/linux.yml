@@ -5,7 +5,7 @@ on:
   workflow_call:
     inputs:
       part:
-        description: The part of .ci/run --full
+        description: The parts of .ci/run --full, with spaces between them
         type: string
         default: usual
 
@@ -30,6 +30,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run --full "$PART"
+      - run: xargs .ci/run --full <<<"$PART"
+        shell: bash
         env:
           PART: ${{ inputs.part }}

@@ -14,7 +14,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [usual, long, coverage, bugs, node26, platforms]
+        # Together, usual and coverage run their test files once.
+        part: [usual coverage, long, bugs, node26, platforms]
     uses: ./.github/workflows/linux.yml
     with:
       part: ${{ matrix.part }}
