@@ -2,7 +2,7 @@
  * The inputs of a test file, and their state. An input is named without the checkout's path, so that
  * checkouts can share passes.
  *
- *     input := ("file" | "list") " " path | "env " NAME        a path in the project is relative
+ *     input := ("file" | "list" | "absent") " " path | "env " NAME        a path in the project is relative
  *
  * Invariant: `isUnchanged` holds only if the input has had one state since the constructor ran. That state is
  * then the one that the test saw, whenever it is hashed.
@@ -21,6 +21,8 @@ const CLOCK_TICK_MS = 20;
 /** npm's list of what it has installed, which stands for the packages that Node resolves unobserved. */
 const INSTALLED = 'node_modules/.package-lock.json';
 const NAMED_VARIABLE = /\benv(?:\.|\[["'])([A-Za-z_]\w*)/g;
+
+type Kind = 'file' | 'list' | 'absent';
 
 export const sha256 = (data: string | Uint8Array): string => createHash('sha256').update(data).digest('hex');
 
@@ -64,12 +66,13 @@ export class Inputs {
    * @param others further files, which the test has not loaded
    */
   of(lines: readonly TraceLine[], others: readonly string[]): string[] | string {
-    const inputs = new Set([`file ${INSTALLED}`]);
+    const inputs = new Set<string>();
+    this.#addUnobserved(inputs, join(this.#root, INSTALLED));
     for (const [kind, path] of lines) {
       if (kind === 'unknown') return path;
       // npm puts these on the PATH for every ancestor of the checkout.
-      if (!isBelow(path, this.#root) && path.includes('/node_modules/.bin/') && !statOf(path)) continue;
-      if (kind === 'file' || kind === 'list') this.#add(inputs, kind, path);
+      if (kind === 'absent' && !isBelow(path, this.#root) && path.includes('/node_modules/.bin/')) continue;
+      if (kind !== 'names' && kind !== 'tree') this.#add(inputs, kind, path);
       else if (path === this.#root || !isBelow(path, this.#root)) return `reads all of ${path}`;
       else this.#addBelow(inputs, kind === 'tree', path);
     }
@@ -88,20 +91,10 @@ export class Inputs {
     if (input.startsWith('env ')) return true;
     const path = this.#pathOf(input);
     const stats = statOf(path);
+    if (input.startsWith('absent ')) return stats === undefined;
     // New entries in a directory matter only to a test that lists it.
     if (stats?.isDirectory() && input.startsWith('file '))
       return this.#stamps.has(path) || !this.#isWalked(path);
-    if (stats !== undefined) return this.#hasOldStamp(path, stats);
-    if (this.#stamps.get(path) !== undefined) return false;
-    // Builds keep changing the directories in which Node looks for this file.
-    if (input.endsWith('/package.json')) return true;
-    // The file may have come and gone, which changes the directory.
-    let parent = dirname(path);
-    while (statOf(parent) === undefined) parent = dirname(parent);
-    return this.#hasOldStamp(parent, statOf(parent));
-  }
-
-  #hasOldStamp(path: string, stats: BigIntStats | undefined): boolean {
     if (stats === undefined) return false;
     return this.#isWalked(path) ? this.#stamps.get(path) === stampOf(stats) : stats.ctimeMs < this.#startedMs;
   }
@@ -115,19 +108,24 @@ export class Inputs {
     return resolve(this.#root, input.slice(input.indexOf(' ') + 1));
   }
 
-  #inputAt(kind: 'file' | 'list', path: string): string {
+  #inputAt(kind: Kind, path: string): string {
     return `${kind} ${isBelow(path, this.#root) ? relative(this.#root, path) : path}`;
   }
 
-  #add(inputs: Set<string>, kind: 'file' | 'list', path: string): void {
+  #add(inputs: Set<string>, kind: Kind, path: string): void {
     const input = this.#inputAt(kind, path);
     if (inputs.has(input)) return;
     inputs.add(input);
     if (!isBelow(path, this.#root) || !/\.[cm]?js$/.test(path)) return;
     // Node reads these without `node:fs`.
     for (let folder = dirname(path); isBelow(folder, this.#root); folder = dirname(folder))
-      this.#add(inputs, 'file', join(folder, 'package.json'));
+      this.#addUnobserved(inputs, join(folder, 'package.json'));
     for (const name of this.#variablesIn(path)) inputs.add(`env ${name}`);
+  }
+
+  #addUnobserved(inputs: Set<string>, path: string): void {
+    const isAbsent = !this.#stamps.has(path) && statOf(path) === undefined;
+    inputs.add(this.#inputAt(isAbsent ? 'absent' : 'file', path));
   }
 
   #addBelow(inputs: Set<string>, hasContents: boolean, path: string): void {

@@ -140,18 +140,26 @@ test('runs a file again only when something that it has read has changed', async
 
 test('runs a file again when a name comes or goes where it has looked', async () => {
   const tests = {
-    absent: "fs.existsSync(here('later'))",
+    // Other names may come and go beside it during the run.
+    absent: "fs.existsSync(here('busy/later')); fs.rmdirSync(fs.mkdtempSync(here('busy/')))",
     deep: "fs.readdirSync(here('tree'), { recursive: true })",
     gone: "fs.existsSync(here('gone'))",
     listed: "await fs.promises.readdir(here('pages'))",
     mode: "fs.statSync(here('script'))",
     shadowed: "child.spawnSync('sleep', ['0'], { env: { PATH: here('bin') + ':' + process.env.PATH } })",
   };
-  const project = new Project(tests, { gone: '', script: '', 'pages/a': '', 'tree/a/b': '', 'bin/a': '' });
+  const project = new Project(tests, {
+    gone: '',
+    script: '',
+    'pages/a': '',
+    'tree/a/b': '',
+    'bin/a': '',
+    'busy/a': '',
+  });
   await project.run();
   for (const name of ['pages/a', 'tree/a/b']) project.write(name, 'edited');
   assert.equal(await project.run(), []);
-  for (const name of ['later', 'tree/a/c', 'pages/b', 'bin/sleep']) project.write(name, '');
+  for (const name of ['busy/later', 'tree/a/c', 'pages/b', 'bin/sleep']) project.write(name, '');
   rmSync(join(project.root, 'gone'));
   chmodSync(join(project.root, 'script'), 0o755);
   assert.equal(await project.run(), Object.keys(tests));
@@ -207,7 +215,8 @@ test('remembers no pass when an input changes during the run, even if it changes
     if (!fs.existsSync(scratch('${name}'))) { fs.writeFileSync(scratch('${name}'), ''); ${edit} }`;
   const edits = {
     edited: "fs.writeFileSync(here('edited/file'), 'new')",
-    passing: "fs.writeFileSync(here('passing/file'), ''); fs.rmSync(here('passing/file'))",
+    passing:
+      "fs.writeFileSync(here('passing/file'), ''); fs.statSync(here('passing/file')); fs.rmSync(here('passing/file'))",
     removed: "fs.rmSync(here('removed/file'))",
     restored: "for (const text of ['new', 'old']) fs.writeFileSync(here('restored/file'), text)",
     swapped:

@@ -25,7 +25,7 @@ const { apply, construct } = Reflect;
 
 /** What is at a path, a directory's names, all names below it, or all names and contents below it. */
 export type ReadKind = 'file' | 'list' | 'names' | 'tree';
-export type TraceLine = readonly [kind: ReadKind | 'unknown', text: string];
+export type TraceLine = readonly [kind: ReadKind | 'absent' | 'unknown', text: string];
 
 export interface Observation {
   readonly trace: string;
@@ -104,7 +104,7 @@ class Trace {
     if (path === undefined || path.includes('\0') || /^\/(proc|sys|dev)(\/|$)/.test(path)) return;
     // A scratch directory may hold a link to the project.
     const input = this.#isInput(path) ? path : withoutLinks(path);
-    if (this.#isInput(input)) this.#write([kind, input]);
+    if (this.#isInput(input)) this.#write([existsSync(input) ? kind : 'absent', input]);
   }
 
   unknown(reason: string): void {
