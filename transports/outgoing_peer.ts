@@ -9,6 +9,7 @@
  *   stale frames are useless.
  * - Once all endpoints have failed, retries use jittered exponential backoff. A rejection causes a long
  *   delay.
+ * - With `vacantRetryMs`, no delay is longer while the peer is missing from its address.
  * - No attempt starts after `close`.
  */
 
@@ -33,6 +34,7 @@ export interface OutgoingPeerSettings extends PeerConnectionSettings {
   readonly reconnectMinMs: number;
   readonly reconnectMaxMs: number;
   readonly refusedRetryMs: number;
+  readonly vacantRetryMs: number | undefined;
   readonly preferredEndpointRetryMs: number;
   /** Fallback peer addresses, tried after the registered address until the peer has been reached. */
   readonly listed: ReadonlyMap<NodeId, string>;
@@ -64,6 +66,8 @@ const NEW_ADDRESS_PROBE_MS = 500;
 /** Maximum time that frames are held while a connection is replaced. Below the election timeout. */
 const HANDOVER_TIMEOUT_MS = 300;
 const RENEWAL_ATTEMPTS = 3;
+/** A node that lost its directory stops at such a dial. One that rejects more in a row is there to stay. */
+const QUICK_MISMATCHES = 3;
 const HANDSHAKE_CLOSED_REASON =
   'the peer closed the connection during the TLS handshake; its peerTls.mode may be off';
 
@@ -101,6 +105,8 @@ export class OutgoingPeer {
   readonly #events: OutgoingPeerEvents;
   /** The number of failed connection attempts since the last stable connection. */
   #failures = 0;
+  /** The last rejection by another node at the peer's address. It names that node's cluster or id. */
+  #mismatch = { message: '', rounds: 0, isOfThisRound: false };
   /** The active connection, or the attempt to establish one. */
   #current: Attempt | undefined;
   #retry: TimerHandle | undefined;
@@ -352,13 +358,24 @@ export class OutgoingPeer {
 
   #retryLater(error: KvError, endpoint: string, wasEstablished = false): void {
     if (this.#closed) return;
-    const { refusedRetryMs, ports } = this.#settings;
+    const { refusedRetryMs, vacantRetryMs, ports } = this.#settings;
+    const isMismatch = error.code === 'CLUSTER_MISMATCH' || error.code === 'MEMBER_NOT_FOUND';
+    if (isMismatch) {
+      const rounds = this.#mismatch.message === error.message ? this.#mismatch.rounds : 0;
+      this.#mismatch = { message: error.message, rounds, isOfThisRound: true };
+    }
     let retryMs = 0;
     if (wasEstablished || this.#isLastCandidate) {
       this.#candidateIndex = 0;
       const { reconnectMinMs, reconnectMaxMs, ports } = this.#settings;
       retryMs = withJitter(backoffMs(reconnectMinMs, reconnectMaxMs, this.#failures++), ports.random);
       if (error.code !== 'UNAVAILABLE') retryMs = Math.max(retryMs, refusedRetryMs);
+      const mismatch = this.#mismatch;
+      mismatch.rounds = mismatch.isOfThisRound ? mismatch.rounds + 1 : 0;
+      mismatch.isOfThisRound = false;
+      const isVacant = (error.code === 'UNAVAILABLE' || isMismatch) && mismatch.rounds <= QUICK_MISMATCHES;
+      if (isVacant && vacantRetryMs !== undefined)
+        retryMs = Math.min(retryMs, withJitter(vacantRetryMs, ports.random));
     } else this.#candidateIndex++;
     this.#retry = ports.timers.after(retryMs, () => this.connect());
     this.#events.failed(error, retryMs, endpoint);

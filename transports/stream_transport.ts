@@ -361,6 +361,8 @@ export interface StreamTransportOptions {
   readonly reconnectMaxMs?: number;
   /** Reconnect delay after a rejection, such as a cluster or version mismatch. Default 10000. */
   readonly refusedRetryMs?: number;
+  /** Maximum reconnect delay while no node, or briefly another one, answers for the peer. Default: none. */
+  readonly vacantRetryMs?: number;
   /** Interval for probing a peer's preferred endpoint while connected to another one. Default 5000. */
   readonly preferredEndpointRetryMs?: number;
   /**
@@ -409,6 +411,7 @@ export function resolveStreamOptions(options: StreamTransportOptions): StreamSet
       5000,
     ),
     refusedRetryMs: positiveInteger('refusedRetryMs', options.refusedRetryMs, 10_000),
+    vacantRetryMs: options.vacantRetryMs,
     maxConnections: positiveInteger('maxConnections', options.maxConnections, 128),
     listed: options.listed ?? new Map(),
     onEvent: options.onEvent ?? (() => {}),

@@ -21,7 +21,7 @@ import { openTarget } from '../backup/targets/open_target.ts';
 import { ANY, KnownOptions, type ValueRule } from '../client/requests/known_options.ts';
 import { FLAG, wholeFrom } from '../client/requests/option_names.ts';
 import { KvError } from '../foundation/errors.ts';
-import type { Logger } from '../foundation/observability/logger.ts';
+import { type Logger, weighty } from '../foundation/observability/logger.ts';
 import { unrefPorts } from '../foundation/real_ports.ts';
 import { sleep } from '../foundation/sleep.ts';
 import type { KvorumNode } from '../node/node.ts';
@@ -76,7 +76,7 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
   const { displayName } = target;
   if (`${displayName}${sep}`.startsWith(`${settings.path}${sep}`))
     throw new KvError('INVALID_ARGUMENT', `backup.to is ${to}, allowed: a place outside the data directory`);
-  const logger = settings.options.logger ?? withWarningsAsErrors(settings.logger);
+  const logger = settings.options.logger ?? withWeightyWarnings(settings.logger);
   const stopping = new AbortController();
   let unusable = await prepareTarget(target);
   if (unusable !== undefined)
@@ -168,9 +168,12 @@ async function prepareTarget(target: ArchiveTarget): Promise<KvError | undefined
   }
 }
 
-/** The default logger drops warnings, but a backup must not fail in silence. */
-function withWarningsAsErrors(logger: Logger): Logger {
-  return { ...logger, warn: (message, facts) => logger.error(`backup: ${message}`, facts) };
+/** A backup must not fail in silence. */
+function withWeightyWarnings(logger: Logger): Logger {
+  return {
+    ...logger,
+    warn: (message, facts) => logger.warn(`backup: ${message}`, weighty('KVORUM_BACKUP', facts)),
+  };
 }
 
 class NodeLogSource implements LogSource {

@@ -50,7 +50,7 @@ export interface OpenOptions extends KeyForm, ReplicaOptions {
   /** The number of reader threads, from 0 (the default) to 60. An unused thread costs only address space. */
   readonly readers?: number;
   /**
-   * Receives the store's log messages. By default only errors are reported, as process warnings
+   * Receives the store's log messages. By default, errors and weighty warnings become process warnings
    * (`process.on('warning')`, stderr).
    */
   readonly logger?: Logger;

@@ -37,6 +37,8 @@ export const ERROR_CODES = {
   MEMBER_EXISTS: [25, false],
   MEMBERSHIP_CHANGE_IN_PROGRESS: [26, true],
   LEARNER_NOT_READY: [27, true],
+  /** A removal or a leadership transfer depends on a member that does not work. */
+  MEMBER_UNAVAILABLE: [80, true],
   CLUSTER_MISMATCH: [28, false],
   STORAGE_FAILED: [29, false],
   TREE_UNAVAILABLE: [30, false],

@@ -332,6 +332,12 @@ export class KvorumNode {
     else if (this.#storage.lost !== undefined) this.#repair.reportCorruption(this.#storage.lost, true);
     const { voters } = this.#storage.appliedConfiguration;
     const isSoleVoter = voters.length === 1 && voters[0] === this.identity.nodeId;
+    // The log stays empty during the wait, so a start that is killed meanwhile waits again.
+    if (isSoleVoter && raft.lastIndex === 0 && this.#options.hasKnownAddress === true) {
+      const { config, ports } = this.#options;
+      await this.#checks.forks.awaitFormerPeers(config.membership.bootstrapWaitMs, ports.timers);
+      this.#checks.start.throwIfLost();
+    }
     if (isSoleVoter && this.#checks.start.passed) raft.campaign();
     this.#tasks = this.#startTasks();
     readyLoop.schedule();

@@ -29,6 +29,8 @@ export interface NodeOptions {
   readonly create: () => Promise<Identity>;
   /** Creates the peer transport once the identity is known. */
   readonly transport: (identity: Identity) => Transport;
+  /** True if members of a cluster could have this node's peer address from an earlier directory. */
+  readonly hasKnownAddress?: boolean | undefined;
   /** The address scheme of the custom transport, if the node has one. */
   readonly customScheme?: string | undefined;
   /** Client endpoints to report in the node's status. */

@@ -118,6 +118,7 @@ export function stepLeader(state: RaftState, message: Message): void {
     case 'heartbeatResponse':
       progress.recentlyActive = true;
       progress.respondedSinceHeartbeat = true;
+      progress.heartbeatResponses++;
       if (message.readRound > progress.readRound) {
         progress.readRound = message.readRound;
         confirmReads(state);

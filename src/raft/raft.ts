@@ -34,7 +34,7 @@ import {
   stepLeader,
   tickLeader,
 } from './leader.ts';
-import { onUnreachable, replicate } from './replication.ts';
+import { onUnreachable, replicate, sendHeartbeats } from './replication.ts';
 import { becomeFollower, readIndexResponse, standAside, transferLeadership } from './roles.ts';
 import { PROGRESS_STATE_NAMES } from './state/progress.ts';
 import { RaftState } from './state/state.ts';
@@ -262,6 +262,14 @@ export class Raft implements RaftCore {
     progress.match = 0;
     progress.becomeProbe(lastIndex + 1);
     this.#state.replicationPending = true;
+  }
+
+  /** Sends heartbeats if this node leads. The result tells whether a follower has answered one since. */
+  pollFollowers(): (id: NodeId) => boolean {
+    const state = this.#state;
+    const before = new Map(state.followers.map((one) => [one.id, one.heartbeatResponses]));
+    if (state.role === 'leader') sendHeartbeats(state);
+    return (id) => (state.progress.get(id)?.heartbeatResponses ?? 0) > (before.get(id) ?? 0);
   }
 
   peerUnreachable(id: NodeId): void {

@@ -8,7 +8,6 @@ import {
   splitPeerAddress,
 } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
-import type { Logger } from '../foundation/observability/logger.ts';
 import { isAddress } from '../foundation/settings/config.ts';
 import type { Member } from '../raft/types.ts';
 
@@ -67,30 +66,6 @@ export function requireOwnId({ id, members }: Founders): number {
   if (!members.some((member) => member.id === id))
     throw new KvError('CONFIG_INVALID', `node ${id} is not in the list of initial members`);
   return id;
-}
-
-/** A directory keeps its members, so an operator who adds a list or --join gets no replicas. */
-export function warnIfAlone(
-  { founders, join }: { readonly founders?: Founders | undefined; readonly join?: string | undefined },
-  members: readonly Member[],
-  logger: Logger,
-): void {
-  if (members.length !== 1) return;
-  if (join !== undefined)
-    logger.warn(
-      'this node is standalone, and its data is not replicated: --join requires an empty directory',
-      {
-        correctWith: 'start it with an empty directory to join, or without --join to keep this store',
-      },
-    );
-  if (founders === undefined || founders.members.length === 1) return;
-  logger.warn(
-    'this node is standalone, and its data is not replicated: --cluster only bootstraps new clusters',
-    {
-      listed: founders.members.length,
-      correctWith: 'start the other nodes with --join and empty directories, without --id and --cluster',
-    },
-  );
 }
 
 function invalidAddressError(id: number, address: string, allowed: string): KvError {

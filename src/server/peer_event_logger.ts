@@ -1,7 +1,7 @@
 /**
  * Logs peer connection events without flooding the log.
  *
- * A peer that is down is redialled every second or two. That produces one warning with the address after
+ * A peer that is down is redialled all the time. That produces one warning with the address after
  * `REPORT_AFTER_MS`, and one line on reconnect. A rejection is logged once, and again if its reason changes
  * or after an hour. Anyone who reaches the port can connect, so warnings about inbound connections are
  * rate-limited, separately for known peers and unknown hosts.
@@ -12,8 +12,7 @@ import { REPLACED } from '../../transports/peer_connection.ts';
 import { FIRST_PROBE_ID } from '../../transports/peer_handshake.ts';
 import type { PeerEvent } from '../../transports/stream_transport.ts';
 import { ERROR_CODES } from '../foundation/errors.ts';
-import type { Logger } from '../foundation/observability/logger.ts';
-import { BoundedWarnings } from '../foundation/observability/logger.ts';
+import { BoundedWarnings, type LogFields, type Logger, weighty } from '../foundation/observability/logger.ts';
 import type { Clock } from '../foundation/ports.ts';
 import type { NodeId } from '../raft/types.ts';
 
@@ -83,9 +82,8 @@ export class PeerEventLogger {
     const [oldest] = this.#loggedRejections.keys();
     if (this.#loggedRejections.size > MAX_PEERS && oldest !== undefined)
       this.#loggedRejections.delete(oldest);
-    (isFromUnknownHost(event) ? this.#unknownHostWarnings : this.#peerWarnings).warn(event.type, {
-      ...event,
-    });
+    const warnings = isFromUnknownHost(event) ? this.#unknownHostWarnings : this.#peerWarnings;
+    warnings.warn(event.type, rejectionFields(event));
   }
 
   #onConnected(peer: NodeId, dialedAddress: string): void {
@@ -123,6 +121,13 @@ export class PeerEventLogger {
     const message = `node ${peer} cannot be reached at ${address}; retrying`;
     this.#logger.warn(message, { peer, address, error });
   }
+}
+
+/** A member that is rejected at a peer's address cannot replicate there. Anyone can cause other rejections. */
+function rejectionFields(event: PeerEvent): LogFields {
+  if (event.type !== 'connectFailed' || event.error.code === 'REMOVED') return { ...event };
+  const isSplit = event.error.code === 'CLUSTER_MISMATCH';
+  return weighty(isSplit ? 'KVORUM_SPLIT_CLUSTER' : 'KVORUM_MEMBER_CUT_OFF', { ...event });
 }
 
 /** Strips the port, which changes with every connection attempt. */

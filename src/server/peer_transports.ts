@@ -16,15 +16,18 @@ import {
 import { KvError, messageOf } from '../foundation/errors.ts';
 import type { Bus } from '../foundation/nats/bus.ts';
 import { NatsBus } from '../foundation/nats/nats_bus.ts';
-import type { Logger } from '../foundation/observability/logger.ts';
-import { BoundedWarnings } from '../foundation/observability/logger.ts';
+import { BoundedWarnings, type Logger, weighty } from '../foundation/observability/logger.ts';
 import type { Ports } from '../foundation/ports.ts';
 import { checkPrivateFile } from '../foundation/private_file.ts';
 import type { Config } from '../foundation/settings/config.ts';
+import { sleep } from '../foundation/sleep.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { Identity } from '../node/directory/identity.ts';
 import type { Machine } from './machine.ts';
 import type { PeerTls } from './security/server_security.ts';
+
+const POLL_MS = 10;
+const MAX_POLLS = 200;
 
 /** Connects to the configured NATS servers. Returns undefined if there are none. */
 export function openBus({ nats }: Config, ports: Ports, logger: Logger): NatsBus | undefined {
@@ -42,6 +45,14 @@ export function openBus({ nats }: Config, ports: Ports, logger: Logger): NatsBus
 }
 
 /**
+ * Waits for the outcome of the first attempt to connect, but not for long: a node also serves without NATS.
+ */
+export async function awaitFirstAttempt(bus: Bus, ports: Ports): Promise<void> {
+  for (let polls = 0; polls < MAX_POLLS && !bus.connected && bus.problem === undefined; polls++)
+    await sleep(ports, POLL_MS);
+}
+
+/**
  * Warns if other users can read a credentials file. This is not an error, because releases before 0.3
  * accepted such files.
  */
@@ -49,7 +60,7 @@ function warnIfShared(file: string | undefined, logger: Logger): void {
   try {
     if (file !== undefined) checkPrivateFile(file);
   } catch (error) {
-    logger.warn(messageOf(error));
+    logger.warn(messageOf(error), weighty('KVORUM_INSECURE'));
   }
 }
 

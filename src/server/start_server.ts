@@ -2,7 +2,8 @@
  * Runs a server in this process: a node, its peer transport, and the listeners for clients.
  *
  * A new data directory starts as a single-node cluster, as one of several initial members, or by joining a
- * running cluster. An existing directory already has an identity, so those options are ignored.
+ * running cluster. An existing directory already has an identity, so those options are only checked
+ * (cluster_claim.ts).
  *
  * Invariants:
  * - The server listens on loopback by default.
@@ -19,7 +20,7 @@ import { ANY, KnownOptions } from '../client/requests/known_options.ts';
 import { FLAG } from '../client/requests/option_names.ts';
 import type { Store } from '../client/types/store_types.ts';
 import { LOGGER, MIDDLEWARE } from '../embedded/hook_rules.ts';
-import { schemeOf } from '../foundation/address.ts';
+import { parseAddress, schemeOf } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import { BoundedWarnings, processWarnings } from '../foundation/observability/logger.ts';
@@ -30,6 +31,7 @@ import type { Config, ConfigInput } from '../foundation/settings/config.ts';
 import { type ChoosePort, holdingPorts } from '../foundation/streams/held_ports.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { KvService } from '../node/calls/kv_service.ts';
+import { VACANT_RETRY_MS } from '../node/checks/fork_check.ts';
 import { AddressReconciler } from '../node/directory/address_reconciler.ts';
 import { initialMemberIdentity, singleNodeIdentity } from '../node/directory/bootstrap.ts';
 import type { Identity } from '../node/directory/identity.ts';
@@ -47,7 +49,8 @@ import { maxCommandItems } from '../wire/bytes/request_size.ts';
 import type { MemberAddRequest } from '../wire/messages/messages.ts';
 import { type AuditTrail, openAuditTrail } from './audit_trail.ts';
 import { SlowCalls, TraceCalls } from './call_observers.ts';
-import { checkFounders, type Founders, requireOwnId, warnIfAlone, withOwnId } from './founders.ts';
+import { ClusterClaim } from './cluster_claim.ts';
+import { checkFounders, type Founders, requireOwnId, withOwnId } from './founders.ts';
 import { type JoinOptions, joinCluster } from './join.ts';
 import { openListeners } from './listeners.ts';
 import type { Machine } from './machine.ts';
@@ -55,6 +58,7 @@ import { MemberStore } from './member_store.ts';
 import { serverMetrics } from './metrics/server_metrics.ts';
 import { PeerEventLogger } from './peer_event_logger.ts';
 import {
+  awaitFirstAttempt,
   checkSchemes,
   type NetworkOptions,
   natsNameIn,
@@ -76,7 +80,7 @@ import { configWithTransport, TRANSPORT } from './transport_option.ts';
 export interface ServerOptions {
   readonly path: string;
   readonly config?: ConfigInput | undefined;
-  /** Receives the log messages. By default only errors are reported, as process warnings. */
+  /** Receives the log messages. By default, errors and weighty warnings become process warnings. */
   readonly logger?: Logger | undefined;
   /**
    * Bootstraps a multi-node cluster. Pass the same member list to every initial member, along with that
@@ -267,6 +271,7 @@ async function startNodeAndListeners(
       return options.join === undefined ? create() : probes.lifecycle.during('membership', create);
     },
     transport: (identity) => makeTransport(identity, base, options),
+    hasKnownAddress: hasKnownAddress(base, options),
     customScheme: custom && schemeOf(custom.address),
     endpoints: [addresses.client],
     batching: 'io',
@@ -281,7 +286,8 @@ async function startNodeAndListeners(
   });
   probes.opened(node);
   peerTls?.checkOwnCertificate(node.identity.nodeId);
-  warnIfAlone(options, node.service.knownMembers(), options.logger);
+  const claim = new ClusterClaim(node, options, [addresses.clientListen, addresses.client], ports);
+  probes.lifecycle.membershipProblem = () => claim.problem;
   const natsName = bus === undefined ? undefined : natsNameOfNode(config, node.identity);
   const own = ownAddressesOf(options, node.identity.nodeId, base, natsName);
   const ownAddresses = new AddressReconciler({
@@ -344,10 +350,12 @@ async function startNodeAndListeners(
     return stopNode(error);
   });
   probes.serve(listeners.pages);
+  await claim.start();
   const promotion = startAutoPromotion(node, ports, options.logger);
   const member = new MemberStore({ service, config, ports, tracer, strict: options.strict, ended });
   const close = async (): Promise<void> => {
     promotion.stop();
+    claim.stop();
     ownAddresses.stop();
     try {
       await Promise.all([member.close(), listeners.close()]);
@@ -415,6 +423,8 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
   }
   if (founders === undefined && learner === true)
     throw new KvError('CONFIG_INVALID', 'a learner needs a cluster to join: use --join');
+  // The wait for former peers (fork_check.ts) counts only while they can reach this node.
+  if (bus !== undefined && (founders?.members.length ?? 1) === 1) await awaitFirstAttempt(bus, ports);
   if (founders === undefined) return singleNodeIdentity(ports.random, own, tree);
   const id = requireOwnId(founders);
   checkFounders(founders.members);
@@ -441,6 +451,13 @@ function ownAddressesOf(
   };
 }
 
+/** False if the node's only peer address is a port that the system has just chosen. */
+function hasKnownAddress({ config, bus, custom }: NetworkOptions, { founders }: ServerOptions): boolean {
+  const { peerListen, peerAdvertise } = config.server;
+  if ((peerAdvertise ?? founders ?? bus ?? custom) !== undefined) return true;
+  return parseAddress(peerListen).port !== 0;
+}
+
 function makeTransport(
   identity: Identity,
   base: NetworkOptions,
@@ -456,6 +473,7 @@ function makeTransport(
     maxFrameBytes: peerFrameBytes(config),
     ports,
     listed,
+    vacantRetryMs: VACANT_RETRY_MS,
     onEvent: new PeerEventLogger(logger, ports.clock).onEvent,
   });
 }

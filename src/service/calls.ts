@@ -265,7 +265,14 @@ export const CALLS = {
   memberRemove: {
     needs: 'members',
     optionsAt: 1,
-    tcp: { opcode: OPCODE.MEMBER_REMOVE, changes: true, write: writeNumber, read: readMembers },
+    tcp: {
+      opcode: OPCODE.MEMBER_REMOVE,
+      changes: true,
+      // Releases before 0.7.0 accept only the id.
+      write: (writer, member) =>
+        void (typeof member === 'number' ? writer.varint(member) : writer.varint(member.id).bool(true)),
+      read: readMembers,
+    },
   },
   moveLeader: {
     needs: 'members',

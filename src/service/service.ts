@@ -117,6 +117,12 @@ export interface MemberAddresses {
   readonly clientAddress?: string | undefined;
 }
 
+/** Removes a member even if that stops the cluster until other voters return. */
+export interface ForcedRemoval {
+  readonly id: number;
+  readonly force: true;
+}
+
 /** Lease keep-alives and queries. Granting and revoking go through `write` commands. */
 export interface LeaseService {
   /** Resets a lease to its full TTL. Concurrent keep-alives are batched into one write. */
@@ -355,7 +361,8 @@ export interface Service {
     addresses: string | MemberAddresses,
     options?: CallOptions,
   ): Promise<MembersResponse>;
-  memberRemove(id: number, options?: CallOptions): Promise<MembersResponse>;
+  /** @throws KvError MEMBER_UNAVAILABLE if the remaining voters would have no working majority */
+  memberRemove(member: number | ForcedRemoval, options?: CallOptions): Promise<MembersResponse>;
   /** Transfers leadership and returns the new leader's id. If `to` is 0, the leader picks the target. */
   moveLeader(to: number, options?: CallOptions): Promise<number>;
   /** Discards history before a revision, which itself stays readable. Returns the store's revision. */

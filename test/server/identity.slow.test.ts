@@ -38,9 +38,9 @@ class Machine {
     opened.push(this);
   }
 
-  async start(options: Partial<ServerOptions> = {}): Promise<Server> {
+  async start(options: Partial<ServerOptions> = {}, membership = {}): Promise<Server> {
     const server = { clientListen: this.clientAddress, peerListen: this.peerAddress, etcdListen: 'none' };
-    const config = { server, raft: { tickMs: 10, electionTicks: 30 } };
+    const config = { server, membership, raft: { tickMs: 10, electionTicks: 30 } };
     this.server = await startServer({ path: this.path, logger: this.logger, config, ...options });
     return this.server;
   }
@@ -83,13 +83,13 @@ async function growCluster(all: readonly Machine[], first: Partial<ServerOptions
 }
 
 for (const how of ['without flags', 'with a list of one']) {
-  test(`stops a wiped first node, restarted ${how}, when its old cluster connects to it`, async () => {
+  test(`stops a wiped first node, restarted ${how} and without a wait, when its old cluster connects to it`, async () => {
     const all = await machines(3);
     const first = how === 'without flags' ? {} : foundersOf(all.slice(0, 1), 1);
     await growCluster(all, first);
     const { clusterId } = all[0]!.server!;
     await all[0]!.wipe();
-    const again = await all[0]!.start(first);
+    const again = await all[0]!.start(first, { bootstrapWaitMs: 0 });
     assert.is.not(again.clusterId, clusterId);
     for (let i = 0; i < 10; i++) assert.is(text(await (await connectTo(all)).get('owner')), 'cluster');
     const reason = await again.ended;
@@ -105,6 +105,23 @@ for (const how of ['without flags', 'with a list of one']) {
     await (await connectTo(all.slice(0, 1))).put('owner', 'new store');
   });
 }
+
+test('refuses to start a wiped first node that its old cluster dials over TCP', async () => {
+  const all = await machines(2);
+  await growCluster(all);
+  await all[0]!.wipe();
+  await rejects(all[0]!.start({}, { bootstrapWaitMs: 30_000 }), 'MEMBER_STATE_LOST');
+});
+
+test('keeps a recovered node ready with its old join option, although it has the highest id', async () => {
+  const [lost, survivor] = (await machines(2)) as [Machine, Machine];
+  await growCluster([lost, survivor]);
+  await Promise.all([lost.close(), survivor.close()]);
+  const offline = { disk: new NodeDisk(), ports: realPorts(), config: parseConfig({}) };
+  await recoverDirectory({ ...offline, path: survivor.path, bumpRevision: 1_000, confirm: async () => true });
+  await survivor.start({ join: lost.clientAddress });
+  assert.is((await fetch(`http://${survivor.clientAddress}/readyz/membership`)).status, 200);
+});
 
 test('stops a replaced first node that was rolled back to a copy in which it is the sole voter', async () => {
   const all = await machines(3);

@@ -91,6 +91,26 @@ scenario('rejects a peer of another cluster with CLUSTER_MISMATCH and slows its 
   await assertStillServes(lab, node);
 });
 
+scenario(
+  'redials a vacant address quickly, but slows down for another node that stays there',
+  async (lab) => {
+    const node = await lab.node(1);
+    const slow = { reconnectMinMs: 60_000, reconnectMaxMs: 60_000, refusedRetryMs: 60_000 };
+    const other = await lab.node(2, { ...slow, clusterId: '78', vacantRetryMs: 10 });
+    const gone = await lab.node(3);
+    await gone.tcp.close();
+    other.transport.setPeer(1, node.address);
+    other.transport.setPeer(3, gone.address);
+    const areQuick = (id: number): boolean[] =>
+      lab.events.flatMap((one) =>
+        one.type === 'connectFailed' && one.peer === id ? [one.retryMs <= 10] : [],
+      );
+    await until(() => areQuick(1).length === 4 && areQuick(3).length > 8, 'the attempts');
+    assert.equal(areQuick(1), [true, true, true, false]);
+    assert.not(areQuick(3).includes(false));
+  },
+);
+
 scenario('reports UNSUPPORTED_VERSION in both directions when protocol versions differ', async (lab) => {
   const node = await lab.node(1);
   const stranger = lab.rawClient(node.address);

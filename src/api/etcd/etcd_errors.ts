@@ -100,6 +100,7 @@ const ETCD_EQUIVALENTS: Partial<Record<ErrorCode, EtcdErrorName>> = {
   MEMBER_NOT_FOUND: 'MemberNotFound',
   MEMBER_EXISTS: 'PeerURLExist',
   MEMBERSHIP_CHANGE_IN_PROGRESS: 'Unhealthy',
+  MEMBER_UNAVAILABLE: 'Unhealthy',
   LEARNER_NOT_READY: 'LearnerNotReady',
   REMOVED: 'Stopped',
   LEASE_NOT_FOUND: 'LeaseNotFound',

@@ -146,7 +146,7 @@ function routePage(
     case '/metrics':
       return metrics && { status: 200, type: PROMETHEUS_TYPE, body: metrics() };
     case '/health':
-      return healthPage(service, query);
+      return healthPage(service, life, query);
     default:
       return probePage(life, path, query);
   }
@@ -474,10 +474,11 @@ export const GATEWAY_PATHS: Readonly<Record<string, string>> = Object.fromEntrie
  * etcd's `/health` endpoint: checks that the node has no alarm and can serve reads. The Kubernetes probes are
  * in api/probes/.
  */
-async function healthPage(service: Service, query: URLSearchParams): Promise<Page> {
+async function healthPage(service: Service, life: NodeLifecycle, query: URLSearchParams): Promise<Page> {
   const excluded = new Set(query.getAll('exclude').map((alarm) => alarm.toUpperCase()));
   const serializable = query.get('serializable') === 'true';
-  const reason = activeAlarm(service, excluded) ?? (await checkReads(service, serializable));
+  const standalone = serializable ? undefined : life.membershipProblem();
+  const reason = activeAlarm(service, excluded) ?? standalone ?? (await checkReads(service, serializable));
   const body = reason === undefined ? { health: 'true' } : { health: 'false', reason };
   return { status: reason === undefined ? 200 : 503, type: 'application/json', body: JSON.stringify(body) };
 }

@@ -19,6 +19,8 @@ export class NodeLifecycle {
   #service: Service | undefined;
   #isStopping = false;
   #failure: string | undefined;
+  /** Says why the node is not in the cluster that its options name, if it is not. */
+  membershipProblem: () => string | undefined = () => undefined;
 
   /** Creates the state for a node that has already started. */
   static of(service: Service): NodeLifecycle {

@@ -47,6 +47,7 @@ const PROBES: Readonly<Record<string, Checks>> = {
     }),
     serializable_read: serializableRead,
     linearizable_read: requireService((service) => readFailure(service, 'linearizable')),
+    membership: (lifecycle) => lifecycle.membershipProblem(),
   },
   startupz: Object.fromEntries(STEPS.map((step) => [step, (lifecycle) => startFailure(lifecycle, step)])),
 };

@@ -315,8 +315,8 @@ const HANDLERS: Readonly<Record<number, Handler>> = {
     writeMembers,
   ),
   [OPCODE.MEMBER_REMOVE]: unary(
-    readNumber,
-    (service, call, id) => service.memberRemove(id, call),
+    (reader) => ({ id: reader.varint(), force: reader.remaining > 0 && reader.bool() }),
+    (service, call, { id, force }) => service.memberRemove(force ? { id, force } : id, call),
     writeMembers,
   ),
   [OPCODE.MEMBER_UPDATE]: unary(

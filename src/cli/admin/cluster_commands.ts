@@ -94,9 +94,10 @@ export function addClusterCommands(program: Command): void {
     .aliases(deleteAliases('remove'))
     .description('remove a member from the cluster')
     .argument('<id>')
-    .action((id: string) =>
+    .option('--force', 'remove it even if the remaining voters have no working majority')
+    .action((id: string, { force }: { force?: boolean }) =>
       withAdmin(globals(), async (admin) =>
-        showMembers(await admin.memberRemove(positiveInteger('id', id)), globals()),
+        showMembers(await admin.memberRemove(positiveInteger('id', id), { force }), globals()),
       ),
     );
   member.addHelpText(

@@ -264,6 +264,11 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     help: '`kvorum member list` shows it.',
   },
   MEMBERSHIP_CHANGE_IN_PROGRESS: { means: 'Another membership change is in progress.', help: 'Try again.' },
+  MEMBER_UNAVAILABLE: {
+    means:
+      'A removal or a leadership transfer depends on a member that is down or lags. Nothing was changed.',
+    help: '`kvorum status` shows which members respond.',
+  },
   LEARNER_NOT_READY: {
     means: 'The learner has not caught up, so it cannot become a voter yet.',
     help: 'Try again in a while.',

@@ -108,8 +108,17 @@ export class AdminClient implements AsyncDisposable {
     return this.followMembers(this.cluster.callByName('memberPromote', [checkedId(id)], options));
   }
 
-  memberRemove(id: number, options: ChannelOptions = {}): Promise<MembersResponse> {
-    return this.followMembers(this.cluster.callByName('memberRemove', [checkedId(id)], options));
+  /**
+   * Removes a member. With `force`, it does so even if that stops the cluster until other voters return.
+   * @throws KvError MEMBER_UNAVAILABLE if the remaining voters would have no working majority
+   */
+  memberRemove(
+    id: number,
+    options: ChannelOptions & { readonly force?: boolean | undefined } = {},
+  ): Promise<MembersResponse> {
+    checkedId(id);
+    const member = options.force === true ? ({ id, force: true } as const) : id;
+    return this.followMembers(this.cluster.callByName('memberRemove', [member], options));
   }
 
   /** Changes a member's advertised addresses. An omitted address stays unchanged. */

@@ -12,8 +12,8 @@ import { TcpChannel } from '../../client/cluster/tcp_channel.ts';
 import { withSessions } from '../../client/retries/session_channel.ts';
 import type { Channel } from '../../client/types/channel.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { weighty } from '../../foundation/observability/logger.ts';
 import { realPorts, unrefPorts } from '../../foundation/real_ports.ts';
-import { emitWarning } from '../../foundation/warnings.ts';
 import { EmbeddedChannel } from '../embedded_channel.ts';
 import { backupOf, OPEN_STALL_MS } from '../embedded_node.ts';
 import type { AnyStore, OpenSettings } from '../open_options.ts';
@@ -48,9 +48,7 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
   });
   if (backup !== undefined && participant.owner === undefined) {
     const warning = `another process owns ${path}, so this \`backup\` starts only after a takeover: until then there is a backup only if the owner has one`;
-    // The default logger drops warnings.
-    if (settings.options.logger) logger.warn(warning);
-    else emitWarning(warning, 'KVORUM_BACKUP_OF_GUEST');
+    logger.warn(warning, weighty('KVORUM_BACKUP_OF_GUEST'));
   }
   if (guest !== undefined) {
     const promote = async (owner: Owner): Promise<void> => {

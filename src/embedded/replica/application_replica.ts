@@ -10,10 +10,9 @@ import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { SeenRevisions } from '../../client/types/seen_revisions.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { elapsedMs } from '../../foundation/moment.ts';
-import { processWarnings } from '../../foundation/observability/logger.ts';
+import { weighty } from '../../foundation/observability/logger.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
 import { type MaybePromise, ownedRecord } from '../../foundation/record.ts';
-import { emitWarning } from '../../foundation/warnings.ts';
 import { checkedRevision } from '../../node/calls/reads/key_reads.ts';
 import { RangeReads } from '../../node/calls/reads/range_reads.ts';
 import { asStorageError } from '../../node/stop_reason.ts';
@@ -264,8 +263,7 @@ export class ApplicationReplica {
     if (!isDue || silence.isReported || watches.count === 0) return;
     silence.isReported = true;
     const message = `the replica's watches get no changes until it follows the cluster again${inParentheses(error)}`;
-    if (logger === processWarnings) emitWarning(message, 'KVORUM_SILENT_WATCH');
-    else logger.warn(message, { error });
+    logger.warn(message, weighty('KVORUM_SILENT_WATCH', { error }));
   }
 
   /** Returns why the copy cannot follow the cluster, if that is known. */

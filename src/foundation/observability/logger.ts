@@ -20,9 +20,32 @@ const noop = (): void => undefined;
 
 export const silentLogger: Logger = { debug: noop, info: noop, warn: noop, error: noop };
 
-/** The default logger of `open` and `startServer`: it reports only errors, as process warnings. */
+/** The codes of the warnings that a program must get even if it has set no logger. */
+type WeightyCode =
+  | 'KVORUM_BACKUP'
+  | 'KVORUM_BACKUP_OF_GUEST'
+  | 'KVORUM_DATA_AT_RISK'
+  | 'KVORUM_INSECURE'
+  | 'KVORUM_MEMBER_CUT_OFF'
+  | 'KVORUM_ROCKSDB_FALLBACK'
+  | 'KVORUM_SILENT_WATCH'
+  | 'KVORUM_SPLIT_CLUSTER';
+
+/**
+ * Marks the fields of a `warn` line, so that the default logger emits it as a process warning.
+ * REQUIRES: the caller limits how often it logs the line.
+ */
+export const weighty = (warning: WeightyCode, fields?: LogFields): LogFields => ({ ...fields, warning });
+
+/** The default logger of `open` and `startServer`. Errors and `weighty` warnings become process warnings. */
 export const processWarnings: Logger = {
   ...silentLogger,
+  warn(message, { warning, error, correctWith } = {}) {
+    if (typeof warning !== 'string') return;
+    const cause = isError(error) && !message.includes(error.message) ? error.message : undefined;
+    const parts = [message, cause, correctWith];
+    emitWarning(parts.filter((part) => typeof part === 'string').join(': '), warning);
+  },
   error(message, facts) {
     const error = facts?.['error'];
     emitWarning(isError(error) ? `${message}: ${error.message}` : message);

@@ -421,6 +421,12 @@ const membership = {
     false,
     'If `true`, a new cluster bootstraps with only a majority of its initial members. Unset it afterwards: members that lost their disks would bootstrap again.',
   ),
+  bootstrapWaitMs: number(
+    0,
+    MINUTE,
+    250,
+    'Time that a new single node waits for a dial from a former peer, which shows that it has lost its directory. Raise it if peers take longer to reach its address.',
+  ),
   replaceAfterMs: restricted(
     number(
       0,

@@ -10,6 +10,7 @@
  * - Manually raised alarms are never changed.
  */
 
+import { weighty } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { Alarm, AlarmCommand } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -84,7 +85,10 @@ export class MaintenanceDuties {
       const { revision, differing, members } = await compare();
       const silent = members.filter(({ hash }) => hash === undefined).map(({ id }) => id);
       if (differing.length > 0)
-        warn('data inconsistency: key hashes differ between nodes', { revision, nodes: differing.join() });
+        warn(
+          'data inconsistency: key hashes differ between nodes',
+          weighty('KVORUM_DATA_AT_RISK', { revision, nodes: differing.join() }),
+        );
       if (silent.length > 0)
         warn('corruption check incomplete: some nodes returned no hash', { revision, nodes: silent.join() });
     } catch (error) {

@@ -21,7 +21,7 @@
 import * as z from 'zod';
 import { KvError, messageOf, refusalError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
-import { BoundedWarnings } from '../../foundation/observability/logger.ts';
+import { BoundedWarnings, weighty } from '../../foundation/observability/logger.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
@@ -249,7 +249,7 @@ export class FeatureGate {
     // Query the peer again next time: it may be upgraded at any moment.
     this.#queriedPeers.delete(peer);
     if (transport.refuse(peer, { code: 'UNSUPPORTED_VERSION', message }))
-      logger.warn(`rejected node ${peer}: ${message}`, { peer, release });
+      logger.warn(`rejected node ${peer}: ${message}`, weighty('KVORUM_MEMBER_CUT_OFF', { peer, release }));
   }
 
   async #activeLevel(): Promise<number> {

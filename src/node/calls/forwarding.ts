@@ -98,6 +98,8 @@ const memberAddedSchema = lazy(() =>
 );
 const idSchema = lazy(() => z.object({ id: z.number().int().min(0) }));
 const idWithIdentitySchema = lazy(() => z.object({ id: uintSchema(), identity: identitySchema() }));
+/** Releases before 0.7.0 neither send nor read `force`. */
+const memberRemoveSchema = lazy(() => idWithIdentitySchema().extend({ force: z.boolean().optional() }));
 const memberUpdateSchema = lazy(() =>
   z.object({
     id: uintSchema(),
@@ -255,12 +257,13 @@ export class Forwarding {
 
   async memberRemove(
     id: NodeId,
+    force: boolean,
     deadlineMs: number,
     identity: Identity | undefined,
   ): Promise<MembersResponse> {
     return parsePeerJson(
       membersSchema(),
-      await this.#toLeader(PEER_MEMBER_REMOVE, encodeJson({ id, identity }), deadlineMs),
+      await this.#toLeader(PEER_MEMBER_REMOVE, encodeJson({ id, force, identity }), deadlineMs),
     );
   }
 
@@ -365,8 +368,8 @@ export async function answerPeer(
       return encodeJson(await target.memberPromote(id, { timeoutMs, identity }));
     }
     case PEER_MEMBER_REMOVE: {
-      const { id, identity } = parsePeerJson(idWithIdentitySchema(), body);
-      return encodeJson(await target.memberRemove(id, { timeoutMs, identity }));
+      const { id, force, identity } = parsePeerJson(memberRemoveSchema(), body);
+      return encodeJson(await target.memberRemove(force ? { id, force } : id, { timeoutMs, identity }));
     }
     case PEER_MEMBER_UPDATE: {
       const { id, identity, ...addresses } = parsePeerJson(memberUpdateSchema(), body);

@@ -280,8 +280,8 @@ export class KvService implements LocalService {
     return this.#members.update(id, peerAddress, options);
   }
 
-  memberRemove(id: number, options?: CallOptions): Promise<MembersResponse> {
-    return this.#members.remove(id, options);
+  memberRemove(...call: Parameters<MembershipCalls['remove']>): Promise<MembersResponse> {
+    return this.#members.remove(...call);
   }
 
   moveLeader(to: number, options?: CallOptions): Promise<number> {

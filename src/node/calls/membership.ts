@@ -2,7 +2,7 @@
  * Membership changes and leadership transfer.
  *
  * The Raft core runs joint consensus (raft/leader.ts). This module waits until a change is applied and
- * reports the outcome.
+ * reports the outcome. It refuses a change of voters that leaves no working majority (working_voters.ts).
  * `Membership` requires that this node is leader. `MembershipCalls` forwards the calls of other nodes to it.
  */
 
@@ -17,11 +17,11 @@ import {
 } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { isAddress } from '../../foundation/settings/config.ts';
-import type { ConfigurationChange, Member, NodeId, ProposeResult } from '../../raft/types.ts';
+import type { ConfigurationChange, Member, NodeId, ProposeResult, RaftStatus } from '../../raft/types.ts';
 import type { AdministrationCall } from '../../service/calls.ts';
 import type { Identity } from '../../service/identity.ts';
 import { withMemberHints } from '../../service/member_hints.ts';
-import type { CallOptions, MemberAddresses } from '../../service/service.ts';
+import type { CallOptions, ForcedRemoval, MemberAddresses } from '../../service/service.ts';
 import type {
   MemberAddRequest,
   MemberAddResponse,
@@ -33,6 +33,7 @@ import type { Replicator } from '../replication/replicator.ts';
 import { type AuthGate, resolveAdminIdentity } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
+import { awaitMajorities, describeShortfall } from './working_voters.ts';
 
 /** Longer than an election timeout, within which Raft completes or aborts a transfer. */
 const TRANSFER_ATTEMPT_MS = 2_000;
@@ -159,8 +160,8 @@ export class Membership {
     return this.members();
   }
 
-  async remove(id: NodeId, deadlineMs: number): Promise<MembersResponse> {
-    await this.#change({ type: 'remove', id }, deadlineMs);
+  async remove(id: NodeId, deadlineMs: number, force: boolean): Promise<MembersResponse> {
+    await this.#change({ type: 'remove', id }, deadlineMs, force);
     return this.members();
   }
 
@@ -184,6 +185,7 @@ export class Membership {
     const { raft, waiters, clock } = this.#replicator;
     const target = to === 0 ? this.#bestSuccessor() : to;
     if (target === raft.id) return raft.id;
+    if (to !== 0) await this.#checkSuccessor(to, deadlineMs);
     const moved = (): boolean => raft.leader !== raft.id && raft.leader !== 0;
     const timeoutError = new KvError('TIMEOUT', `leadership transfer to node ${target} timed out`, {
       maybeApplied: true,
@@ -210,6 +212,17 @@ export class Membership {
     return raft.leader;
   }
 
+  /** The leader accepts no writes during a transfer, so one to a member that is down would be an outage. */
+  async #checkSuccessor(id: NodeId, deadlineMs: number): Promise<void> {
+    if (!this.#replicator.raft.status().configuration.voters.includes(id)) return;
+    const shortfall = await awaitMajorities(this.#replicator, [[id]], 0, deadlineMs);
+    if (shortfall === undefined) return;
+    throw new KvError(
+      'MEMBER_UNAVAILABLE',
+      `cannot transfer leadership: ${describeShortfall(shortfall)}; start it, or choose another voter`,
+    );
+  }
+
   #bestSuccessor(): NodeId {
     const { raft } = this.#replicator;
     const { configuration, progress } = raft.status();
@@ -222,9 +235,12 @@ export class Membership {
   }
 
   /** Proposes a change and waits until it has been applied here and the configuration is no longer joint. */
-  async #change(change: ConfigurationChange, deadlineMs: number): Promise<void> {
+  async #change(change: ConfigurationChange, deadlineMs: number, force = false): Promise<void> {
     const { raft, applier, waiters } = this.#replicator;
-    let result = raft.proposeConfiguration(change);
+    const changesVoters = change.type === 'promote' || change.type === 'remove';
+    const propose = async (): Promise<ProposeResult> =>
+      changesVoters && !force ? this.#proposeIfSafe(change, deadlineMs) : raft.proposeConfiguration(change);
+    let result = await propose();
     while (!result.ok && result.reason === 'changeInProgress') {
       // Another change, or the first entry of a new leader, has to be applied first.
       const refusal = changeRefusal(result);
@@ -234,10 +250,35 @@ export class Membership {
         deadlineMs,
         () => refusal,
       );
-      result = raft.proposeConfiguration(change);
+      result = await propose();
     }
     if (!result.ok) throw changeRefusal(result);
     await this.#awaitApplied(change, result.index, deadlineMs);
+  }
+
+  /**
+   * Proposes a change of voters once a majority of the old and of the new voters has shown that it works.
+   * @throws KvError MEMBER_UNAVAILABLE, LEARNER_NOT_READY, NOT_LEADER
+   */
+  async #proposeIfSafe(change: VoterChange, deadlineMs: number): Promise<ProposeResult> {
+    const { raft } = this.#replicator;
+    for (;;) {
+      const status = raft.status();
+      const { voters } = status.configuration;
+      const next = votersAfter(change, status);
+      if (next === undefined) return raft.proposeConfiguration(change);
+      const shortfall = await awaitMajorities(this.#replicator, [next, voters], status.lastIndex, deadlineMs);
+      // The answer does not hold if another change has come first.
+      if (raft.status().configuration.voters.join() !== voters.join()) continue;
+      if (shortfall === undefined) return raft.proposeConfiguration(change);
+      const problem = `the voters ${shortfall.voters.join(', ')} would have no working majority, because ${describeShortfall(shortfall)}`;
+      if (change.type === 'promote')
+        throw new KvError('LEARNER_NOT_READY', `cannot promote node ${change.id}: ${problem}; try again`);
+      throw new KvError(
+        'MEMBER_UNAVAILABLE',
+        `cannot remove node ${change.id}: ${problem}. Bring back or remove what is down first, or use --force, which stops the cluster until a majority works`,
+      );
+    }
   }
 
   async #awaitApplied(change: ConfigurationChange, index: number, deadlineMs: number): Promise<void> {
@@ -255,6 +296,19 @@ export class Membership {
       throw new KvError('UNAVAILABLE', 'the leader changed and the membership change was lost');
     }
   }
+}
+
+type VoterChange = Extract<ConfigurationChange, { type: 'promote' | 'remove' }>;
+
+/** Returns undefined if the change keeps the voters, or if Raft is sure to reject it. */
+function votersAfter(
+  { type, id }: VoterChange,
+  { configuration: { voters, learners }, progress }: RaftStatus,
+): NodeId[] | undefined {
+  if (type === 'remove')
+    return voters.includes(id) && voters.length > 1 ? voters.filter((one) => one !== id) : undefined;
+  const isReplicating = progress.some((peer) => peer.id === id && peer.state === 'replicate');
+  return learners.includes(id) && isReplicating ? [...voters, id] : undefined;
 }
 
 function checkClientAddress(address: string): void {
@@ -441,13 +495,14 @@ export class MembershipCalls {
     return response;
   }
 
-  remove(id: number, options: CallOptions | undefined): Promise<MembersResponse> {
+  remove(member: number | ForcedRemoval, options?: CallOptions): Promise<MembersResponse> {
     const { forwarding, membership } = this.#options;
+    const { id, force } = typeof member === 'number' ? { id: member, force: false } : member;
     return this.#change(
       'memberRemove',
       options,
-      (deadlineMs, identity) => forwarding.memberRemove(id, deadlineMs, identity),
-      (deadlineMs) => membership.remove(id, deadlineMs),
+      (deadlineMs, identity) => forwarding.memberRemove(id, force, deadlineMs, identity),
+      (deadlineMs) => membership.remove(id, deadlineMs, force),
     );
   }
 

@@ -10,7 +10,8 @@ import * as z from 'zod';
 import type { ForeignDial } from '../../../transports/transport.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
-import type { Clock } from '../../foundation/ports.ts';
+import type { Clock, Timers } from '../../foundation/ports.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import { isSoleVoter, isVoter } from '../../raft/configuration.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { lineageSchema } from '../../wire/lineage_schema.ts';
@@ -23,6 +24,9 @@ import { askPeer } from '../peers/status_queries.ts';
 import type { Applier } from '../replication/applier.ts';
 
 const TIMEOUT_MS = 1_000;
+/** Members dial a missing peer this often, so that they reach it within `membership.bootstrapWaitMs`. */
+export const VACANT_RETRY_MS = 100;
+const WAIT_STEP_MS = 25;
 /** An older store is not stopped by a dial: a misconfigured stranger must not end a store in use. */
 const NEW_STORE_MS = 24 * 3_600_000;
 
@@ -53,6 +57,7 @@ export class ForkCheck {
   /** For each peer without a fork, this node's applied term and leader at the last comparison. */
   readonly #compared = new Map<NodeId, string>();
   #lastForeignDial = '';
+  #isBootstrapping = false;
 
   constructor(options: ForkCheckOptions) {
     this.#options = options;
@@ -81,10 +86,28 @@ export class ForkCheck {
     return encodeJson({ lineage: this.#claim() });
   }
 
+  /**
+   * Gives former peers time to dial a new single node, which cannot tell a first start from an emptied
+   * directory. It counts steps, not time, so that a pause of the process hides no dial.
+   */
+  async awaitFormerPeers(waitMs: number, timers: Timers): Promise<void> {
+    this.#isBootstrapping = true;
+    for (let leftMs = waitMs; leftMs > 0 && this.#isBootstrapping; leftMs -= WAIT_STEP_MS)
+      await sleep({ timers }, Math.min(leftMs, WAIT_STEP_MS));
+    this.#isBootstrapping = false;
+  }
+
   /** Stops a new or rolled-back store if a peer expects a member that it does not know at this address. */
   onForeignDial({ isOwnCluster, clusterId, from, to, remote }: ForeignDial): void {
     const { record, raft, clock, stop } = this.#options;
     const { lastId } = raft.status().configuration;
+    if (this.#isBootstrapping && !isOwnCluster) {
+      this.#isBootstrapping = false;
+      return stop(
+        `this directory is new, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory`,
+        `${replacement(to)}. To start a new store instead, stop the other cluster or choose another --peer-listen, and empty the directory`,
+      );
+    }
     // A member dials again and again, so one stray hello is no evidence.
     const previous = this.#lastForeignDial;
     this.#lastForeignDial = `${clusterId} ${to}`;

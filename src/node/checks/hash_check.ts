@@ -13,7 +13,7 @@
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
-import type { BoundedWarnings, Logger } from '../../foundation/observability/logger.ts';
+import { type BoundedWarnings, type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { NEW_STORE_REVISION } from '../../kv/imports.ts';
 import type { Alarm } from '../../kv/model/command.ts';
@@ -144,10 +144,13 @@ export class HashCheck {
       return false;
     }
     const differing = peers.filter((_, i) => hashes[i] !== undefined && hashes[i] !== own);
-    warnings.warn('data inconsistency: key hashes differ between nodes', {
-      revision,
-      nodes: differing.join(),
-    });
+    warnings.warn(
+      'data inconsistency: key hashes differ between nodes',
+      weighty('KVORUM_DATA_AT_RISK', {
+        revision,
+        nodes: differing.join(),
+      }),
+    );
     // All voters have responded and none can be called right, so writes stop until an operator decides.
     if (majority === undefined && !hashes.includes(undefined) && !stateMachine.alarms.has('corrupt'))
       await raiseAlarm({ type: 'corrupt', member: raft.id, byNode: true });

@@ -19,7 +19,7 @@
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
+import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { Random, TimerHandle, Timers } from '../../foundation/ports.ts';
 import { isVoter } from '../../raft/configuration.ts';
 import type { Configuration, NodeId, RaftCore } from '../../raft/types.ts';
@@ -126,12 +126,18 @@ export class StartCheck {
    * @throws KvError MEMBER_STATE_LOST if an earlier start detected state loss; NO_SPACE, STORAGE_FAILED
    */
   async begin(): Promise<void> {
-    const { record, timers } = this.#options;
-    if (record.lost !== '') throw new KvError('MEMBER_STATE_LOST', record.lost);
+    const { timers } = this.#options;
+    this.throwIfLost();
     this.#passed = this.#othersNeeded() === 0;
     if (this.#passed) return;
     await this.#beginEpoch();
     this.#timer = timers.every(ROUND_MS, () => this.#round());
+  }
+
+  /** @throws KvError MEMBER_STATE_LOST */
+  throwIfLost(): void {
+    const { lost } = this.#options.record;
+    if (lost !== '') throw new KvError('MEMBER_STATE_LOST', lost);
   }
 
   /** Whether to process a peer's frame. Raft frames are dropped until the check has passed. */
@@ -325,7 +331,12 @@ export class StartCheck {
     this.#timer?.cancel();
     record
       .markUnusable(message)
-      .catch((error) => logger.warn('failed to mark the data directory as unusable', { error }))
+      .catch((error) =>
+        logger.warn(
+          'failed to mark the data directory as unusable',
+          weighty('KVORUM_DATA_AT_RISK', { error }),
+        ),
+      )
       .finally(() => {
         if (!this.#closed) onFailure(new KvError('MEMBER_STATE_LOST', message));
       });

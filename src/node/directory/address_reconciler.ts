@@ -15,7 +15,7 @@ import {
   splitPeerAddress,
 } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
+import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Member } from '../../raft/types.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
@@ -164,11 +164,14 @@ export class AddressReconciler {
       ? `run \`${command}\``
       : `no leader has contacted it: run \`${command}\` with --endpoints of another member, or restart it at the old address`;
     const { peerAddress, clientAddress } = recorded;
-    this.#options.logger.warn(`${where}; ${remedy}`, {
-      recorded: { peerAddress, clientAddress },
-      now,
-      command,
-    });
+    this.#options.logger.warn(
+      `${where}; ${remedy}`,
+      weighty('KVORUM_MEMBER_CUT_OFF', {
+        recorded: { peerAddress, clientAddress },
+        now,
+        command,
+      }),
+    );
   }
 
   #warnNoLeader({ peerAddress }: MemberAddRequest): void {

@@ -10,7 +10,7 @@
 import * as z from 'zod';
 import { messageOf } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
+import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { Entry, RaftLog } from '../../raft/types.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
@@ -141,9 +141,12 @@ export class LineageRecord {
     const { disk, path, clusterId, logger } = options;
     const stored = await readLineageFile(disk, path, clusterId);
     if (stored.problem !== undefined)
-      logger?.warn(`${path}/${LINEAGE_FILE} is unreadable and will be rewritten`, {
-        problem: stored.problem,
-      });
+      logger?.warn(
+        `${path}/${LINEAGE_FILE} is unreadable and will be rewritten`,
+        weighty('KVORUM_DATA_AT_RISK', {
+          problem: stored.problem,
+        }),
+      );
     return new LineageRecord(options, stored);
   }
 

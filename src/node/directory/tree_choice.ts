@@ -5,10 +5,9 @@
  * - A directory that has the built-in tables keeps them.
  * - The tables replace RocksDB only if its package is certain not to load, and never without a warning.
  */
-import { type Logger, processWarnings } from '../../foundation/observability/logger.ts';
+import { type Logger, processWarnings, weighty } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
-import { emitWarning } from '../../foundation/warnings.ts';
 import type { Tree } from '../../storage/tree.ts';
 
 interface ChoiceOptions {
@@ -36,8 +35,6 @@ export async function chooseTree(
     what = `${error.details['problem']}: ${action} the built-in tables, which it keeps from now on`;
   }
   const message = `storage.tree is "rocksdb", but ${what}`;
-  // The default logger drops warnings.
-  if (logger === processWarnings) emitWarning(message, 'KVORUM_ROCKSDB_FALLBACK');
-  else logger.warn(message, { path });
+  logger.warn(message, weighty('KVORUM_ROCKSDB_FALLBACK', { path }));
   return 'tables';
 }

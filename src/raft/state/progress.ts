@@ -63,6 +63,7 @@ export class Progress {
   next: number;
   /** True if the follower has responded since the last quorum check. */
   recentlyActive = true;
+  heartbeatResponses = 0;
   readonly inflight = new Inflight();
   /** True while a probe append is in flight. */
   probeSent = false;

@@ -113,8 +113,11 @@ function requestFields(operation: string, request: unknown, argument: unknown, a
     case 'auth.role':
       return textField('name', request);
     case 'memberPromote':
-    case 'memberRemove':
       return numberField('member', request);
+    case 'memberRemove':
+      return typeof request === 'number'
+        ? numberField('member', request)
+        : `${numberField('member', propertyOf(request, 'id'))},"force":true`;
     case 'moveLeader':
       return numberField('member', answer ?? request);
     case 'memberAdd':

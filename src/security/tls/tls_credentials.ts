@@ -13,7 +13,7 @@ import { createSecureContext, type SecureContext } from 'node:tls';
 import { isDeepStrictEqual } from 'node:util';
 import { DAY_MS } from '../../foundation/durations.ts';
 import { messageOf } from '../../foundation/errors.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
+import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { filesVersion, readTlsFiles, type TlsFiles, type TlsMaterial } from './tls_files.ts';
 
@@ -114,11 +114,14 @@ export class TlsCredentials {
     for (const { what, file, subject, untilMs } of this.#material.expiries) {
       if (untilMs - nowMs > WARN_DAYS * DAY_MS) return;
       this.#warnedAtMs = nowMs;
-      logger.warn(`the ${what} ${untilMs <= nowMs ? 'has expired' : 'expires soon'}`, {
-        certificate: file,
-        subject,
-        validTo: new Date(untilMs).toISOString(),
-      });
+      logger.warn(
+        `the ${what} ${untilMs <= nowMs ? 'has expired' : 'expires soon'}`,
+        weighty('KVORUM_MEMBER_CUT_OFF', {
+          certificate: file,
+          subject,
+          validTo: new Date(untilMs).toISOString(),
+        }),
+      );
     }
   }
 }

@@ -11,7 +11,7 @@ import { TlsSockets } from '../../../transports/tls_sockets.ts';
 import { isLoopback } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { requiresTls } from '../../foundation/nats/nats_connection.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
+import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { shellQuote } from '../../foundation/private_file.ts';
 import type { Config } from '../../foundation/settings/config.ts';
@@ -138,7 +138,7 @@ export function checkPeerTlsCoverage(
       { details: { setting: 'peerTls.mode' } },
     );
   if (custom !== undefined && mode === 'both')
-    logger.warn(`peerTls applies only to TCP, not to ${custom.address}`);
+    logger.warn(`peerTls applies only to TCP, not to ${custom.address}`, weighty('KVORUM_INSECURE'));
   if (mode !== 'require' || nats.servers.trim() === '') return;
   const gap =
     'peerTls applies only to TCP: this node also accepts peers through NATS, without their certificates';
@@ -176,6 +176,7 @@ export function warnOfInsecurePorts(config: Config, listen: ListenAddresses, log
   if (exposed.length === 0) return;
   logger.warn(
     `other machines can connect without TLS to ${exposed.join(', ')}: configure certificates (--cert-file, --peer-cert-file), or pass --insecure if the network is trusted`,
+    weighty('KVORUM_INSECURE'),
   );
 }
 

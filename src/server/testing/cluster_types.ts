@@ -9,7 +9,7 @@ export interface TestClusterOptions {
   readonly nodes?: number | undefined;
   /** The settings of every node. Those that need a port or a file are refused. */
   readonly config?: ConfigInput | undefined;
-  /** Receives the log messages of all nodes. By default only errors are reported, as process warnings. */
+  /** Receives the log messages of all nodes. By default, errors and weighty ones become process warnings. */
   readonly logger?: Logger | undefined;
 }
 

@@ -24,6 +24,7 @@ export function testSettings(input: ConfigInput | undefined, clientListen: strin
   const given: ConfigInput = withCurrentSections({ ...input });
   return {
     ...given,
+    membership: { bootstrapWaitMs: 0, ...given.membership },
     raft: { ...given.raft, tickMs: given.raft?.tickMs ?? TICK_MS },
     server: { ...given.server, clientListen, peerListen: 'none', insecure: 'yes' },
   };

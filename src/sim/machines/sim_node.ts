@@ -50,6 +50,8 @@ export interface SimNodeOptions {
   /** Returns the identity to use if the data directory is new. */
   readonly create: () => Promise<Identity>;
   readonly streams: StreamNetwork;
+  /** As in `NodeOptions`. */
+  readonly hasKnownAddress?: boolean;
 }
 
 export class SimNode {
@@ -133,6 +135,7 @@ export class SimNode {
         rssBytes: () => 0,
         passwords: PASSWORDS,
         create: this.#options.create,
+        hasKnownAddress: this.#options.hasKnownAddress,
         transport: (identity) => {
           this.#transport = network.transport(identity, member.peerAddress, incarnation);
           return this.#transport;

@@ -618,7 +618,7 @@ test('/health returns 503 with the reason when the node is unhealthy', async () 
   const [status503, report] = await formatEvents('/readyz');
   assert.is(status503, 503);
   const begins = '[+]startup ok\n[+]shutdown ok\n';
-  const others = '[+]disk ok\n[+]serializable_read ok\n[+]linearizable_read ok\n';
+  const others = '[+]disk ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]membership ok\n';
   assert.is(
     report,
     `${begins}[-]data_corruption failed: alarm activated: CORRUPT\n${others}readyz check failed`,

@@ -134,6 +134,7 @@ async function harm(operator: Operator, site: Site, how: 'wipe' | 'roll back'): 
   const sharing = [...intact];
   const origins = [...before.floors, ...positions.map(({ state }) => state)];
   const impostors: Machine[] = [];
+  const emptied: Machine[] = [];
   for (const machine of harmed) {
     const copy = copyOf(machine);
     const { flags } = machine;
@@ -151,6 +152,7 @@ async function harm(operator: Operator, site: Site, how: 'wipe' | 'roll back'): 
       site.begin([machine], [origin]);
       // An old store of another cluster is a cluster of its own, which clients tell by its id.
       if (copy === undefined || copy.clusterId === position.clusterId) impostors.push(machine);
+      if (copy === undefined) emptied.push(machine);
     } else {
       sharing.push(machine);
       origins.push(origin);
@@ -163,6 +165,7 @@ async function harm(operator: Operator, site: Site, how: 'wipe' | 'roll back'): 
   for (const one of positions) site.excuseResidentFor(one);
 
   await startAll(operator, harmed);
+  if (stopped.length < intact.length) expectNoStart(operator, emptied);
   const early = stopped.filter(() => random.chance(0.5));
   await startAll(operator, early);
   let answers = await site.observe();
@@ -175,6 +178,15 @@ async function harm(operator: Operator, site: Site, how: 'wipe' | 'roll back'): 
   if (hasMajority || answers.filter(({ machine }) => sharing.includes(machine)).length === 2)
     for (const impostor of impostors) await site.expectStop(impostor);
   await carryOn(operator, site, await site.askEach());
+}
+
+/** REQUIRES: a member has been running since before these machines started as new single nodes. */
+function expectNoStart({ stage }: Operator, emptied: readonly Machine[]): void {
+  for (const { name, sim } of emptied) {
+    stage.count('emptied single node beside a running member');
+    if (sim.endedBy === undefined || sim.isUp)
+      throw new Violation('members-agree', `the emptied ${name} starts although a member dials it`);
+  }
 }
 
 /** Keeps the history that most machines serve. If none is served, recovers, restores or founds again. */

@@ -6,6 +6,7 @@ import { connectAdmin } from '../../../src/client/cluster/admin.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
 import type { ByteStream, StreamListener } from '../../../src/foundation/streams/byte_stream.ts';
+import { VACANT_RETRY_MS } from '../../../src/node/checks/fork_check.ts';
 import { initialMemberIdentity, singleNodeIdentity } from '../../../src/node/directory/bootstrap.ts';
 import type { Identity } from '../../../src/node/directory/identity.ts';
 import { joinedConfiguration } from '../../../src/node/directory/joining.ts';
@@ -62,6 +63,7 @@ export class Machine {
       member: { id, peerAddress: `node-${id}:7401`, clientAddress: `node-${id}:7400` },
       network: { transport: (identity, address, process) => this.#transport(identity, address, process) },
       create: () => this.#createIdentity(),
+      hasKnownAddress: true,
     });
     stage.cleanups.push(() => this.sim.crash('process'));
   }
@@ -155,6 +157,7 @@ export class Machine {
     const transport = new StreamTransport({
       ...{ id: nodeId, clusterId, ports: process.ports, maxFrameBytes: 2_048 * KIB },
       connectors: [this.#connector(address, process)],
+      vacantRetryMs: VACANT_RETRY_MS,
       listed: new Map(members.map(({ id, peerAddress }) => [id, peerAddress])),
     });
     // The stream network itself ends the connections of a dead process.

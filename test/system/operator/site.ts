@@ -150,8 +150,8 @@ export class Site {
   /**
    * Requires that a store on its own stops while a quorum of members runs that lists its address.
    *
-   * Excluded: until a member dials it, such a store can't know of them. What it acknowledges meanwhile is a
-   * history of its own.
+   * Excluded: an old copy of a single node, or an empty one that starts while all members are down, can't
+   * know of them. What it acknowledges until a member dials it is a history of its own.
    */
   async expectStop(impostor: Machine): Promise<void> {
     await this.#stage.until(() => !impostor.isUp, PATIENCE_MS);

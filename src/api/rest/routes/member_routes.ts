@@ -5,7 +5,7 @@
 import * as z from 'zod';
 import { isPeerAddress } from '../../../foundation/address.ts';
 import { isAddress } from '../../../foundation/settings/config.ts';
-import { component, count } from '../routing/components.ts';
+import { component, count, flag } from '../routing/components.ts';
 import { wholeNumber } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
@@ -83,10 +83,12 @@ export const MEMBER_ROUTES: readonly Route[] = [
     operationId: 'removeMember',
     method: 'DELETE',
     path: MEMBER,
-    summary: 'Removes a member.',
+    summary: 'Removes a member, unless the remaining voters would have no working majority.',
     inPath: PATH_PARAMS,
+    query: { force: flag.describe('Removes the member even if that stops the cluster.') },
     answer: Members,
-    handle: ({ api, options, path }) => api.service.memberRemove(path.id, options),
+    handle: ({ api, options, path: { id }, query }) =>
+      api.service.memberRemove(query.force ? { id, force: true } : id, options),
   }),
   jsonRoute({
     operationId: 'moveLeader',

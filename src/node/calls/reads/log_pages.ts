@@ -4,6 +4,7 @@
  */
 
 import { KvError } from '../../../foundation/errors.ts';
+import { weighty } from '../../../foundation/observability/logger.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import { backupMetrics } from '../../../service/backup_progress.ts';
 import type { CallOptions } from '../../../service/service.ts';
@@ -222,10 +223,13 @@ export class ArchiveHold {
     const maxBytes = Math.min(this.#options.maxBytes, spareBytes());
     const isTooLong = sizeBytes > maxBytes;
     if (isTooLong && !this.#isTooLong)
-      warn('truncating log entries that are not archived yet: the continuous backup will have a gap', {
-        sizeBytes,
-        maxBytes,
-      });
+      warn(
+        'truncating log entries that are not archived yet: the continuous backup will have a gap',
+        weighty('KVORUM_DATA_AT_RISK', {
+          sizeBytes,
+          maxBytes,
+        }),
+      );
     this.#isTooLong = isTooLong;
     if (isTooLong) return undefined;
     return Math.min(...[...this.#readers.values()].map(({ archived }) => archived));

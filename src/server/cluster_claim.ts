@@ -1,0 +1,158 @@
+/**
+ * Checks that a data directory belongs to the cluster that `founders` or `join` names.
+ *
+ * Both options apply only to an empty directory. A node that has run alone therefore stays a cluster of its
+ * own, with its own locks and keys. It keeps serving its data, but it warns and is not ready.
+ *
+ * | the node                     | is ready                                                 |
+ * | ---------------------------- | -------------------------------------------------------- |
+ * | has peers                    | always, because the named address may have a new owner   |
+ * | has had peers, and is alone  | unless a named address answers for another cluster       |
+ * | has never had a peer         | only if the options name no node but itself              |
+ */
+import { ClusterClient } from '../client/cluster/cluster_client.ts';
+import { resolveTransport } from '../client/connect.ts';
+import { isSameAddress } from '../foundation/address.ts';
+import { backoffMs } from '../foundation/backoff.ts';
+import { type Logger, weighty } from '../foundation/observability/logger.ts';
+import type { Ports, TimerHandle } from '../foundation/ports.ts';
+import type { KvorumNode } from '../node/node.ts';
+import { hasNoPeers } from '../raft/configuration.ts';
+import type { Configuration } from '../raft/types.ts';
+import type { Founders } from './founders.ts';
+import type { JoinOptions } from './join.ts';
+
+const ASK_TIMEOUT_MS = 1_000;
+const FIRST_RETRY_MS = 1_000;
+const MAX_RETRY_MS = 60_000;
+const STANDALONE = 'this node is standalone, and its data is not replicated';
+
+interface ClusterClaimOptions {
+  readonly founders?: Founders | undefined;
+  readonly join?: string | undefined;
+  readonly joinAs?: JoinOptions['joinAs'];
+  readonly logger: Logger;
+}
+
+export class ClusterClaim {
+  readonly #node: KvorumNode;
+  readonly #options: ClusterClaimOptions;
+  readonly #ports: Ports;
+  /** The client addresses of the other nodes that the options name. */
+  #named: readonly string[];
+  /** Says which named address has answered for another cluster. */
+  #otherCluster: string | undefined;
+  #hasWarned = false;
+  readonly #clients = new Set<ClusterClient>();
+  #timer: TimerHandle | undefined;
+  #isStopped = false;
+
+  /** @param ownAddresses This node's client addresses. */
+  constructor(node: KvorumNode, options: ClusterClaimOptions, ownAddresses: readonly string[], ports: Ports) {
+    this.#node = node;
+    this.#options = options;
+    this.#ports = ports;
+    const { join, founders } = options;
+    const listed = founders === undefined || founders.members.length === 1 ? [] : founders.members;
+    const named = join === undefined ? listed.map(({ clientAddress }) => clientAddress) : [join];
+    const known = [...ownAddresses, ...this.#configuration.members.map(({ clientAddress }) => clientAddress)];
+    this.#named = named.filter((address) => !known.some((one) => isSameAddress(one, address)));
+  }
+
+  /** The reason why this node is not ready, or undefined if it is. */
+  get problem(): string | undefined {
+    if (this.#named.length === 0 || !this.#isAlone) return undefined;
+    if (this.#otherCluster === undefined && !this.#neverHadPeers) return undefined;
+    return `${STANDALONE}: ${this.#cause}`;
+  }
+
+  /** Resolves when a node that is not ready has warned. REQUIRES: this node accepts clients. */
+  async start(): Promise<void> {
+    const isJoining = this.#options.join !== undefined;
+    if (this.#named.length === 0 || !(isJoining || this.#isAlone)) return;
+    if (!this.#neverHadPeers) return void this.#askRepeatedly(0);
+    // `join` may be another name of this node.
+    if (isJoining) await this.#askRepeatedly(0);
+    else this.#warn();
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#timer?.cancel();
+    for (const client of this.#clients) client.close();
+  }
+
+  get #configuration(): Configuration {
+    return this.#node.parts.replication.raft.status().configuration;
+  }
+
+  get #isAlone(): boolean {
+    return hasNoPeers(this.#configuration, this.#node.identity.nodeId);
+  }
+
+  /** Every member takes an id. A node that has joined or was recovered may itself have the highest. */
+  get #neverHadPeers(): boolean {
+    const { nodeId, configuration: first } = this.#node.identity;
+    const wasRecovered = nodeId > 1 && this.#node.service.lineage().parent !== undefined;
+    return this.#configuration.lastId === nodeId && hasNoPeers(first, nodeId) && !wasRecovered;
+  }
+
+  get #cause(): string {
+    const rule =
+      this.#options.join === undefined
+        ? '--cluster (founders) only bootstraps new clusters'
+        : '--join requires an empty directory';
+    return this.#otherCluster === undefined ? rule : `${rule}, and ${this.#otherCluster}`;
+  }
+
+  #warn(): void {
+    const mismatch =
+      this.#otherCluster && `this node stays in cluster ${this.#node.identity.clusterId}: ${this.#cause}`;
+    const message = this.problem ?? mismatch;
+    if (message === undefined || this.#hasWarned) return;
+    this.#hasWarned = true;
+    const correctWith =
+      this.#options.join === undefined
+        ? 'start the other nodes with --join and empty directories, without --id and --cluster'
+        : 'start it with an empty directory to join, or without --join to keep this store';
+    this.#options.logger.warn(message, weighty('KVORUM_SPLIT_CLUSTER', { correctWith }));
+  }
+
+  /** Resolves after the first round, and repeats it while this node is alone. Never rejects. */
+  async #askRepeatedly(round: number): Promise<void> {
+    const { clusterId } = this.#node.identity;
+    const answers = await Promise.all(
+      this.#named.map(async (address) => ({ address, id: await this.#clusterAt(address) })),
+    );
+    if (this.#isStopped) return;
+    const others = answers.filter(({ id }) => id !== clusterId);
+    this.#named = others.map(({ address }) => address);
+    const foreign = others.find(({ id }) => id !== undefined);
+    // A node that has had peers is ready again once the other cluster is gone.
+    this.#otherCluster = foreign && `the node at ${foreign.address} belongs to cluster ${foreign.id}`;
+    this.#warn();
+    if (this.#named.length === 0 || !this.#isAlone) return;
+    const delayMs = backoffMs(FIRST_RETRY_MS, MAX_RETRY_MS, round);
+    this.#timer = this.#ports.timers.after(delayMs, () => void this.#askRepeatedly(round + 1));
+  }
+
+  /** Returns the cluster id from a node's handshake, which needs neither a leader nor a login. */
+  async #clusterAt(address: string): Promise<string | undefined> {
+    const { joinAs, logger } = this.#options;
+    const ports = this.#ports;
+    let client: ClusterClient | undefined;
+    try {
+      const route = await resolveTransport({ endpoints: [address], tls: joinAs?.tls });
+      if (this.#isStopped) return undefined;
+      client = new ClusterClient({ ...route, ports, name: 'kvorum-admin' });
+      this.#clients.add(client);
+      return (await client.firstWelcome(ports.clock.monotonicMs() + ASK_TIMEOUT_MS)).clusterId;
+    } catch (error) {
+      logger.debug('cannot ask a node for its cluster', { address, error });
+      return undefined;
+    } finally {
+      client?.close();
+      if (client !== undefined) this.#clients.delete(client);
+    }
+  }
+}
