@@ -55,7 +55,9 @@ export class ClusterClaim {
     const { join, founders } = options;
     const listed = founders === undefined || founders.members.length === 1 ? [] : founders.members;
     const named = join === undefined ? listed.map(({ clientAddress }) => clientAddress) : [join];
-    const known = [...ownAddresses, ...this.#configuration.members.map(({ clientAddress }) => clientAddress)];
+    // This node's own record may be out of date.
+    const peers = this.#configuration.members.filter(({ id }) => id !== node.identity.nodeId);
+    const known = [...ownAddresses, ...peers.map(({ clientAddress }) => clientAddress)];
     this.#named = named.filter((address) => !known.some((one) => isSameAddress(one, address)));
   }
 

@@ -123,7 +123,7 @@ export class PeerEventLogger {
   }
 }
 
-/** A member that is rejected at a peer's address cannot replicate there. Anyone can cause other rejections. */
+/** A member cannot replicate to an address that rejects it. Anyone can cause the other rejections. */
 function rejectionFields(event: PeerEvent): LogFields {
   if (event.type !== 'connectFailed' || event.error.code === 'REMOVED') return { ...event };
   const isSplit = event.error.code === 'CLUSTER_MISMATCH';

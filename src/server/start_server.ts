@@ -444,7 +444,8 @@ function ownAddressesOf(
   natsName: string | undefined,
 ): MemberAddRequest {
   const { addresses } = base;
-  const listed = founders?.members.find(({ id }) => id === nodeId);
+  // A node that has run alone has the id 1, which the list may give to another machine.
+  const listed = founders?.members.find(({ id }) => id === nodeId && id === (founders.id ?? id));
   return {
     peerAddress: addresses.peerAdvertise ?? listed?.peerAddress ?? ownPeerAddresses(base, natsName),
     clientAddress: addresses.clientAdvertise ?? listed?.clientAddress ?? addresses.clientListen,

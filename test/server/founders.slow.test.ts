@@ -90,6 +90,13 @@ test('a node that ran alone warns and is not ready when given founders or join, 
   assert.equal(warnings, []);
 });
 
+test("a node that ran alone does not take the addresses of the list's first member", async () => {
+  const [first, one] = await twoMachines();
+  await one.restart();
+  const { service } = await one.restart({ founders: { members: [first.member, one.member] } });
+  assert.equal(service.knownMembers(), [{ ...one.member, id: 1 }]);
+});
+
 test('a single node is ready and silent when founders or join name only itself', async () => {
   const [one] = await twoMachines();
   const { clientAddress } = one.member;
