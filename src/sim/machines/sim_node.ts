@@ -53,6 +53,8 @@ export interface SimNodeOptions {
   readonly create: () => Promise<Identity>;
   readonly streams: StreamNetwork;
   readonly slowReads?: SlowReads | undefined;
+  /** As in `NodeOptions`. */
+  readonly hasKnownAddress?: boolean;
 }
 
 export class SimNode {
@@ -137,6 +139,7 @@ export class SimNode {
         passwords: PASSWORDS,
         ReclaimService,
         create: this.#options.create,
+        hasKnownAddress: this.#options.hasKnownAddress,
         transport: (identity) => {
           this.#transport = network.transport(identity, member.peerAddress, incarnation);
           return this.#transport;
