@@ -49,6 +49,7 @@ import { PeerRpc } from './peers/peer_rpc.ts';
 import { dispatchStatusQuery } from './peers/status_queries.ts';
 import { QueueService } from './queues/queue_service.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
+import { askForCopies } from './replication/other_copies.ts';
 import { Replicator } from './replication/replicator.ts';
 import { asStorageError, STOPPING } from './stop_reason.ts';
 
@@ -143,6 +144,8 @@ export class KvorumNode {
       minRepairIndex: () => this.#repair.minIndex,
       snapshotInstalled: () => this.#repair.onInstalled(),
       treeBytesOf: (peer) => this.#repair.treeBytesOf(peer),
+      isRepairing: () => this.#repair.active || this.#repair.blocked !== undefined,
+      askForCopies: (configuration, index) => askForCopies(this.#rpc, configuration, raft.id, index),
     });
     this.#replicator = replicator;
     const { raft, transport, deadline } = replicator;

@@ -3,30 +3,42 @@
  *
  *     snapshot_needed_bytes     the disk space that the snapshot needs; absent unless the node lacks it
  *     snapshot_missing_bytes    how much of that the node cannot free by itself
+ *     snapshot_lacking_copies   how many more voters must have the node's data before it may delete its own;
+ *                               absent unless that would make the space
  */
 import type { NodeStatus } from '../wire/messages/messages.ts';
 
 export interface SnapshotShortage {
   readonly neededBytes: number;
   readonly missingBytes: number;
+  readonly lackingCopies?: number | undefined;
 }
 
 const mib = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)} MiB`;
 
-export const describeShortage = ({ neededBytes, missingBytes }: SnapshotShortage): string =>
-  `no disk space for a snapshot: it needs ${mib(neededBytes)}; free ${mib(missingBytes)} more, and the node catches up by itself`;
+export function describeShortage({ neededBytes, missingBytes, lackingCopies }: SnapshotShortage): string {
+  const voters = lackingCopies === 1 ? '1 more voter confirms' : `${lackingCopies} more voters confirm`;
+  const remedy =
+    lackingCopies === undefined
+      ? 'free'
+      : `the node keeps its data until ${voters} an intact copy: restore the other voters or free`;
+  return `no disk space for a snapshot: it needs ${mib(neededBytes)}; ${remedy} ${mib(missingBytes)} more, and the node catches up by itself`;
+}
 
-export const shortageMetrics = (shortage: SnapshotShortage | undefined): Record<string, number> =>
-  shortage === undefined
-    ? {}
-    : { snapshot_needed_bytes: shortage.neededBytes, snapshot_missing_bytes: shortage.missingBytes };
+export function shortageMetrics(shortage: SnapshotShortage | undefined): Record<string, number> {
+  if (shortage === undefined) return {};
+  const { neededBytes, missingBytes, lackingCopies } = shortage;
+  const metrics = { snapshot_needed_bytes: neededBytes, snapshot_missing_bytes: missingBytes };
+  return lackingCopies === undefined ? metrics : { ...metrics, snapshot_lacking_copies: lackingCopies };
+}
 
 /** Returns a warning with its remedy for each node that lacks the space. */
 export function snapshotNotes(nodes: readonly NodeStatus[]): string[] {
   return nodes.flatMap(({ id, metrics }) => {
     const { snapshot_needed_bytes: neededBytes, snapshot_missing_bytes: missingBytes = 0 } = metrics;
+    const lackingCopies = metrics['snapshot_lacking_copies'];
     return neededBytes === undefined
       ? []
-      : `node ${id} has ${describeShortage({ neededBytes, missingBytes })}`;
+      : `node ${id} has ${describeShortage({ neededBytes, missingBytes, lackingCopies })}`;
   });
 }

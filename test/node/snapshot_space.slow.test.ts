@@ -3,10 +3,7 @@
 import { randomBytes } from 'node:crypto';
 import { buffer } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
-import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
-import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { tablePath } from '../../src/storage/tables/format/format.ts';
 import { codeOrMessageOf } from '../support/outcomes.ts';
@@ -14,73 +11,24 @@ import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
 import { blockFor, testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { sleep, until } from '../support/waiting.ts';
-import { ClusterLab, health, type LabNode, putWithRetry, WAIT_MS } from './cluster_lab.ts';
+import { health, type LabNode, putWithRetry, WAIT_MS } from './cluster_lab.ts';
+import {
+  assertCatchesUp,
+  cutLog,
+  damageTable,
+  flush,
+  KIB,
+  MIB,
+  metricsOf,
+  partsOf,
+  SPEEDUP,
+  stallTransfers,
+  startWith,
+  stopLabs,
+  VALUE_BYTES,
+} from './snapshot_lab.ts';
 
 useVirtualTime();
-
-const KIB = 1024;
-const MIB = 1024 * KIB;
-const VALUE_BYTES = 64 * KIB;
-const SPEEDUP = 10;
-const labs: ClusterLab[] = [];
-
-const partsOf = ({ node }: LabNode) => node.parts.replication;
-const metricsOf = ({ node }: LabNode) => node.service.status().metrics;
-
-async function flush(node: LabNode): Promise<void> {
-  const { engine, applier } = partsOf(node);
-  await engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
-}
-
-async function cutLog(node: LabNode): Promise<void> {
-  const { log, applier } = partsOf(node);
-  await until(() => applier.appliedIndex === log.lastIndex(), 'the entries to be applied');
-  const { appliedIndex } = applier;
-  await flush(node);
-  await log.roll();
-  await log.cut(appliedIndex);
-}
-
-interface Setup {
-  readonly count?: number;
-  readonly storage?: ConfigInput['storage'];
-  readonly value?: () => Uint8Array;
-  readonly cutsLogs?: boolean;
-}
-
-async function startWith(dataBytes: number, setup: Setup = {}) {
-  const { count = 3, value = () => randomBytes(VALUE_BYTES), cutsLogs = true } = setup;
-  const storage = { tableSizeBytes: MIB, ...setup.storage };
-  const lab = await ClusterLab.start(count, { storage }, new Map(), SPEEDUP);
-  labs.push(lab);
-  const logged: string[] = [];
-  lab.logger = { ...silentLogger, error: (message) => void logged.push(message) };
-  const leader = await lab.leader();
-  for (let i = 0; i < dataBytes / VALUE_BYTES; i++) await leader.store.put(`k/${i}`, value());
-  await sleep(100);
-  for (const node of lab.nodes.values()) await (cutsLogs ? cutLog(node) : flush(node));
-  const [id = 0, other = 0] = [...lab.nodes.keys()].filter((one) => one !== leader.id);
-  const limitDisks = (bytes: number): void => {
-    for (const disk of lab.disks.values()) disk.capacityBytes = bytes;
-  };
-  /** Stops nodes, which then need a snapshot from the leader, but not from the others. */
-  const leaveBehind = async (...ids: number[]): Promise<void> => {
-    for (const one of ids) await lab.stopNode(one);
-    for (const value of ['1', '2']) await leader.store.put('missed', value);
-    await cutLog(leader);
-  };
-  return { lab, leader, id, other, disk: lab.disks.get(id)!, logged, limitDisks, leaveBehind };
-}
-
-async function assertCatchesUp(lab: ClusterLab, node: LabNode): Promise<void> {
-  const leader = await lab.leader();
-  const { applier, pendingInstall } = partsOf(node);
-  const isLevel = (): boolean => applier.appliedIndex >= partsOf(leader).raft.lastIndex && !pendingInstall();
-  await until(isLevel, 'the node to catch up', WAIT_MS);
-  const { revision, compactRevision } = leader.node.service.status();
-  const request = { revision, compactRevision };
-  assert.equal(await node.node.service.hash(request), await leader.node.service.hash(request));
-}
 
 /** Counts the bytes that a leader sends as snapshot chunks. */
 function countSent(leader: LabNode): { bytes: number } {
@@ -93,22 +41,6 @@ function countSent(leader: LabNode): { bytes: number } {
     return chunk;
   };
   return sent;
-}
-
-/** Lets a leader send only the start of its snapshots. Returns a function that ends this. */
-function stallTransfers(leader: LabNode): () => void {
-  const { snapshots } = partsOf(leader);
-  const read = snapshots.read.bind(snapshots);
-  snapshots.read = (index, offset, maxBytes) => read(index, offset, offset > MIB ? 0 : maxBytes);
-  return () => {
-    snapshots.read = read;
-  };
-}
-
-async function damageTable(disk: MemoryDisk, id: number): Promise<void> {
-  const path = `node-${id}/tree/tables`;
-  const file = `${path}/${(await disk.list(path))[0]}`;
-  disk.cutShort(file, (await disk.readFile(file)).length - 1);
 }
 
 test('two followers catch up with one transfer each on disks of twice the data', async () => {
@@ -372,14 +304,21 @@ for (const need of ['lags', 'has a damaged tree']) {
       assert.ok(hardState.term >= log.hardState.term, `term at ${at}`);
       if (hardState.term === log.hardState.term) assert.is(hardState.vote, log.hardState.vote);
       assert.ok(partsOf(node).log.lastIndex() >= Math.max(match, log.lastIndex()), `entries at ${at}`);
+      if (need !== 'lags') {
+        // With one other copy left, a node that still has its damaged tables keeps them, and needs space.
+        const keepsTables = (): boolean => 'snapshot_lacking_copies' in metricsOf(node);
+        await until(() => keepsTables() || health(node) === 'ok', `the decision at ${at}`, WAIT_MS);
+        if (keepsTables()) {
+          assert.ok((await copy.list(`node-${id}/tree.damaged-1/tables`)).length > 0, `tables at ${at}`);
+          copy.makeSpace();
+        }
+      }
       await assertCatchesUp(lab, node);
       await lab.stop();
     }
   });
 }
 
-test.after.each(async () => {
-  for (const lab of labs.splice(0)) await lab.stop();
-});
+test.after.each(stopLabs);
 
 test.run();

@@ -7,6 +7,7 @@
  * - A majority of voters is responsive and caught up. Anything less suggests a partition, which a membership
  *   change would make worse.
  * - The learner is responsive, caught up and healthy, and has a minimum uptime.
+ * - A majority of the new voters reports intact data, because the removed member's copy is given up.
  * - The leader has led for `newLeaderWaitMs` and observed the whole outage in its own term.
  * - No other membership change is in progress.
  *
@@ -30,6 +31,8 @@ const UNRESPONSIVE_AFTER_MS = 3_000;
 const MIN_SPARE_UPTIME_MS = 10_000;
 const RETRY_MS = 10_000;
 const WARN_INTERVAL_MS = 60_000;
+/** The health of a node whose tree is damaged, or emptied for a snapshot. */
+const WITHOUT_INTACT_DATA = ['CORRUPT', 'UNAVAILABLE'];
 
 /** The outcome of an automatic member replacement. */
 export interface MemberReplaced {
@@ -101,7 +104,10 @@ export class MemberReplacement {
     const [spareId] = this.#spares(status);
     const spare = status.configuration.members.find(({ id }) => id === spareId);
     const problem =
-      this.#quorumProblem(status) ?? (spare === undefined ? 'no learner has caught up with the leader' : '');
+      this.#quorumProblem(status) ??
+      (spare === undefined
+        ? 'no learner has caught up with the leader'
+        : this.#dataProblem(status, dead, spare));
     this.#warnBlocked(dead, problem);
     if (spare === undefined || problem !== '') return;
     this.#lastAttemptMs = nowMs;
@@ -151,6 +157,19 @@ export class MemberReplacement {
     });
     if (healthy.length > voters.length / 2) return undefined;
     return `only ${healthy.length} of ${voters.length} voters are reachable and caught up`;
+  }
+
+  /** Returns '' if enough of the new voters have the data. A node in repair may still acknowledge entries. */
+  #dataProblem({ configuration }: RaftStatus, dead: Member, spare: Member): string {
+    const voters = [...configuration.voters.filter((id) => id !== dead.id), spare.id];
+    const intact = this.#options.statuses.recent.filter(
+      ({ id, health, alarms }) =>
+        voters.includes(id) &&
+        !WITHOUT_INTACT_DATA.includes(health) &&
+        !alarms.some(({ type, member }) => type === 'corrupt' && member === id),
+    );
+    if (intact.length > voters.length / 2) return '';
+    return `only ${intact.length} of the ${voters.length} new voters report intact data`;
   }
 
   /** Logs a rate-limited warning, because an operator may need to intervene. */

@@ -198,6 +198,9 @@ export class Repair {
       return bytes;
     }
     const { minIndex } = parsePeerJson(snapshotRequestSchema(), body);
+    // An install may delete the tables, so the peer must not count this copy (other_copies.ts).
+    if (snapshots.installing && !this.#running)
+      throw new KvError('UNAVAILABLE', 'cannot serve a snapshot for repair: this node is installing one');
     const latest = snapshots.latest();
     if (latest !== undefined && latest.index >= minIndex && !this.#running) {
       const { index, term, sizeBytes } = latest;

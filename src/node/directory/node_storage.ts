@@ -213,7 +213,8 @@ async function openLocked(
     const applied = (engine.durable?.index ?? 0) >= known.index ? engine.durable : lostState;
     if (applied !== undefined) await stateBackup.ensureCovers(applied.index, applied);
   };
-  await removeOldSnapshots(context, lost === undefined ? undefined : backUpState);
+  // Without a tree, such a file may be this node's only copy (snapshot_space.ts).
+  if (lost === undefined) await removeOldSnapshots(context);
   if (lost === undefined)
     await levelMark.align(() => readLevel(engine, stateMachine.revision), known.index, log);
   const { clusterId } = identity;
@@ -247,13 +248,8 @@ async function openLocked(
   };
 }
 
-/** @param backUpState Given if one of the files may be the only source of the applied state. */
-async function removeOldSnapshots(
-  { disk, path }: TreeRecoveryContext,
-  backUpState: (() => Promise<void>) | undefined,
-): Promise<void> {
+async function removeOldSnapshots({ disk, path }: TreeRecoveryContext): Promise<void> {
   try {
-    await backUpState?.();
     await removeSnapshotFiles(disk, `${path}/snapshots`);
   } catch (error) {
     // The node can start all the same, and its next start tries again.

@@ -1,6 +1,6 @@
 /** The parts of the replicator that snapshots use. Some are constructed later, so read them on use. */
 import type { Logger } from '../../foundation/observability/logger.ts';
-import type { Clock, Timers } from '../../foundation/ports.ts';
+import type { Clock, Ports, Timers } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import type { Raft } from '../../raft/raft.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
@@ -8,6 +8,7 @@ import type { Disk } from '../../storage/disk/disk.ts';
 import type { NodeStorage } from '../directory/node_storage.ts';
 import type { NodeState } from '../node_state.ts';
 import type { Applier } from './applier.ts';
+import type { Copies } from './other_copies.ts';
 
 export interface SnapshotListener {
   damaged(error: unknown, blocksApply: boolean): void;
@@ -20,11 +21,16 @@ export interface SnapshotListener {
   snapshotInstalled(): void;
   /** Returns the size of a peer's tables, or undefined if the peer does not say. */
   treeBytesOf(peer: NodeId): Promise<number | undefined>;
+  /** Whether the local state is known to be corrupt or incomplete. */
+  isRepairing(): boolean;
+  /** Asks the other voters whether they have all entries up to `index`. */
+  askForCopies(configuration: Configuration, index: number): Promise<Copies>;
 }
 
 export interface SnapshotHost {
   readonly options: { readonly disk: Disk; readonly path: string };
   readonly config: Config;
+  readonly ports: Ports;
   readonly clock: Clock;
   readonly timers: Timers;
   readonly logger: Logger;

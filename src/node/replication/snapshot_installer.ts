@@ -18,7 +18,7 @@ import { corruptFile, hasCode, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { nextTurn } from '../../foundation/turns.ts';
-import type { NodeId, SnapshotChunk } from '../../raft/types.ts';
+import type { Configuration, NodeId, SnapshotChunk } from '../../raft/types.ts';
 import { IncomingSnapshot, type SnapshotKey } from '../../storage/snapshot/incoming_snapshot.ts';
 import { OFFER_BYTES } from '../../storage/snapshot/outgoing_snapshot.ts';
 import { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
@@ -162,7 +162,7 @@ export class SnapshotInstaller {
         return 0;
       }
     }
-    const transfer = running ?? this.#begin(snapshot, from, { term, lastIndex });
+    const transfer = running ?? this.#begin(snapshot, from, { term, lastIndex }, snapshot.configuration);
     const { incoming } = transfer;
     if (transfer.pushedAt !== undefined) {
       transfer.idleRounds = 0;
@@ -176,14 +176,15 @@ export class SnapshotInstaller {
       if (!incoming.isComplete && (await incoming.wantsMore())) return incoming.receivedBytes;
       if ((await transfer.over) === undefined) return undefined;
     }
-    await this.#sleep(RETRY_MS);
+    // Two followers that ask each other for a copy at the same moment are both refused.
+    await this.#sleep(RETRY_MS * (this.space.lacksCopies ? 1 + this.#host.ports.random.next() : 1));
     // Releases up to 0.5.0 offer a snapshot with a whole chunk. Asking for the last byte makes waiting cheap.
     const lastByte = snapshot.sizeBytes - 1;
     const isOlderLeader = offset === 0 ? data.length > OFFER_BYTES : offset === lastByte;
     return isOlderLeader && this.space.shortage !== undefined ? lastByte : 0;
   }
 
-  #begin(key: SnapshotKey, from: NodeId, pushedAt: Transfer['pushedAt']): Transfer {
+  #begin(key: SnapshotKey, from: NodeId, pushedAt: Transfer['pushedAt'], offered?: Configuration): Transfer {
     const { applier, listener, fail } = this.#host;
     const incoming = new IncomingSnapshot(key);
     if (this.#isClosed) incoming.abort('the node is stopping');
@@ -193,7 +194,7 @@ export class SnapshotInstaller {
       this.#transfer = undefined;
       this.#endSwitchover();
     };
-    const over = this.#install(incoming, from, pushedAt === undefined).then(
+    const over = this.#install(incoming, from, offered).then(
       () => {
         end();
         listener.snapshotInstalled();
@@ -210,13 +211,19 @@ export class SnapshotInstaller {
     return this.#transfer;
   }
 
-  async #install(incoming: IncomingSnapshot, from: NodeId, isRepair: boolean): Promise<void> {
+  /** @param offered The configuration in the leader's offer. Undefined for a repair. */
+  async #install(
+    incoming: IncomingSnapshot,
+    from: NodeId,
+    offered: Configuration | undefined,
+  ): Promise<void> {
+    const isRepair = offered === undefined;
     const { applier, engine, storage, raft, readyLoop, proposals, logger } = this.#host;
     const { index, term, sizeBytes } = incoming.key;
     await applier.pause();
     if (applier.appliedIndex > index) incoming.abort('this node has applied later entries');
     incoming.throwIfAborted();
-    const neededBytes = await this.space.admit(incoming.key, from);
+    const neededBytes = await this.space.admit(incoming, from, offered);
     const reader = await SnapshotReader.start(incoming);
     const { applied } = reader;
     if (applied.index !== index || applied.term !== term)
@@ -224,7 +231,7 @@ export class SnapshotInstaller {
     const state = decodeNodeState(applied.state);
     const { configuration } = state;
     try {
-      await this.space.free(neededBytes, incoming, this.#unpinTables);
+      await this.space.free(neededBytes, incoming, configuration, this.#unpinTables);
       await engine.install(
         applied,
         this.#thenSwitch(storage.levelMark.raisingFor(reader.records()), incoming),
@@ -232,7 +239,8 @@ export class SnapshotInstaller {
     } catch (error) {
       this.#endSwitchover();
       if (!isRepair && !this.#isClosed) logger.warn('failed to install a snapshot', { index, error });
-      if (hasCode(asStorageError(error), 'NO_SPACE')) await this.space.overflowed(incoming, neededBytes);
+      if (hasCode(asStorageError(error), 'NO_SPACE') && !this.space.lacksCopies)
+        await this.space.overflowed(incoming, neededBytes);
       throw error;
     }
     try {

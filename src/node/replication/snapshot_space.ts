@@ -4,15 +4,18 @@
  *
  * Invariants:
  * - No tree is deleted unless the snapshot is expected to fit then, and not otherwise.
+ * - The node's copy of the data is deleted only if a majority of the other voters has one (other_copies.ts).
+ *   While its tree is damaged, what it has set aside is part of that copy.
  * - The applied state is backed up before a tree is deleted, so that the node can start without it.
  */
 import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { isSoleVoter } from '../../raft/configuration.ts';
-import type { NodeId } from '../../raft/types.ts';
+import type { Configuration, NodeId } from '../../raft/types.ts';
 import { describeShortage, type SnapshotShortage } from '../../service/snapshot_space.ts';
 import type { IncomingSnapshot, SnapshotKey } from '../../storage/snapshot/incoming_snapshot.ts';
+import { removeSnapshotFiles, snapshotFileBytes } from '../../storage/snapshot/snapshot_files.ts';
 import { backUpAppliedState } from '../directory/applied_state_backup.ts';
 import { damagedTrees } from '../directory/damaged_storage.ts';
 import type { SnapshotHost } from './snapshot_host.ts';
@@ -31,6 +34,9 @@ const MAX_RETRY_MS = 60_000;
 const REPORT_MS = 60_000;
 const DELETION_POLL_MS = 50;
 const MAX_DELETION_POLLS = 200;
+const COPIES_POLL_MS = 200;
+/** After this many polls, the node reports that it waits for voters that are verifying their tables. */
+const SILENT_COPIES_POLLS = 25;
 
 export class SnapshotSpace {
   /** Set from a refusal until a snapshot fits or is no longer needed. */
@@ -46,9 +52,20 @@ export class SnapshotSpace {
     this.#host = host;
   }
 
-  /** Returns the space that the snapshot needs. @throws KvError NO_SPACE; DiskError */
-  async admit(key: SnapshotKey, from: NodeId): Promise<number> {
+  /** Whether the last snapshot was refused only because too few voters have this node's data. */
+  get lacksCopies(): boolean {
+    return this.shortage?.lackingCopies !== undefined;
+  }
+
+  /**
+   * Returns the space that the snapshot needs. REQUIRES: the applier is paused.
+   * @param configuration The snapshot's, if it is known already.
+   * @throws KvError NO_SPACE, CLOSED; DiskError
+   */
+  async admit(incoming: IncomingSnapshot, from: NodeId, configuration?: Configuration): Promise<number> {
     const { options, listener, config, clock, engine } = this.#host;
+    const { disk, path } = options;
+    const { key } = incoming;
     const withMargin = (bytes: number): number =>
       Math.ceil(Math.max(bytes * TABLE_FACTOR, key.sizeBytes * this.#learnedFactor)) +
       Math.min(key.sizeBytes, config.storage.preallocateBytes) +
@@ -58,10 +75,18 @@ export class SnapshotSpace {
       // Tables may be compressed, and share the prefixes of keys. The sender's show by how much.
       neededBytes = withMargin(Math.min(key.sizeBytes, (await listener.treeBytesOf(from)) ?? key.sizeBytes));
       await this.#cutLog(key);
-      let missingBytes = neededBytes - (await this.#freeBytes());
-      for (const { sizeBytes } of await damagedTrees(options.disk, options.path)) missingBytes -= sizeBytes;
-      if (this.#mayDiscardTree) missingBytes -= engine.stats().tree.sizeBytes;
+      let setAsideBytes = await snapshotFileBytes(disk, `${path}/snapshots`);
+      for (const { sizeBytes } of await damagedTrees(disk, path)) setAsideBytes += sizeBytes;
+      const treeBytes = this.#mayDiscardTree ? engine.stats().tree.sizeBytes : 0;
+      const shortBytes = neededBytes - (await this.#freeBytes());
+      const missingBytes = shortBytes - setAsideBytes - treeBytes;
       if (missingBytes > 0) throw this.#refuse({ neededBytes, missingBytes });
+      // `free` asks again. Asking now saves starting a transfer in vain.
+      const shortage = {
+        neededBytes,
+        missingBytes: shortBytes - (listener.isRepairing() ? 0 : setAsideBytes),
+      };
+      if (shortage.missingBytes > 0) await this.#requireCopies(incoming, configuration, shortage);
     }
     // A quota can fail writes although the file system reports free space.
     if (clock.monotonicMs() < this.#retryAtMs)
@@ -73,16 +98,30 @@ export class SnapshotSpace {
    * Frees what is needed, the least valuable first. REQUIRES: the applier is paused.
    * @throws KvError NO_SPACE, CLOSED; DiskError
    */
-  async free(neededBytes: number, incoming: IncomingSnapshot, unpinTables: () => void): Promise<void> {
+  async free(
+    neededBytes: number,
+    incoming: IncomingSnapshot,
+    configuration: Configuration,
+    unpinTables: () => void,
+  ): Promise<void> {
     const { options, storage, engine, listener, logger } = this.#host;
     const { disk, path } = options;
+    let missingBytes = 0;
     const isShort = async (): Promise<boolean> => {
-      const missingBytes = neededBytes - (await this.#freeBytes());
+      missingBytes = neededBytes - (await this.#freeBytes());
       incoming.throwIfAborted();
       return missingBytes > 0;
     };
+    const requireCopies = (): Promise<void> =>
+      this.#requireCopies(incoming, configuration, { neededBytes, missingBytes });
+    if ((await isShort()) && (await snapshotFileBytes(disk, `${path}/snapshots`)) > 0) {
+      if (listener.isRepairing()) await requireCopies();
+      await storage.backUpState();
+      await removeSnapshotFiles(disk, `${path}/snapshots`);
+    }
     for (const tree of await damagedTrees(disk, path)) {
       if (!(await isShort())) break;
+      if (listener.isRepairing()) await requireCopies();
       // Its manifest may be the only other source of the applied state, and its tables make space for that.
       await disk.removeTree(`${tree.path}/tables`);
       await storage.backUpState();
@@ -90,8 +129,9 @@ export class SnapshotSpace {
       await disk.syncDirectory(path);
       logger.warn('deleted a damaged tree to make space for a snapshot', { ...tree, neededBytes });
     }
-    if ((await isShort()) && engine.stats().tree.sizeBytes > 0) {
+    if ((await isShort()) && engine.stats().tree.sizeBytes > 0 && this.#mayDiscardTree) {
       await storage.backUpState();
+      await requireCopies();
       if ((await isShort()) && this.#mayDiscardTree) {
         logger.warn('deleting the old tables to make space for a snapshot; reads wait for it', {
           neededBytes,
@@ -103,8 +143,7 @@ export class SnapshotSpace {
     }
     // Tables are deleted in the background.
     for (let poll = 0; await isShort(); poll++) {
-      if (poll === MAX_DELETION_POLLS)
-        throw this.#refuse({ neededBytes, missingBytes: neededBytes - (await this.#freeBytes()) });
+      if (poll === MAX_DELETION_POLLS) throw this.#refuse({ neededBytes, missingBytes });
       await sleep(this.#host, DELETION_POLL_MS);
     }
     this.shortage = undefined;
@@ -132,6 +171,34 @@ export class SnapshotSpace {
     this.#reportAtMs = Number.NEGATIVE_INFINITY;
   }
 
+  /**
+   * Returns once a majority of the other voters has proved that it has every entry that this node has
+   * applied. The later entries stay in the log.
+   * @throws KvError NO_SPACE, CLOSED
+   */
+  async #requireCopies(
+    incoming: IncomingSnapshot,
+    ofSnapshot: Configuration | undefined,
+    shortage: SnapshotShortage,
+  ): Promise<void> {
+    const { raft, log, applier, listener } = this.#host;
+    const { index, term } = incoming.key;
+    for (let poll = 0; ; poll++) {
+      // A node that lags may know voters that were replaced long ago.
+      const lags = raft.commitIndex < index && log.term(index) !== term;
+      const configuration = (lags ? ofSnapshot : undefined) ?? raft.status().configuration;
+      const copies = await listener.askForCopies(configuration, applier.appliedIndex);
+      incoming.throwIfAborted();
+      const { lackingCopies, isPending, reasons } = copies;
+      if (lackingCopies === 0) break;
+      // A new leader must apply entries to hand over its leadership.
+      if (!isPending || raft.role === 'leader') throw this.#refuse({ ...shortage, lackingCopies }, reasons);
+      if (poll >= SILENT_COPIES_POLLS) this.#report({ ...shortage, lackingCopies }, reasons);
+      await sleep(this.#host, COPIES_POLL_MS);
+    }
+    if (this.lacksCopies) this.shortage = undefined;
+  }
+
   /** A leader would count its own log towards a majority. */
   get #mayDiscardTree(): boolean {
     const { raft } = this.#host;
@@ -152,14 +219,16 @@ export class SnapshotSpace {
     return disk.spaceLeftBytes(path);
   }
 
-  #refuse(shortage: SnapshotShortage): KvError {
+  #refuse(shortage: SnapshotShortage, reasons?: readonly string[]): KvError {
+    this.#report(shortage, reasons);
+    return new KvError('NO_SPACE', describeShortage(shortage), { details: { ...shortage } });
+  }
+
+  #report(shortage: SnapshotShortage, reasons: readonly string[] | undefined): void {
     const { clock, logger } = this.#host;
-    const message = describeShortage(shortage);
     this.shortage = shortage;
-    if (clock.monotonicMs() >= this.#reportAtMs) {
-      this.#reportAtMs = clock.monotonicMs() + REPORT_MS;
-      logger.error(message, { ...shortage });
-    }
-    return new KvError('NO_SPACE', message, { details: { ...shortage } });
+    if (clock.monotonicMs() < this.#reportAtMs) return;
+    this.#reportAtMs = clock.monotonicMs() + REPORT_MS;
+    logger.error(describeShortage(shortage), { ...shortage, ...(reasons && { voters: reasons.join('; ') }) });
   }
 }

@@ -103,7 +103,61 @@ export function drawFaultPlan(options: DrawOptions): FaultPlan {
     // Mix short and long gaps, so that faults come in bursts.
     atMs += gapMs * (random.next() < 0.5 ? 0.2 : 1.8) * 2 * random.next();
   }
+  const allows = (kind: FaultKind): boolean => options.kinds?.includes(kind) ?? true;
+  const mayRepair = options.nodes > 2 && TIGHT_REPAIR_KINDS.every(allows);
+  const isWanted = kinds.includes('bitRot') || kinds.includes('noSpace');
+  if (mayRepair && isWanted && random.next() < TIGHT_REPAIR_CHANCE)
+    steps.push(...drawTightRepair(steps.length, options));
   return { version: 1, steps: steps.sort((a, b) => a.atMs - b.atMs) };
+}
+
+const TIGHT_REPAIR_KINDS: readonly FaultKind[] = ['crash', 'bitRot', 'truncation', 'noSpace'];
+const TIGHT_REPAIR_CHANCE = 0.6;
+/** What an install needs besides its tables (snapshot_space.ts), with the usual preallocation. */
+const INSTALL_MARGIN_BYTES = 272 * 1024;
+
+/**
+ * Independent faults rarely meet like this: while a minority is away, a table is damaged on a node whose disk
+ * has space for one copy of the data, but not for two. That node can repair itself only by deleting its own.
+ */
+function drawTightRepair(firstId: number, { nodes, horizonMs, random }: DrawOptions): FaultStep[] {
+  const node = 1 + Math.floor(random.next() * nodes);
+  const awayAtMs = Math.floor(horizonMs * 0.3 * random.next());
+  const atMs = Math.floor(horizonMs * (0.5 + 0.4 * random.next()));
+  const durationMs = logUniform(1_500, 8_000, random);
+  const damage = {
+    id: firstId,
+    atMs,
+    durationMs: 50,
+    node,
+    ...drawDamageLocation(random),
+    area: 'tree' as const,
+  };
+  // Sometimes fewer nodes are away, or none, so that the repair may go ahead.
+  const away = Math.floor((nodes - 1) / 2) - (random.next() < 0.25 ? 1 : 0);
+  return [
+    // A read finds a flipped bit. A start finds a truncated table, and sets the tree aside.
+    random.next() < 0.7
+      ? { kind: 'bitRot', ...damage, mask: 1, hashAfterMs: 700 }
+      : { kind: 'truncation', ...damage },
+    {
+      kind: 'noSpace',
+      id: firstId + 1,
+      atMs,
+      durationMs,
+      node,
+      freeBytes: INSTALL_MARGIN_BYTES,
+      treeShare: round3(0.2 + 0.5 * random.next()),
+    },
+    ...Array.from({ length: away }, (_, at) => ({
+      kind: 'crash' as const,
+      id: firstId + 2 + at,
+      atMs: awayAtMs,
+      durationMs: atMs - awayAtMs + logUniform(1_000, 8_000, random),
+      node: 1 + ((node + at) % nodes),
+      loss: pick(LOSS_RULES, random),
+    })),
+  ];
 }
 
 type SettingsStep = Extract<FaultStep, { kind: 'newSettings' }>;

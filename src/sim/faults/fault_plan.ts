@@ -86,7 +86,13 @@ const stepSchema = z.discriminatedUnion('kind', [
   z.strictObject({ kind: z.literal('syncError'), ...node, nth: z.number().int().min(1).max(1e6), loss }),
   z.strictObject({ kind: z.literal('readError'), ...node, nth: z.number().int().min(1).max(1e6), loss }),
   // Full or slow disks.
-  z.strictObject({ kind: z.literal('noSpace'), ...node, freeBytes: z.number().int().min(0).max(1e12) }),
+  z.strictObject({
+    kind: z.literal('noSpace'),
+    ...node,
+    freeBytes: z.number().int().min(0).max(1e12),
+    /** Leaves this share of the largest tree free as well, so that a second copy nearly fits. */
+    treeShare: fraction.optional(),
+  }),
   // Another program fills the disk just before disk operation number `operations` (0 means immediately). It
   // frees `backBytes` halfway through the step and the rest at the end.
   z.strictObject({
@@ -110,6 +116,8 @@ const stepSchema = z.discriminatedUnion('kind', [
     file: fraction,
     place: fraction,
     mask: z.number().int().min(1).max(255),
+    /** If set, an operator compares the members' hashes this long after the step, which reads every table. */
+    hashAfterMs: ms.optional(),
   }),
   z.strictObject({
     kind: z.literal('misdirectedWrite'),

@@ -183,6 +183,8 @@ export class Faults {
       case 'newSettings':
       case 'stop': {
         const outcome = await this.#restarts.begin(step, node);
+        if (step.kind === 'bitRot' && step.hashAfterMs !== undefined)
+          this.#hashLater(step, step.durationMs + step.hashAfterMs);
         return typeof outcome === 'string' ? this.#skip(step, outcome) : outcome;
       }
       case 'removeMember':
@@ -190,6 +192,13 @@ export class Faults {
       default:
         return this.#machineFault(step, node);
     }
+  }
+
+  #hashLater(step: FaultStep, delayMs: number): void {
+    const world = this.#world;
+    world.ports.timers.after(delayMs, () => {
+      if (!this.#ended) void this.#attempt(step, async () => void (await world.admin().maintenance.hash()));
+    });
   }
 
   #resolve(target: NodeTarget): SimNode | undefined {
@@ -296,7 +305,7 @@ export class Faults {
       case 'noSpace':
         this.#traceStep(step, lane);
         this.#keeper.expectDiskTrouble(id);
-        memory.capacityBytes = memory.usedBytes() + step.freeBytes;
+        memory.capacityBytes = memory.usedBytes() + step.freeBytes + this.#treeBytes(step.treeShare ?? 0);
         return () => memory.makeSpace();
       case 'spaceTaken':
         this.#traceStep(step, lane);
@@ -331,6 +340,12 @@ export class Faults {
       default:
         throw new Error(`no such fault: ${step.kind}`);
     }
+  }
+
+  /** Returns a share of the size of the largest tree on a running node. */
+  #treeBytes(share: number): number {
+    const sizes = this.#world.running().map(({ node }) => node?.parts.storage.engine.stats().tree.sizeBytes);
+    return Math.floor(share * Math.max(0, ...sizes.map((bytes) => bytes ?? 0)));
   }
 
   /** Runs `act` and keeps the node down until the step ends. */

@@ -23,6 +23,7 @@ import type { World } from '../world.ts';
 import { CommittedLog } from './committed_log.ts';
 import { Elections } from './elections.ts';
 import { AppliedState } from './equal_state.ts';
+import { type Holdings, KeptCopies } from './kept_copies.ts';
 import { QuorumContact } from './quorum_contact.ts';
 import { QuotaLimitCheck } from './quota_rules.ts';
 import {
@@ -49,6 +50,7 @@ export class Checks {
   readonly elections: Elections;
   readonly log: CommittedLog;
   readonly state: AppliedState;
+  readonly copies: KeptCopies;
   /** Every config that any node has run with. A queue may hold data that another node's limits admitted. */
   readonly configs: readonly Config[];
   /** The violations in order of detection. The first one fails the run. */
@@ -75,6 +77,7 @@ export class Checks {
     this.elections = new Elections(this.report);
     this.log = new CommittedLog(this.report);
     this.state = new AppliedState(this.report);
+    this.copies = new KeptCopies(this.report);
     world.scheduler.afterEvent = () => this.look();
     const heard = (to: NodeId, from: NodeId): void => this.monitor(to)?.contact.heard(from);
     world.network.observer = {
@@ -153,6 +156,9 @@ export class Checks {
     if (watched !== undefined && watched.of === node.node) return watched.monitor;
     if (node.node === undefined) throw new Error(`${node.lane} does not run`);
     const { id } = node;
+    node.disk.onRemove = (path) => {
+      if (node.isUp && path.includes('/tree.damaged-')) this.copies.deletesDamagedTree(id);
+    };
     const monitor = new NodeMonitor(
       id,
       node.node.parts,
@@ -263,7 +269,8 @@ class NodeMonitor {
     this.#quotas = new QuotaLimitCheck(id, checks.report);
     this.contact = new QuorumContact(id, config.raft.electionTicks, checks.report);
     this.#reportedIndex = parts.storage.appliedIndex;
-    const { log, appliedIndex } = parts.storage;
+    const { log, appliedIndex, engine } = parts.storage;
+    checks.copies.opened(id, this.#holdings(), engine.isDiscarded && !mayHaveLostData);
     // An acknowledged entry that was never committed may legitimately have been overwritten.
     const committedAck =
       checks.log.termAt(progress.acknowledged) === progress.acknowledgedTerm ? progress.acknowledged : 0;
@@ -288,6 +295,7 @@ class NodeMonitor {
     if (this.contact.hasTicked(readyLoop.sinceTickMs, nowMs))
       this.contact.ticked({ role, term, leader: raft.leader, quorums: this.#quorums });
     const { appliedIndex } = applier;
+    this.#checks.copies.observe(this.id, this.#holdings());
     if (role === 'follower')
       checkAcknowledgedRetained(this.id, this.#progress, raft.lastIndex, term, this.#checks.report);
     if (
@@ -312,6 +320,16 @@ class NodeMonitor {
     const { revision, compactRevision } = this.parts.storage.stateMachine;
     this.#monotonicity.observe({ term, commitIndex, appliedIndex, revision, compactRevision });
     if (++this.#changeCount % QUEUE_CHECK_INTERVAL === 0) this.#inspectQueues();
+  }
+
+  #holdings(): Holdings {
+    const { engine, log, raft, applier } = this.parts.replication;
+    return {
+      treeIndex: engine.durable?.index ?? 0,
+      cutIndex: log.firstIndex() - 1,
+      commitIndex: raft.commitIndex,
+      voters: applier.appliedConfiguration.voters,
+    };
   }
 
   readonly #quorums = (): readonly (readonly NodeId[])[] => {

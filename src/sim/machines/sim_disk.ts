@@ -45,6 +45,8 @@ export class SimDisk {
   #overrides: { readonly speed: DiskSpeed }[] = [];
   /** Multiplies the latency of every operation. */
   slowness = 1;
+  /** Called before a file or a directory is removed. */
+  onRemove: ((path: string) => void) | undefined;
   readonly #trace: Trace;
   #owner: SimProcess | undefined;
   #stuck = false;
@@ -61,6 +63,7 @@ export class SimDisk {
       operation: (operation, path) => {
         const text = this.#trace.recording ? `${operation} ${path}` : undefined;
         this.#trace.add('disk', this.lane, operation, path.length, undefined, 0, text);
+        if (operation === 'remove') this.onRemove?.(path);
       },
     };
   }

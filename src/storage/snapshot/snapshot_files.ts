@@ -8,6 +8,7 @@
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { AppliedState } from '../../foundation/record.ts';
 import type { Disk } from '../disk/disk.ts';
+import { fileBytes } from '../disk/file_sizes.ts';
 import { openSnapshot } from './snapshot_reader.ts';
 
 const FINISHED = /^snapshot-\d{16}-\d{16}\.kvsnap$/;
@@ -20,14 +21,27 @@ export async function readNewestSnapshotState(disk: Disk, path: string): Promise
   return typeof header === 'object' ? header : undefined;
 }
 
+/** Returns the space that `removeSnapshotFiles` frees. @throws DiskError */
+export async function snapshotFileBytes(disk: Disk, path: string): Promise<number> {
+  let bytes = 0;
+  for (const name of await disk.list(path))
+    if (await isRemovable(disk, path, name)) bytes += await fileBytes(disk, `${path}/${name}`);
+  return bytes;
+}
+
 /** Leaves the files of a newer release alone. @throws DiskError */
 export async function removeSnapshotFiles(disk: Disk, path: string): Promise<void> {
   for (const name of await disk.list(path)) {
-    const file = `${path}/${name}`;
-    if (FINISHED.test(name) ? (await readHeader(disk, file)) === 'newer' : !UNFINISHED.test(name)) continue;
-    await disk.remove(file);
+    if (!(await isRemovable(disk, path, name))) continue;
+    await disk.remove(`${path}/${name}`);
     await disk.syncDirectory(path);
   }
+}
+
+async function isRemovable(disk: Disk, path: string, name: string): Promise<boolean> {
+  return FINISHED.test(name)
+    ? (await readHeader(disk, `${path}/${name}`)) !== 'newer'
+    : UNFINISHED.test(name);
 }
 
 async function readHeader(disk: Disk, file: string): Promise<AppliedState | 'corrupt' | 'newer'> {

@@ -283,10 +283,18 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [{ find: 'if (!hasActiveQuorum(state)) {', replace: 'if (!hasActiveQuorum(state) && false) {' }],
   },
   {
+    name: 'repair-that-empties',
+    what: 'A damaged node on a tight disk deletes its tables while another is away: one disk holds what a majority has acknowledged.',
+    file: 'snapshot_space.ts',
+    by: ['copies on a majority'],
+    settings: { kinds: ['crash', 'bitRot', 'truncation', 'noSpace'], nodes: 3 },
+    edits: [{ find: 'if (lackingCopies === 0) break;', replace: 'break;' }],
+  },
+  {
     name: 'log-cut-past-flush',
     what: 'The log is cut up to what is applied, not to what the tree holds durably: a restart finds a gap.',
     file: 'housekeeping.ts',
-    by: ['directory after a crash', 'durability'],
+    by: ['directory after a crash', 'durability', 'copies on a majority'],
     settings: {
       kinds: ['crash', 'powerCutAt'],
       config: {

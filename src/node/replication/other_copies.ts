@@ -1,0 +1,99 @@
+/**
+ * Finds out whether a majority of the other voters has the data that this node wants to delete
+ * (docs/internals/discarding.md).
+ *
+ * A voter proves its copy by creating a snapshot, which every release does on request. It flushes and reads
+ * all its tables for that, so the copy is durable and intact. The snapshot writes no file and is not fetched.
+ *
+ * Invariants:
+ * - Only an answer counts. A voter that is away may have lost its disk, whatever it once acknowledged.
+ * - A node asks only while it installs a snapshot, and proves nothing meanwhile (repair.ts). So of two nodes
+ *   that delete their data at the same time, the later one has not counted the earlier.
+ */
+import * as z from 'zod';
+import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
+import type { Configuration, NodeId } from '../../raft/types.ts';
+import { encodeJson, PEER_SNAPSHOT, PEER_STATUS } from '../../wire/peer_codec.ts';
+import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
+
+/** Nothing is applied while this node waits for an answer. */
+const TIMEOUT_MS = 2_000;
+/** These releases would write the snapshot to a file, which may not fit. They never empty their tree. */
+const WRITES_SNAPSHOT_FILES = /^0\.[0-5]\./;
+const INTACT = 'intact';
+const VERIFYING = 'it is verifying its tables';
+
+const statusSchema = lazy(() =>
+  z.object({
+    version: z.string(),
+    health: z.string(),
+    appliedIndex: z.number(),
+    alarms: z.array(z.object({ type: z.string(), member: z.number() })).default([]),
+  }),
+);
+const snapshotSchema = lazy(() => z.object({ made: z.object({}).optional() }));
+
+export interface Copies {
+  /** How many more voters must prove their copy. At 0, this node may delete its own. */
+  readonly lackingCopies: number;
+  /** Whether enough voters are still reading their tables. */
+  readonly isPending: boolean;
+  /** Why each of the other voters does not count. */
+  readonly reasons: readonly string[];
+}
+
+/** Returns how many holders are missing from a majority. A joint configuration needs one of each list. */
+export function lackingCopies(
+  { voters, votersOutgoing }: Pick<Configuration, 'voters' | 'votersOutgoing'>,
+  holds: (id: NodeId) => boolean,
+): number {
+  const lackingIn = (ids: readonly NodeId[]): number => (ids.length >> 1) + 1 - ids.filter(holds).length;
+  return Math.max(0, lackingIn(voters), votersOutgoing.length > 0 ? lackingIn(votersOutgoing) : 0);
+}
+
+/** Asks the other voters for all entries up to `index`. Returns as soon as a majority has proved them. */
+export async function askForCopies(
+  rpc: PeerRpc,
+  configuration: Configuration,
+  self: NodeId,
+  index: number,
+): Promise<Copies> {
+  const others = new Set([...configuration.voters, ...configuration.votersOutgoing]);
+  others.delete(self);
+  const answers = new Map<NodeId, string>();
+  const lacking = (...counted: string[]): number =>
+    lackingCopies(configuration, (id) => counted.includes(answers.get(id) ?? ''));
+  await new Promise<unknown>((resolve, reject) => {
+    const calls = [...others].map(async (peer) => {
+      answers.set(peer, await askForCopy(rpc, peer, index));
+      if (lacking(INTACT) === 0) resolve(undefined);
+    });
+    Promise.all(calls).then(resolve, reject);
+  });
+  return {
+    lackingCopies: lacking(INTACT),
+    isPending: lacking(INTACT, VERIFYING) === 0,
+    reasons: [...answers].flatMap(([id, answer]) => (answer === INTACT ? [] : `node ${id}: ${answer}`)),
+  };
+}
+
+/** Returns `INTACT`, or why the peer does not count. */
+async function askForCopy(rpc: PeerRpc, peer: NodeId, index: number): Promise<string> {
+  try {
+    const status = await rpc.call(peer, PEER_STATUS, new Uint8Array(0), TIMEOUT_MS);
+    const { version, health, appliedIndex, alarms } = parsePeerJson(statusSchema(), status);
+    if (health !== 'ok' && health !== 'NO_SPACE') return `its health is ${health}`;
+    if (alarms.some(({ type, member }) => type === 'corrupt' && member === peer))
+      return 'it has a CORRUPT alarm';
+    if (appliedIndex < index) return `it has applied entry ${appliedIndex} of ${index}`;
+    if (WRITES_SNAPSHOT_FILES.test(version)) return INTACT;
+    const answer = await rpc.call(peer, PEER_SNAPSHOT, encodeJson({ minIndex: index }), TIMEOUT_MS);
+    if (parsePeerJson(snapshotSchema(), answer).made !== undefined) return INTACT;
+    // On a full disk the flush may never end.
+    return health === 'ok' ? VERIFYING : `its health is ${health}`;
+  } catch (error) {
+    if (error instanceof KvError) return error.message;
+    throw error;
+  }
+}
