@@ -254,7 +254,7 @@ test('a voter of release 0.5.0 counts by its status, and is not asked to write a
 
 test('a voter does not count while an alarm says that its keys differ', async () => {
   const { lab, leader, id, other } = await start();
-  const alarm = { type: 'corrupt', member: other } as const;
+  const alarm = { type: 'corrupt', member: other, byNode: false } as const;
   await leader.node.service.changeAlarm('raise', alarm);
   const node = await startRepair(lab, id);
   await assertKeepsData(node);

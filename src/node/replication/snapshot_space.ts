@@ -221,7 +221,8 @@ export class SnapshotSpace {
 
   #refuse(shortage: SnapshotShortage, reasons?: readonly string[]): KvError {
     this.#report(shortage, reasons);
-    return new KvError('NO_SPACE', describeShortage(shortage), { details: { ...shortage } });
+    const { neededBytes, missingBytes } = shortage;
+    return new KvError('NO_SPACE', describeShortage(shortage), { details: { neededBytes, missingBytes } });
   }
 
   #report(shortage: SnapshotShortage, reasons: readonly string[] | undefined): void {
