@@ -124,6 +124,8 @@ function drawTightRepair(firstId: number, { nodes, horizonMs, random }: DrawOpti
   const node = 1 + Math.floor(random.next() * nodes);
   const awayAtMs = Math.floor(horizonMs * 0.3 * random.next());
   const atMs = Math.floor(horizonMs * (0.5 + 0.4 * random.next()));
+  // A node that is low on space cuts its log, and only then depends on its tables.
+  const tightAtMs = Math.max(0, atMs - 1_500);
   const durationMs = logUniform(1_500, 8_000, random);
   const damage = {
     id: firstId,
@@ -143,8 +145,8 @@ function drawTightRepair(firstId: number, { nodes, horizonMs, random }: DrawOpti
     {
       kind: 'noSpace',
       id: firstId + 1,
-      atMs,
-      durationMs,
+      atMs: tightAtMs,
+      durationMs: atMs - tightAtMs + durationMs,
       node,
       freeBytes: INSTALL_MARGIN_BYTES,
       treeShare: round3(0.2 + 0.5 * random.next()),

@@ -90,7 +90,7 @@ const stepSchema = z.discriminatedUnion('kind', [
     kind: z.literal('noSpace'),
     ...node,
     freeBytes: z.number().int().min(0).max(1e12),
-    /** Leaves this share of the largest tree free as well, so that a second copy nearly fits. */
+    /** If set, this share of the largest tree is free as well, and the free space stays level. */
     treeShare: fraction.optional(),
   }),
   // Another program fills the disk just before disk operation number `operations` (0 means immediately). It

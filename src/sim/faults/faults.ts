@@ -35,6 +35,7 @@ import {
 /** `addMember` steps are skipped once the cluster has this many members. */
 const MAX_MEMBERS = 7;
 const CHANGE_TIMEOUT_MS = 3_000;
+const TIGHT_DISK_MS = 50;
 const NO_BROKER = 'nodes reach each other without a broker';
 
 /** Ends a step's fault. Undefined for an instantaneous step. */
@@ -305,7 +306,8 @@ export class Faults {
       case 'noSpace':
         this.#traceStep(step, lane);
         this.#keeper.expectDiskTrouble(id);
-        memory.capacityBytes = memory.usedBytes() + step.freeBytes + this.#treeBytes(step.treeShare ?? 0);
+        if (step.treeShare !== undefined) return this.#keepTight(node, step.freeBytes, step.treeShare);
+        memory.capacityBytes = memory.usedBytes() + step.freeBytes;
         return () => memory.makeSpace();
       case 'spaceTaken':
         this.#traceStep(step, lane);
@@ -342,10 +344,22 @@ export class Faults {
     }
   }
 
-  /** Returns a share of the size of the largest tree on a running node. */
-  #treeBytes(share: number): number {
-    const sizes = this.#world.running().map(({ node }) => node?.parts.storage.engine.stats().tree.sizeBytes);
-    return Math.floor(share * Math.max(0, ...sizes.map((bytes) => bytes ?? 0)));
+  /** Keeps the free space level, also when the node cuts its log. Only an install keeps what it frees. */
+  #keepTight(node: SimNode, freeBytes: number, treeShare: number): Undo {
+    const { memory } = node.disk;
+    const timer = this.#world.ports.timers.every(TIGHT_DISK_MS, () => {
+      const replicator = node.node?.parts.replication;
+      if (replicator === undefined || replicator.snapshots.installing || replicator.engine.isDiscarded)
+        return;
+      const trees = this.#world
+        .running()
+        .map((one) => one.node?.parts.storage.engine.stats().tree.sizeBytes ?? 0);
+      memory.capacityBytes = memory.usedBytes() + freeBytes + Math.floor(treeShare * Math.max(0, ...trees));
+    });
+    return () => {
+      timer.cancel();
+      memory.makeSpace();
+    };
   }
 
   /** Runs `act` and keeps the node down until the step ends. */
