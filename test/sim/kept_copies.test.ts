@@ -11,7 +11,7 @@ function cluster(...indexes: number[]) {
   const whole = (index: number): Holdings => ({
     treeIndex: index,
     cutIndex: index,
-    commitIndex: index,
+    lastIndex: index,
     voters,
   });
   const empty = (index: number): Holdings => ({ ...whole(index), treeIndex: 0 });

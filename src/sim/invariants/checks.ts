@@ -323,11 +323,11 @@ class NodeMonitor {
   }
 
   #holdings(): Holdings {
-    const { engine, log, raft, applier } = this.parts.replication;
+    const { engine, log, applier } = this.parts.replication;
     return {
       treeIndex: engine.durable?.index ?? 0,
       cutIndex: log.firstIndex() - 1,
-      commitIndex: raft.commitIndex,
+      lastIndex: log.lastIndex(),
       voters: applier.appliedConfiguration.voters,
     };
   }

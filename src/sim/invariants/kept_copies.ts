@@ -18,14 +18,14 @@ export interface Holdings {
   readonly treeIndex: number;
   /** The last entry that was cut from the log, or 0. */
   readonly cutIndex: number;
-  /** The last committed entry that the node has received. */
-  readonly commitIndex: number;
+  /** The last entry in the log. It may be uncommitted, which can hide a violation but not cause one. */
+  readonly lastIndex: number;
   /** The voters of its applied configuration. */
   readonly voters: readonly NodeId[];
 }
 
 interface Copy {
-  /** The last committed entry that the node has ever held. */
+  /** The last entry that the node has ever held. */
   reachedIndex: number;
   /** The entries that are neither in the tree nor in the log, whatever the cause. */
   gap: Gap | undefined;
@@ -76,10 +76,10 @@ export class KeptCopies {
     return this.#voterLists.findIndex((list) => list.join() === voters.join());
   }
 
-  #update(id: NodeId, { treeIndex, cutIndex, commitIndex, voters }: Holdings): Copy {
+  #update(id: NodeId, { treeIndex, cutIndex, lastIndex, voters }: Holdings): Copy {
     const copy = this.#copies.get(id) ?? { reachedIndex: 0, gap: undefined, isGivenUp: false, voters: [] };
     this.#copies.set(id, copy);
-    copy.reachedIndex = Math.max(copy.reachedIndex, treeIndex, commitIndex);
+    copy.reachedIndex = Math.max(copy.reachedIndex, treeIndex, lastIndex);
     copy.gap = cutIndex > treeIndex ? { first: treeIndex + 1, last: cutIndex } : undefined;
     if (copy.gap === undefined) copy.isGivenUp = false;
     if (voters !== copy.voters && this.#positionOf(voters) < 0) this.#voterLists.push(voters);
