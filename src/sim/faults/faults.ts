@@ -35,6 +35,7 @@ import {
 /** `addMember` steps are skipped once the cluster has this many members. */
 const MAX_MEMBERS = 7;
 const CHANGE_TIMEOUT_MS = 3_000;
+const TIGHT_DISK_MS = 50;
 const NO_BROKER = 'nodes reach each other without a broker';
 
 /** Ends a step's fault. Undefined for an instantaneous step. */
@@ -183,6 +184,8 @@ export class Faults {
       case 'newSettings':
       case 'stop': {
         const outcome = await this.#restarts.begin(step, node);
+        if (step.kind === 'bitRot' && step.hashAfterMs !== undefined)
+          this.#hashLater(step, step.durationMs + step.hashAfterMs);
         return typeof outcome === 'string' ? this.#skip(step, outcome) : outcome;
       }
       case 'removeMember':
@@ -190,6 +193,13 @@ export class Faults {
       default:
         return this.#machineFault(step, node);
     }
+  }
+
+  #hashLater(step: FaultStep, delayMs: number): void {
+    const world = this.#world;
+    world.ports.timers.after(delayMs, () => {
+      if (!this.#ended) void this.#attempt(step, async () => void (await world.admin().maintenance.hash()));
+    });
   }
 
   #resolve(target: NodeTarget): SimNode | undefined {
@@ -296,6 +306,7 @@ export class Faults {
       case 'noSpace':
         this.#traceStep(step, lane);
         this.#keeper.expectDiskTrouble(id);
+        if (step.treeShare !== undefined) return this.#keepTight(node, step.freeBytes, step.treeShare);
         memory.capacityBytes = memory.usedBytes() + step.freeBytes;
         return () => memory.makeSpace();
       case 'spaceTaken':
@@ -331,6 +342,24 @@ export class Faults {
       default:
         throw new Error(`no such fault: ${step.kind}`);
     }
+  }
+
+  /** Keeps the free space level, also when the node cuts its log. Only an install keeps what it frees. */
+  #keepTight(node: SimNode, freeBytes: number, treeShare: number): Undo {
+    const { memory } = node.disk;
+    const timer = this.#world.ports.timers.every(TIGHT_DISK_MS, () => {
+      const replicator = node.node?.parts.replication;
+      if (replicator === undefined || replicator.snapshots.installing || replicator.engine.isDiscarded)
+        return;
+      const trees = this.#world
+        .running()
+        .map((one) => one.node?.parts.storage.engine.stats().tree.sizeBytes ?? 0);
+      memory.capacityBytes = memory.usedBytes() + freeBytes + Math.floor(treeShare * Math.max(0, ...trees));
+    });
+    return () => {
+      timer.cancel();
+      memory.makeSpace();
+    };
   }
 
   /** Runs `act` and keeps the node down until the step ends. */
