@@ -1,4 +1,5 @@
 /** Tests that the space of deleted and replaced data comes back by itself, whatever the sizes. */
+
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
@@ -6,6 +7,7 @@ import { firstSeed } from '../support/budget.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { useVirtualTime } from '../support/virtual_time.ts';
+import { textsOf } from './reclaim/secrets.ts';
 import { startSingleNode } from './single_node.ts';
 import { KIB, MIB, SpaceLab } from './space_lab.ts';
 
@@ -122,7 +124,7 @@ async function checkReclaim(lab: SpaceLab) {
   assert.ok(usedBytes <= 1.2 * lab.liveBytes + 128 * KIB, `${usedBytes} bytes for ${lab.liveBytes}`);
   const live = [...lab.live].flatMap(([key, { value }]) => `${key}${value}`.match(MARK) ?? []);
   const found = await marksIn(lab, 'node');
-  for (const mark of live) assert.ok(found.delete(mark) || mark.startsWith('<key'), `${mark} is in a file`);
+  for (const mark of live) assert.ok(found.delete(mark), `${mark} is in a file`);
   assert.equal([...found], [], 'erased keys and values');
   await lab.checkData();
 }
@@ -134,10 +136,8 @@ async function marksIn({ disk }: SpaceLab, directory: string) {
     const isDirectory = /(^|\/)(node|log|tree|tables|snapshots)$/.test(path);
     if (isDirectory) paths.push(...(await disk.list(path)).map((name) => `${path}/${name}`));
     else
-      for (const mark of Buffer.from(await disk.readFile(path))
-        .toString('latin1')
-        .match(MARK) ?? [])
-        marks.add(mark);
+      for (const text of textsOf(await disk.readFile(path)))
+        for (const mark of text.match(MARK) ?? []) marks.add(mark);
   }
   return marks;
 }

@@ -9,14 +9,16 @@ import type { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { encodeCommand } from '../../../src/wire/commands/command_codec.ts';
 import { codeOf, failureIfAny, rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
-import { useVirtualTime } from '../../support/virtual_time.ts';
+import { blockFor, useVirtualTime } from '../../support/virtual_time.ts';
 import { sleep, until } from '../../support/waiting.ts';
 import { ClusterLab, type LabNode, putWithRetry } from '../cluster_lab.ts';
-import { assertLiveKeys, holders, PLAIN, secretKey, secretValue, writeAndRemove } from './secrets.ts';
+import { assertLiveKeys, holders, PLAIN, SECRET, secretKey, secretValue, writeAndRemove } from './secrets.ts';
 
 useVirtualTime();
 
 const MIB = 1024 * 1024;
+/** After this text, LZ4 stores the start of the mark as a reference. */
+const HALVES = `${SECRET.slice(0, -1)}-${SECRET.slice(1)}-`;
 
 function labTest(
   title: string,
@@ -93,6 +95,56 @@ for (const [count, durability] of [
       }
     },
     { storage: { durability } },
+  );
+
+for (const [count, through] of [
+  [1, 'leader'],
+  [3, 'leader'],
+  [3, 'follower'],
+] as const)
+  for (const life of ['TTL', 'lease'])
+    labTest(
+      `erases what a ${life} has just ended, through the ${through} of ${count}`,
+      count,
+      async (lab, leader) => {
+        const { store } = through === 'leader' ? leader : lab.follower(leader);
+        const lease = life === 'lease' ? (await store.leases.grant({ ttlMs: 2_000 })).id : undefined;
+        const put = { type: 'put', value: secretValue(), ...(lease ? { lease } : { ttlMs: 2_000 }) } as const;
+        // More than one command deletes.
+        await store.batch(Array.from({ length: 2_500 }, () => ({ ...put, key: secretKey() })));
+        await store.put('k/later', 'kept', { ttlMs: 600_000 });
+        // The leader cannot delete the keys in time, and a new leader first lets the clients renew.
+        for (const id of lab.disks.keys()) await lab.stopNode(id);
+        await sleep(5_000);
+        await Promise.all([...lab.disks.keys()].map((id) => lab.startNode(id)));
+        const next = await lab.leader();
+        const again = (through === 'leader' ? next : lab.follower(next)).store;
+        const revision = await assertErases(lab, again);
+        assert.is(await again.count({ prefix: 'k/', revision }), 1);
+      },
+    );
+
+for (const [where, key, value] of [
+  ['key', `k/${SECRET}`, 'v'],
+  ['value', 'k/z', `${HALVES}${SECRET}`.padEnd(100, '-')],
+  ['separated value', 'k/z', `${HALVES}${SECRET}`.padEnd(3_000, '-')],
+] as const)
+  labTest(
+    `finds and erases a ${where} whose text a compressed table does not show`,
+    1,
+    async (lab, { store }) => {
+      // The manifest shows a table's first and last key.
+      for (const other of [`k/${SECRET.slice(0, -1)}`, 'last']) await store.put(other, 'v');
+      await store.put(key, value);
+      await store.maintenance.reclaim();
+      const [table, ...others] = await allHolders(lab);
+      assert.match(table ?? 'no file', '.kvt');
+      assert.equal(others, []);
+      assert.not.ok(Buffer.from(await lab.disks.get(1)!.readFile(table!)).includes(SECRET));
+      await store.delete(key);
+      await assertErases(lab, store);
+    },
+    { storage: { compression: 'lz4' } },
   );
 
 labTest('erases recycled segments while large writes go on', 1, async (lab, { store }) => {
@@ -286,6 +338,21 @@ for (const [valueBytes, spareBytes] of [
     },
     { storage: { tableSizeBytes: MIB }, node: { historyRevisions: 0 } },
   );
+
+labTest('fails and drops nothing when an expired lease is not revoked', 1, async (lab, first) => {
+  const lease = (await first.store.leases.grant({ ttlMs: 2_000 })).id;
+  await first.store.put('a', secretValue(), { lease });
+  await lab.stopNode(1);
+  const { store, node } = await lab.startNode(1, 60_000);
+  await store.get('barrier');
+  const outcome = codeOf(store.maintenance.reclaim());
+  // The alarm stops all expiry before the new leader's grace has ended.
+  await sleep(100);
+  await store.maintenance.changeAlarm('raise', { type: 'corrupt', member: 1 });
+  blockFor(31_000);
+  assert.is(await outcome, 'TIMEOUT');
+  assert.is(node.parts.storage.stateMachine.compactRevision, 0);
+});
 
 labTest('drops nothing under the alarm CORRUPT', 1, async (_, { store }) => {
   const { revision } = await store.put('a', '1');

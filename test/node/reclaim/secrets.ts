@@ -1,13 +1,20 @@
 /** Writes and removes marked keys and values in every way, and searches all files for the mark. */
+
 import { randomBytes } from 'node:crypto';
 import * as assert from 'uvu/assert';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { type Disk, DiskError } from '../../../src/storage/disk/disk.ts';
+import { decodeFooter, FOOTER_BYTES } from '../../../src/storage/tables/format/format.ts';
+import { decodeIndex } from '../../../src/storage/tables/format/index_section.ts';
+import { decodedOrThrow } from '../../../src/storage/tables/format/table_file.ts';
+import { BlockChecker } from '../../../src/storage/tables/verify_table.ts';
 import { until } from '../../support/waiting.ts';
 
 export const SECRET = 'SECRET';
 export const PLAIN = { compression: 'none' } as const;
 const SIZES = [20, 3_000];
+const MAX_BLOCK_BYTES = 1024 * 1024;
+let checker: BlockChecker | undefined;
 
 /** The random part keeps a block from sharing the mark with the key before it. */
 export const secretKey = (): string => `k/${randomBytes(6).toString('hex')}${SECRET}`;
@@ -57,7 +64,37 @@ export async function holders(disk: Disk, path: string): Promise<string[]> {
   if (names !== undefined)
     return (await Promise.all(names.map((name) => holders(disk, `${path}/${name}`)))).flat();
   const bytes = await disk.readFile(path).catch(ifDiskError);
-  return bytes !== undefined && Buffer.from(bytes).includes(SECRET) ? [path] : [];
+  if (bytes === undefined) return [];
+  return textsOf(bytes).some((text) => text.includes(SECRET)) ? [path] : [];
+}
+
+/** Returns all that a search of a file must cover. */
+export const textsOf = (file: Uint8Array): string[] =>
+  [file, ...keysAndValuesOf(file)].map((part) => Buffer.from(part).toString('latin1'));
+
+/**
+ * Decodes a table, whatever its name. Its file may not show the mark: a key omits what it shares with the key
+ * before it, and a reclaim may compress blocks even in a store that does not.
+ */
+function keysAndValuesOf(file: Uint8Array): Uint8Array[] {
+  const footer = decodeFooter(file.subarray(-FOOTER_BYTES), file.length);
+  if (!footer.ok) return [];
+  const { indexOffset, indexLength, filterOffset } = footer.value;
+  const section = file.subarray(indexOffset, indexOffset + indexLength);
+  const index = decodedOrThrow('table', indexOffset, decodeIndex(section, filterOffset));
+  checker ??= new BlockChecker(
+    { windowBytes: MAX_BLOCK_BYTES, payloadBytes: MAX_BLOCK_BYTES },
+    undefined,
+    'release',
+  );
+  const parts: Uint8Array[] = [];
+  for (let at = 0; at < index.count; at++) {
+    const block = file.subarray(index.offset(at), index.offset(at) + index.length(at));
+    const records = checker.recordsOf(block, index.blockCrc(at));
+    assert.ok(records, 'cannot search a damaged block');
+    for (const { key, value } of records) parts.push(key, value);
+  }
+  return parts;
 }
 
 /** A file cannot be listed, and a socket cannot be read. */

@@ -7,6 +7,7 @@
  * - Nothing is stored about a run. A member that does not know the run of a poll begins its job.
  * - A node runs one job at a time, and a job goes on when the polls end.
  */
+
 import * as z from 'zod';
 import { KvError } from '../../../foundation/errors.ts';
 import { lazy } from '../../../foundation/lazy.ts';
@@ -29,6 +30,7 @@ import type { LeaderDuties } from '../../background/leader_duties.ts';
 import { type PeerRpc, parsePeerJson } from '../../peers/peer_rpc.ts';
 import { askPeer } from '../../peers/status_queries.ts';
 import type { Replicator } from '../../replication/replicator.ts';
+import { awaitExpiry, canExpire } from './expired_keys.ts';
 import { type JobParts, ReclaimJob, waitUpTo } from './reclaim_job.ts';
 
 const POLL_MS = 1_000;
@@ -94,16 +96,31 @@ export class ReclaimService {
   }
 
   async #dropHistory(call: CallOptions | undefined): Promise<void> {
-    const { stateMachine, raft } = this.#replicator;
-    const { duties, submitter, barrier } = this.#parts;
-    // A single node may have been closed or asleep when keys expired.
-    if (this.#replicator.isSingleNode()) await duties.expireAllDue(raft.term);
+    const { stateMachine } = this.#replicator;
+    const { submitter, barrier } = this.#parts;
+    await this.#dropExpired(call);
     const { revision, compactRevision } = stateMachine;
     // A store that was never written to stays new, as an import from etcd requires.
     if (revision <= Math.max(1, compactRevision)) return;
     const result = await submitter.submit(encodeCommand({ type: 'compact', revision }), call);
     if (result.type === 'failed' && result.code !== 'COMPACTED') throwIfFailed(result);
     await barrier(call);
+  }
+
+  async #dropExpired(call: CallOptions | undefined): Promise<void> {
+    const { stateMachine, raft, health } = this.#replicator;
+    const { duties, submitter, barrier } = this.#parts;
+    if (this.#replicator.isSingleNode()) {
+      await duties.expireAllDue(raft.term);
+      // It cannot delete unreadable keys. Its job frees what it can, and reports the damaged table.
+      if (health.state === 'CORRUPT') return;
+    }
+    if (!(await canExpire(this.#replicator))) return;
+    // Only the leader's clock decides what has expired. This command does nothing, but has its timestamp.
+    const asCluster = { identity: INTERNAL_IDENTITY, timeoutMs: call?.timeoutMs };
+    throwIfFailed(await submitter.submitInternal({ type: 'closeSession', session: 0 }, asCluster));
+    await barrier(call);
+    await awaitExpiry(this.#replicator, stateMachine.timeMs);
   }
 
   /** Closes the sessions that keep keys or values. A retry in a closed session is refused, not applied. */
