@@ -6,8 +6,10 @@
  * - An edit that changes nothing keeps the value, and bytes that are no wrapper are never rewritten.
  * - An edited part keeps its type if it still fits. Otherwise it is plain JSON, and reported unless null.
  */
+
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import { isObject } from '../foundation/is_object.ts';
+import { roundedNumberError, roundedNumberIn } from '../foundation/json_numbers.ts';
 import { isPlain, isWrapped, MARK, pathText, revived, richTypeOf, split, wrapped } from './stored_value.ts';
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -16,7 +18,6 @@ const MARK_BYTES = bytesOf(MARK);
 /** What `wrapped` writes before the value. */
 export const WRAPPER_START = JSON.stringify(wrapped(0n)).replace(/(?<="json":).*/, '');
 const OPENERS = bytesOf('{ \t\r\n');
-const TEXT_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.e+-]*/gi;
 /** Bounds the work for an edited item, which is compared with this many old ones. */
 const MAX_MODELS = 16;
 
@@ -137,9 +138,8 @@ export function edited(stored: Uint8Array | undefined, written: Uint8Array): Edi
     throw damageOf(error);
   }
   if (!isWrapped(result)) return { bytes: written, losses };
-  for (const [token] of utf8.decode(written).matchAll(TEXT_OR_NUMBER))
-    if (/^-?\d{16,}$/.test(token) && String(Number(token)) !== token)
-      throw invalidArgument(`the number ${token} would be rounded to ${Number(token)}: write it in quotes`);
+  const rounded = roundedNumberIn(utf8.decode(written));
+  if (rounded !== undefined) throw roundedNumberError(rounded, 'write it in quotes');
   return { bytes: bytesOf(JSON.stringify(result)), losses };
 }
 

@@ -1,6 +1,8 @@
 /** What the parsers of the file formats share: their interface, the choice of columns, and their errors. */
+
 import { encodeTuple } from '../client/requests/tuples.ts';
 import { invalidArgument, type KvError, shortened } from '../foundation/errors.ts';
+import { roundedNumberError, roundedNumberIn } from '../foundation/json_numbers.ts';
 import { MAX_VALUE_BYTES } from '../kv/model/limits.ts';
 import type { ImportFormat } from './formats.ts';
 import type { TransferRecord } from './records.ts';
@@ -107,6 +109,15 @@ const isPart = (part: unknown): part is string | number | boolean =>
   typeof part === 'string' ? part.isWellFormed() : typeof part === 'boolean' || isExact(part);
 
 /**
+ * Rejects the JSON of a tuple, or of a part of one, if it has a number that would be rounded.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function checkDigits(source: string, line: number): void {
+  const rounded = roundedNumberIn(source);
+  if (rounded !== undefined) throw badLine(line, roundedNumberError(rounded, 'write it as a string').message);
+}
+
+/**
  * Returns the tuple of the values of several key columns.
  * @throws KvError INVALID_ARGUMENT
  */
@@ -130,7 +141,10 @@ export function keyOfJson(
   line: number,
 ): Pick<TransferRecord, 'key' | 'isNumber'> {
   if (typeof key === 'number') return { key: source, isNumber: true };
-  if (Array.isArray(key) && key.every(isPart)) return { key: encodeTuple(key) };
+  if (Array.isArray(key) && key.every(isPart)) {
+    checkDigits(source, line);
+    return { key: encodeTuple(key) };
+  }
   throw badLine(
     line,
     `the key is ${quoted(source)}, allowed: a string, a number, or a tuple of strings, booleans and numbers below 2^53`,

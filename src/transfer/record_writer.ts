@@ -18,6 +18,7 @@ import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
 import type { Key, Store, Value } from '../client/types/store_types.ts';
 import { tryDecodeUtf8 } from '../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
+import { isRounded } from '../foundation/json_numbers.ts';
 import { STRING_TAG } from '../foundation/tuple_layout.ts';
 import { type CollectionKey, collectionKeyOf, RecordId } from '../layers/collections/keys.ts';
 import { type Item, Loader } from '../layers/collections/loader.ts';
@@ -92,7 +93,7 @@ const nameOf = (key: Key): string =>
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
 function partsOf({ key, isNumber }: TransferRecord, isId: boolean): Uint8Array {
-  if (isNumber && !isExact(Number(key)))
+  if (isNumber && (!isExact(Number(key)) || isRounded(String(key))))
     throw invalidArgument(`the key ${key} would be rounded as a number: write it as a string`);
   const parts = typeof key === 'string' ? [isNumber ? Number(key) : key] : decodeTuple(key)!;
   return isId ? Buffer.from(RecordId.checked(parts).encoded, 'latin1') : encodeTuple(parts);

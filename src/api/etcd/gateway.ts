@@ -8,6 +8,7 @@
 import { KnownOptions } from '../../client/requests/known_options.ts';
 import { topicsOf } from '../../client/requests/vocabulary.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { isRounded, quoteNumbers } from '../../foundation/json_numbers.ts';
 import { PROMETHEUS_TYPE } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
@@ -499,39 +500,14 @@ const hasAlarm = (service: Service, type: Alarm['type']): boolean =>
   service.status().alarms.some((alarm) => alarm.type === type);
 
 /** An integer with fewer than 16 digits is exact as a double. */
-const LARGE_NUMBER = /(?<=[\s[:,]|^)-?\d{16,}(?=[\s,}\]]|$)/g;
+const LARGE_INTEGER = /^-?\d{16,}$/;
 
 /**
- * Parses JSON without losing integer precision: lease and member ids have 64 bits, but a double holds 53.
- * Large integers become strings, which protobuf JSON also accepts as numbers.
+ * Parses JSON without losing precision: lease and member ids have 64 bits, but a double holds 53. Large
+ * integers become strings, which protobuf JSON also accepts as numbers. So does any other number that would
+ * be rounded, which an integer field then rejects.
  * @throws SyntaxError
  */
 export function parseExactJson(text: string): unknown {
-  return JSON.parse(quoteLargeNumbers(text));
-}
-
-function quoteLargeNumbers(text: string): string {
-  const parts: string[] = [];
-  let from = 0;
-  while (from < text.length) {
-    const opening = text.indexOf('"', from);
-    const end = opening < 0 ? text.length : opening;
-    parts.push(text.slice(from, end).replace(LARGE_NUMBER, '"$&"'));
-    if (opening < 0) break;
-    from = endOfString(text, opening);
-    parts.push(text.slice(opening, from));
-  }
-  return parts.join('');
-}
-
-/**
- * Returns the index after the string that starts at `opening`, or the text's length if it is unterminated.
- */
-function endOfString(text: string, opening: number): number {
-  for (let quote = text.indexOf('"', opening + 1); quote >= 0; quote = text.indexOf('"', quote + 1)) {
-    let backslashes = 0;
-    while (text[quote - 1 - backslashes] === '\\') backslashes++;
-    if (backslashes % 2 === 0) return quote + 1;
-  }
-  return text.length;
+  return JSON.parse(quoteNumbers(text, (number) => LARGE_INTEGER.test(number) || isRounded(number)));
 }

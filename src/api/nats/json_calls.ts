@@ -1,8 +1,9 @@
 /** Handles JSON calls over NATS by running the REST API's routes without HTTP. */
+
 import * as z from 'zod';
 import { Counters } from '../../client/increment.ts';
-import { bufferOf } from '../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { quoteNumbers } from '../../foundation/json_numbers.ts';
 import type { BusMessage } from '../../foundation/nats/bus.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { showValue } from '../../foundation/schema_issues.ts';
@@ -173,7 +174,11 @@ const OBJECT = z.record(z.string(), z.unknown());
 const DEFAULTS = { wait: '0' };
 const VALUE_FIELDS = ['value', 'valueEncoding'];
 const NO_BYTES = Buffer.alloc(0);
-const INTEGER_VALUE = /"value"\s*:\s*(-?\d+)\s*[,}]/;
+/** The fields that hold text. A number in one of them stands for its source. */
+const TEXT_FIELD = /^(key|prefix|start|end|value|name)(Base64)?$/;
+/** It skips a byte order mark, as `jsonBody` does. */
+const UTF8 = new TextDecoder();
+const DIGITS = /^\d+$/;
 const LOGIN_FIELD = /^(user(name)?|pass(word)?|token)$/;
 
 type Fields = ReadonlyMap<string, string>;
@@ -250,30 +255,40 @@ function firstMissing(shape: Shape, fields: Fields): string | undefined {
  */
 function parseFields({ data }: BusMessage, allowed: readonly string[]): Map<string, string> {
   if (data.length === 0) return new Map();
-  const fields = Object.entries(jsonBody(data, OBJECT));
+  const fields = Object.entries(withDigits(jsonBody(data, OBJECT), data));
   const unknown = fields.find(([name]) => !allowed.includes(name));
-  if (unknown === undefined)
-    return new Map(fields.map(([name, value]) => [name, fieldText(name, value, data)]));
+  if (unknown === undefined) return new Map(fields.map(([name, value]) => [name, fieldText(name, value)]));
   const allowedList = allowed.length === 0 ? 'none' : allowed.join(', ');
   const advice = LOGIN_FIELD.test(unknown[0]) ? '; send credentials in the Authorization header' : '';
   throw invalidArgument(`unknown field ${showValue(unknown[0])}, allowed: ${allowedList}${advice}`);
 }
 
+type JsonFields = Record<string, unknown>;
+
+/**
+ * Replaces a number by its source where `String` could give other digits: in a text field, and in a long
+ * id. A count or a duration may still be written as 1e3 or 1000.0. Changes `fields`.
+ */
+function withDigits(fields: JsonFields, body: Uint8Array): JsonFields {
+  let sources: JsonFields | undefined;
+  for (const name in fields) {
+    const value = fields[name];
+    if (typeof value !== 'number') continue;
+    const isText = TEXT_FIELD.test(name);
+    if (!isText && value <= Number.MAX_SAFE_INTEGER) continue;
+    sources ??= JSON.parse(quoteNumbers(UTF8.decode(body), () => true)) as JsonFields;
+    if (isText || DIGITS.test(String(sources[name]))) fields[name] = sources[name];
+  }
+  return fields;
+}
+
 /** @throws KvError INVALID_ARGUMENT */
-function fieldText(name: string, value: unknown, body: Uint8Array): string {
+function fieldText(name: string, value: unknown): string {
   if (typeof value === 'object') {
     const advice = name === 'value' ? '; to store JSON, send its text as a string' : '';
     throw invalidArgument(
       `${name} is ${showValue(value)}, allowed: a string, a number or a boolean${advice}`,
     );
-  }
-  if (name === 'value' && typeof value === 'number') {
-    if (!Number.isFinite(value))
-      throw invalidArgument('value is too large for a number: send it as a string');
-    // JSON.parse rounds the 64-bit integers of other languages.
-    const digits =
-      Math.abs(value) > Number.MAX_SAFE_INTEGER && INTEGER_VALUE.exec(bufferOf(body).toString())?.[1];
-    if (digits && Number(digits) === value) return digits;
   }
   return String(value);
 }
@@ -286,8 +301,9 @@ function bodyOf({ data }: BusMessage, inPath: readonly string[], params: Map<str
   const body = Buffer.from(data.length === 0 ? '{}' : data);
   if (inPath.length === 0) return body;
   const rest = { ...jsonBody(body, OBJECT) };
+  const exact = withDigits({ ...rest }, body);
   for (const name of inPath) {
-    if (rest[name] !== undefined) params.set(name, String(rest[name]));
+    if (exact[name] !== undefined) params.set(name, String(exact[name]));
     delete rest[name];
   }
   return Buffer.from(JSON.stringify(rest));

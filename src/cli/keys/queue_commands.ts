@@ -4,17 +4,20 @@
  * Invariant: people see the value of a rich payload. Programs get its stored form in `payload`, which `add`
  * stores unchanged, and its value in `plain`.
  */
+
 import type { Command } from 'commander';
 import { figuresOf, figuresOrProblemOf, isKnownEmpty } from '../../api/queue_figures.ts';
 import { parseRunTime } from '../../api/run_time.ts';
 import { richCodec } from '../../client/rich_codec.ts';
 import { isWrapped, revived, split, wrapped } from '../../client/stored_value.ts';
-import type { Store } from '../../client/types/store_types.ts';
+import type { Codec, Store } from '../../client/types/store_types.ts';
 import { counted } from '../../foundation/counted.ts';
 import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { hasCode, invalidArgument, KvError, messageOf, shortened } from '../../foundation/errors.ts';
+import { roundedNumberError, roundedNumberIn } from '../../foundation/json_numbers.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
+import { JsonSource } from '../../layers/queue/context.ts';
 import { queueNames } from '../../layers/queue/reads.ts';
 import { type JobInfo, type JobState, type Queue, type QueueRules, queue } from '../../layers/queue.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
@@ -73,7 +76,16 @@ function absent(message: string): void {
   process.exitCode = EXIT_ABSENT;
 }
 
-function parsePayload(text: string): unknown {
+/** @throws KvError INVALID_ARGUMENT */
+function parsePayload(text: string): { readonly payload: unknown; readonly codec?: Codec<unknown> } {
+  const json = parseJson(text);
+  const rounded = roundedNumberIn(text);
+  if (!isWrapped(json)) return { payload: rounded === undefined ? json : new JsonSource(text.trim()) };
+  if (rounded !== undefined) throw roundedNumberError(rounded, 'write it in quotes');
+  return { payload: revived(json), codec: richCodec() };
+}
+
+function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch (error) {
@@ -212,8 +224,7 @@ export function addQueueCommands(program: Command): void {
     .addHelpText('after', `\nExample:\n  kvorum queue add mails '{"to":"ann"}' --id welcome-ann`)
     .action(async (name: string, text: string | undefined, flags: AddFlags) => {
       const { delay, priority = '0', replace, runAgain } = flags;
-      const json = parsePayload(text ?? decodeTextFile(await standardInput()));
-      const [payload, codec] = isWrapped(json) ? [revived(json), richCodec()] : [json, undefined];
+      const { payload, codec } = parsePayload(text ?? decodeTextFile(await standardInput()));
       const delayMs = delay === undefined ? 0 : parseDurationMs('--delay', delay, 0);
       const runAt = flags.runAt === undefined ? undefined : parseRunTime('--run-at', flags.runAt);
       const options = { id: flags.id, delayMs, runAt, replace, runAgain, ...parseRules(flags) };

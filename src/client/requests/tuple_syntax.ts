@@ -8,6 +8,7 @@
  */
 
 import { invalidArgument } from '../../foundation/errors.ts';
+import { isRounded, roundedNumberError } from '../../foundation/json_numbers.ts';
 import type { KeyPart, Tuple } from './tuples.ts';
 import { bytesOfHex } from './tuples.ts';
 
@@ -26,15 +27,15 @@ export function tupleWordAt(text: string, at: number): string | undefined {
 export const isTupleText = (text: string): boolean => TUPLE.test(text);
 
 const partsOf = (input: string): string[] => input.match(new RegExp(PART, 'g')) ?? [];
-/** A rounded id would name another record's key. */
-const isRounded = (text: string): boolean => /^-?\d{16,}$/.test(text) && String(Number(text)) !== text;
+/** A rounded id would name another record's key. An integer of 22 digits is printed with an exponent. */
+const losesDigits = (text: string): boolean => isRounded(text) || /^-?\d{22,}$/.test(text);
 
 /** Returns undefined unless the text is a tuple of at least one part that can be a key. */
 export function tupleIfAny(input: string): Tuple | undefined {
   const texts = TUPLE.test(input) ? partsOf(input) : [];
   const parts = texts.map(parsePart);
   const isValid = parts.every((part) => typeof part !== 'string' || part.isWellFormed());
-  return parts.length > 0 && isValid && !texts.some(isRounded) ? parts : undefined;
+  return parts.length > 0 && isValid && !texts.some(losesDigits) ? parts : undefined;
 }
 
 /** @throws KvError INVALID_ARGUMENT */
@@ -43,11 +44,10 @@ export function parseTuple(input: string): Tuple {
     throw invalidArgument(
       `${JSON.stringify(input)} is not a tuple: write an array in single quotes, such as '["users", 42, true, 7n, 0x00ff]'`,
     );
-  const rounded = partsOf(input).find(isRounded);
+  const rounded = partsOf(input).find(losesDigits);
   if (rounded === undefined) return partsOf(input).map(parsePart);
-  throw invalidArgument(
-    `the number ${rounded} would be rounded to ${Number(rounded)}: write a bigint as ${rounded}n`,
-  );
+  const isInteger = /^-?\d+$/.test(rounded);
+  throw roundedNumberError(rounded, isInteger ? `write a bigint as ${rounded}n` : 'write it in quotes');
 }
 
 function parsePart(text: string): KeyPart {

@@ -8,7 +8,7 @@
 import { exactCodec, jsonCodec } from '../../client/codecs.ts';
 import { type AnyStore, internalsOf } from '../../client/internals.ts';
 import { onAbort } from '../../client/requests/call_options.ts';
-import { checkCount, valueBytes } from '../../client/requests/operations.ts';
+import { BYTES, checkCount, valueBytes } from '../../client/requests/operations.ts';
 import { richCodec, storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
 import { streamSignal } from '../../client/store_streams.ts';
@@ -49,6 +49,15 @@ export interface WorkResult extends WorkResponse {
   readonly sentAtMs: number;
 }
 
+/** A payload that is stored as it is written, because parsing it would round a number. It must be JSON. */
+export class JsonSource {
+  readonly text: string;
+
+  constructor(text: string) {
+    this.text = text;
+  }
+}
+
 export class QueueContext {
   readonly name: string;
   readonly core: StoreCore;
@@ -80,7 +89,9 @@ export class QueueContext {
   /** @throws KvError INVALID_ARGUMENT, VALUE_TOO_LARGE */
   encode(payload: unknown): Uint8Array {
     const { form, limits } = internalsOf(this.view);
-    return valueBytes(payload, form, limits);
+    return payload instanceof JsonSource
+      ? valueBytes(payload.text, BYTES, limits)
+      : valueBytes(payload, form, limits);
   }
 
   /** The key on which the calls for a job or a schedule take turns. */

@@ -21,6 +21,7 @@ import {
   badLine,
   COLUMNS_HINT,
   type Columns,
+  checkDigits,
   checkedExpiry,
   Findings,
   fromBase64,
@@ -224,7 +225,7 @@ export class JsonParser implements RecordParser {
     if (keyColumn !== undefined) {
       const keyNames = this.keyColumns.map((column) => this.field(object, column));
       const { key, isNumber } =
-        keyNames.length === 1 ? this.key(object, source, keyNames[0]!) : this.tuple(object, keyNames);
+        keyNames.length === 1 ? this.key(object, source, keyNames[0]!) : this.tuple(object, source, keyNames);
       if (valueColumn === undefined) return { key, isNumber, value: source, line };
       const valueName = this.field(object, valueColumn);
       findings.leaveOutFields(
@@ -267,12 +268,19 @@ export class JsonParser implements RecordParser {
     return this.mongoId(key) ?? keyOfJson(key, sourceOf(source, name), this.line);
   }
 
-  private tuple(object: Fields, names: readonly string[]): Pick<TransferRecord, 'key' | 'isNumber'> {
+  private tuple(
+    object: Fields,
+    source: string,
+    names: readonly string[],
+  ): Pick<TransferRecord, 'key' | 'isNumber'> {
     const parts = names.map((name) => {
       const id = this.mongoId(object[name]);
       return id?.isNumber ? Number(id.key) : (id?.key ?? object[name]);
     });
-    return { key: keyOfParts(parts, names, this.line) };
+    const key = keyOfParts(parts, names, this.line);
+    for (const name of names)
+      if (typeof object[name] === 'number') checkDigits(sourceOf(source, name), this.line);
+    return { key };
   }
 
   private mongoId(value: unknown): MongoId | undefined {

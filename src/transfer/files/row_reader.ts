@@ -5,6 +5,7 @@ import {
   badLine,
   COLUMNS_HINT,
   type Columns,
+  checkDigits,
   checkedExpiry,
   type Findings,
   keyColumnsOf,
@@ -63,7 +64,10 @@ export function rowReader(
   const partOf = (cell: string, at: number, line: number): unknown => {
     const text = textOf(cell, line);
     if (text === null || !jsonAt.has(at)) return text;
-    return isBlank(text) ? null : JSON.parse(jsonOf(text, names[at]!, line));
+    if (isBlank(text)) return null;
+    const source = jsonOf(text, names[at]!, line);
+    checkDigits(source, line);
+    return JSON.parse(source);
   };
   const keyOf = (cells: readonly string[], line: number): Pick<TransferRecord, 'key' | 'isNumber'> => {
     if (keysAt.length > 1)

@@ -14,9 +14,10 @@ const MIN_OPERATIONS = 10_000;
 const MAX_JSON_DEPTH = 100;
 /** No request needs as many. A field of an object with far more costs microseconds to parse and to list. */
 const MAX_OBJECT_FIELDS = 1_024;
-/** A number with this many digits may not fit in a double. */
+/** A number with this many digits, or with an exponent, may not fit in a double. */
 const LONG_NUMBER_DIGITS = 16;
-const [LINE_FEED, ZERO, NINE] = [0x0a, 0x30, 0x39];
+const [LINE_FEED, POINT, ZERO, NINE, LOWER_E] = [0x0a, 0x2e, 0x30, 0x39, 0x65];
+const LOWER_CASE_BIT = 0x20;
 
 interface TxnLimits {
   readonly maxTxnOperations: number;
@@ -51,8 +52,14 @@ export function measureJson(bytes: Uint8Array, maxValues: number): boolean {
   let hasLongNumber = false;
   for (let at = 0; at < bytes.length; at++) {
     const byte = bytes[at]!;
-    digits = byte >= ZERO && byte <= NINE ? digits + 1 : 0;
-    if (digits === LONG_NUMBER_DIGITS) hasLongNumber = true;
+    if (byte >= ZERO && byte <= NINE) {
+      if (++digits === LONG_NUMBER_DIGITS) hasLongNumber = true;
+      continue;
+    }
+    if (digits > 0 && byte !== POINT) {
+      if ((byte | LOWER_CASE_BIT) === LOWER_E) hasLongNumber = true;
+      digits = 0;
+    }
     if (byte === QUOTE) at = endOfString(bytes, at);
     else if ((byte | BRACE_BIT) === CLOSING) depth = Math.max(0, depth - 1);
     else if ((byte | BRACE_BIT) === OPENING) {

@@ -17,8 +17,10 @@ test('parses 64-bit JSON integers as strings to keep their precision', () => {
     c: id,
   });
   assert.is(parseExactJson(id), id);
-  assert.equal(parseExactJson(`[${id}.5,${id}e1]`), [Number(`${id}.5`), Number(`${id}e1`)]);
-  for (const wrong of [`{"a":${id}`, `"${id}`, `0${id}x`]) assert.throws(() => parseExactJson(wrong));
+  assert.equal(parseExactJson(`[${id}.5,${id}e1]`), [`${id}.5`, `${id}e1`]);
+  assert.equal(parseExactJson('[1.10,1e3]'), [1.1, 1_000]);
+  for (const wrong of [`{"a":${id}`, `"${id}`, `0${id}x`, `0${id}`, `{${id} :1}`])
+    assert.throws(() => parseExactJson(wrong));
 });
 
 test('parses JSON like JSON.parse when it contains no large integers', () => {

@@ -25,7 +25,6 @@ const MISTAKES: readonly (readonly [call: string, body: string, advice: RegExp])
   ['put', '{"key":"a","value":{"name":"Ada"}}', /^value is {"name":"Ada"}, .*send its text as a string$/],
   ['put', '{"key":"a","value":null}', /^value is null, allowed: a string/],
   ['put', '{"value":"x"}', /^missing field "key"$/],
-  ['put', '{"key":"a","value":1e999}', /send it as a string$/],
   ['delete', '', /^missing field "key"$/],
   ['lease-grant', '{}', /^missing field "ttl"$/],
   ['unlock', '{"lease":"1"}', /^missing field "name"$/],
@@ -72,8 +71,16 @@ if (binaries !== undefined) {
         assert.instance((await ask('members', body, { headers }))['members'], Array);
   });
 
-  test('stores a number or a boolean as text, with every digit of an integer', async () => {
-    for (const text of ['42', '-1.5', 'true', '1e+21', '9007199254740993', '-123456789012345678901234567']) {
+  test('stores a number or a boolean as text, with every digit', async () => {
+    for (const text of [
+      '42',
+      '-1.5',
+      'true',
+      '1e+21',
+      '1e999',
+      '9007199254740993',
+      '-123456789012345678901234567',
+    ]) {
       await ask('put', `{"key":"number", "value" : ${text} }`, { headers: HEADERS[1]! });
       assert.is((await ask('get', '{"key":"number"}', { headers: HEADERS[1]! }))['value'], text);
     }

@@ -1,6 +1,8 @@
 /** Parses JSON request bodies and validates them against a schema. */
+
 import * as z from 'zod';
 import { invalidArgument } from '../../../foundation/errors.ts';
+import { isRounded, quoteNumbers, roundedNumberError } from '../../../foundation/json_numbers.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
@@ -37,7 +39,7 @@ export function largeJsonBody<T>(
   { limits, ports }: { readonly limits: Limits; readonly ports: Ports },
   client: Pick<HttpResponse, 'onAborted'>,
 ): Promise<T> {
-  const parse = (text: string): T => parseText(text, schema, limits);
+  const parse = (text: JsonText): T => parseText(text, schema, limits);
   return parseInTurn(ports, { decode: () => jsonText(bytes, limits), parse }, client);
 }
 
@@ -47,7 +49,7 @@ export function jsonDocument(
   { limits, ports }: { readonly limits: Limits; readonly ports: Ports },
   client: Pick<HttpResponse, 'onAborted'>,
 ): MaybePromise<string> {
-  const decode = (): string => jsonText(bytes, limits);
+  const decode = (): string => jsonText(bytes, limits).text;
   const parse = (text: string): string => {
     orNoJson((): unknown => JSON.parse(text));
     return text.trim();
@@ -55,21 +57,48 @@ export function jsonDocument(
   return bytes.length > SMALL_REQUEST_BYTES ? parseInTurn(ports, { decode, parse }, client) : parse(decode());
 }
 
-function jsonText(bytes: Uint8Array, limits: Limits | undefined): string {
-  measureJson(bytes, maxRequestValues(limits));
-  return orNoJson(() => STRICT_UTF8.decode(bytes));
+interface JsonText {
+  readonly text: string;
+  readonly hasLongNumber: boolean;
 }
 
-function parseText<T>(text: string, schema: z.ZodType<T>, limits: Limits | undefined): T {
+function jsonText(bytes: Uint8Array, limits: Limits | undefined): JsonText {
+  const hasLongNumber = measureJson(bytes, maxRequestValues(limits));
+  return { text: orNoJson(() => STRICT_UTF8.decode(bytes)), hasLongNumber };
+}
+
+function parseText<T>(
+  { text, hasLongNumber }: JsonText,
+  schema: z.ZodType<T>,
+  limits: Limits | undefined,
+): T {
   const json = orNoJson((): unknown => JSON.parse(text));
   checkValues(json, { names: new Set(), itemsLeft: maxCommandItems(limits) });
   const result = schema.safeParse(json, STOP_AT_FIRST_PROBLEM);
-  if (result.success) return result.data;
+  if (result.success) {
+    if (hasLongNumber) refuseRounding(text, schema);
+    return result.data;
+  }
   const issue = result.error.issues[0]!;
   const listsFields =
     issue.code === 'unrecognized_keys' && issue.path.length === 0 && schema instanceof z.ZodObject;
   const allowed = listsFields ? `, allowed: ${Object.keys(schema.shape).join(', ')}` : '';
   throw invalidArgument(describeIssue(issue, json, BODY_LABEL) + allowed);
+}
+
+/**
+ * Rejects a rounded number only in a field that the schema reads as a number, because unknown fields are
+ * ignored. Such a field shows itself by rejecting the same digits as a string.
+ * @throws KvError INVALID_ARGUMENT
+ */
+function refuseRounding(text: string, schema: z.ZodType): void {
+  const quoted = quoteNumbers(text, isRounded);
+  if (quoted.length === text.length) return;
+  const json: unknown = JSON.parse(quoted);
+  const path = schema.safeParse(json, STOP_AT_FIRST_PROBLEM).error?.issues[0]?.path;
+  if (path === undefined) return;
+  const number = path.reduce<unknown>((part, name) => Reflect.get(part as object, name), json);
+  throw roundedNumberError(String(number), `${path.join('.')} must be a whole number`);
 }
 
 function orNoJson<T>(read: () => T): T {

@@ -1,0 +1,79 @@
+/**
+ * Finds the numbers in JSON text that `JSON.parse` would change, and keeps their digits. Node.js 20 does not
+ * give a reviver the source of a number. A rounded id would name another record, lease or key.
+ *
+ * A number counts as rounded if JavaScript would write a different number back: 9007199254740993, 1e400 and
+ * 0.1000000000000000055 are rounded, and 0.1, 1.10 and 1e3 are not. It also runs in the web console.
+ */
+import { invalidArgument, type KvError, shortened } from './errors.ts';
+
+const NUMBER = /^-?(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?\d+))?$/;
+/** A double keeps 15 digits, unless a long exponent takes it out of its range. */
+const MAX_SAFE_LENGTH = 15;
+
+/** Returns one spelling for all ways to write a magnitude, or undefined if the text is no JSON number. */
+function canonical(text: string): string | undefined {
+  const [, whole, fraction = '', exponent = '0'] = NUMBER.exec(text) ?? [];
+  if (whole === undefined) return undefined;
+  const digits = whole + fraction;
+  const first = digits.search(/[1-9]/);
+  if (first < 0) return '0';
+  let end = digits.length;
+  while (digits[end - 1] === '0') end--;
+  return `${digits.slice(first, end)}e${Number(exponent) + whole.length - first}`;
+}
+
+/** False for text that is no JSON number. */
+export function isRounded(text: string): boolean {
+  if (text.length <= MAX_SAFE_LENGTH && !/e[+-]?\d{3}/i.test(text)) return false;
+  const written = String(Number(text));
+  if (written === text) return false;
+  const exact = canonical(text);
+  return exact !== undefined && exact !== canonical(written);
+}
+
+export const roundedNumberError = (text: string, remedy: string): KvError =>
+  invalidArgument(`the number ${shortened(text, 100)} would be rounded to ${Number(text)}: ${remedy}`);
+
+/** Returns the offset of the next number outside of strings for which `matches` holds, and its source. */
+function findNumber(
+  json: string,
+  from: number,
+  matches: (number: string) => boolean,
+): readonly [at: number, number: string] | undefined {
+  // A pattern for a whole string would overflow the stack on one with many escapes.
+  const token = /"|[-\d][-+.\deE]*/g;
+  token.lastIndex = from;
+  for (let found = token.exec(json); found !== null; found = token.exec(json)) {
+    if (found[0] === '"') token.lastIndex = endOfString(json, found.index);
+    else if (matches(found[0])) return [found.index, found[0]];
+  }
+  return undefined;
+}
+
+/** Returns the offset after the string that starts at `opening`, or the text's length if it has no end. */
+function endOfString(json: string, opening: number): number {
+  for (let quote = json.indexOf('"', opening + 1); quote >= 0; quote = json.indexOf('"', quote + 1)) {
+    let backslashes = 0;
+    while (json[quote - 1 - backslashes] === '\\') backslashes++;
+    if (backslashes % 2 === 0) return quote + 1;
+  }
+  return json.length;
+}
+
+/** Returns the source of the first rounded number. */
+export const roundedNumberIn = (json: string): string | undefined => findNumber(json, 0, isRounded)?.[1];
+
+/** Turns the numbers for which `matches` holds into strings. Text that is no JSON does not become JSON. */
+export function quoteNumbers(json: string, matches: (number: string) => boolean): string {
+  const parts: string[] = [];
+  const nameEnd = /\s*:/y;
+  let from = 0;
+  for (let found = findNumber(json, 0, matches); found; found = findNumber(json, from, matches)) {
+    const [at, number] = found;
+    nameEnd.lastIndex = at + number.length;
+    parts.push(json.slice(from, at), NUMBER.test(number) && !nameEnd.test(json) ? `"${number}"` : number);
+    from = at + number.length;
+  }
+  return parts.join('') + json.slice(from);
+}
