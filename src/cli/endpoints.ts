@@ -158,8 +158,13 @@ export async function routeOf(globals: GlobalOptions, options: RouteOptions = {}
 }
 
 export function connectBy(route: Route, options: ConnectOptions): Promise<Store> {
-  const { endpoints, dial, addressOf } = route;
-  return connectWith({ ...options, endpoints }, realPorts(), { background: unrefPorts(), dial, addressOf });
+  const { endpoints, dial, addressOf, history } = route;
+  return connectWith({ ...options, endpoints }, realPorts(), {
+    background: unrefPorts(),
+    dial,
+    addressOf,
+    history,
+  });
 }
 
 /** Both share one connection to each node, which closing the store ends. */

@@ -57,7 +57,7 @@ export interface ConnectOptions {
 export async function connectWith(
   options: ConnectOptions,
   ports: Ports,
-  transport: Pick<ClusterClientOptions, 'background' | 'dial' | 'addressOf' | 'onClose'> = {},
+  transport: Pick<ClusterClientOptions, 'background' | 'dial' | 'addressOf' | 'history' | 'onClose'> = {},
 ): Promise<Store> {
   const { endpoints = [], timeoutMs, name, user, password, token } = options;
   const cluster = new ClusterClient({

@@ -22,6 +22,13 @@ export interface CompactionRules {
   readonly historyBytes?: number | undefined;
 }
 
+/** For the command line, which does not know the application's limits. It can still free a full disk. */
+export const DISK_LIMIT_ONLY = {
+  historyRevisions: 0,
+  historyHours: 0,
+  historyBytes: Number.MAX_SAFE_INTEGER,
+} as const satisfies CompactionRules;
+
 export interface CompactableStore {
   readonly revision: number;
   readonly compactRevision: number;
@@ -59,6 +66,13 @@ export function compactTarget(
 /** Whether automatic compaction is disabled. */
 export function keepsAllHistory({ historyRevisions, historyHours, historyBytes }: CompactionRules): boolean {
   return historyRevisions === 0 && historyHours === 0 && historyBytes === undefined;
+}
+
+/** Whether the rules set a limit other than the defaults and the disk's. */
+export function hasChosenLimits({ historyRevisions, historyHours, historyBytes }: CompactionRules): boolean {
+  const limitsCount = historyRevisions !== 0 && historyRevisions !== DEFAULT_REVISIONS;
+  const limitsSize = historyBytes !== undefined && historyBytes < DISK_LIMIT_ONLY.historyBytes;
+  return limitsCount || limitsSize || historyHours > 0;
 }
 
 /** Returns the revision at which recent history starts, or 0 if all retained history is recent. */

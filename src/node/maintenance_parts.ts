@@ -9,6 +9,7 @@ import { memberHealthMetrics, priorityMetrics } from '../service/member_metrics.
 import { DirectoryLostError } from '../storage/disk/disk.ts';
 import { largestMemtableBytes } from '../storage/process_memory.ts';
 import { ClusterSpace, RECLAIMING_METRIC } from './background/cluster_space.ts';
+import type { HistoryLimits } from './background/history_limits.ts';
 import { FollowerRetention, Housekeeping } from './background/housekeeping.ts';
 import { LeaderDuties } from './background/leader_duties.ts';
 import { LeaderPlacement } from './background/leader_placement.ts';
@@ -132,16 +133,16 @@ export function makeLeaderDuties(
   reserve: DiskReserve,
   space: ClusterSpace,
   watches: Watches,
+  history: HistoryLimits,
 ): LeaderDuties {
-  const { config, clock, logger, engine, stateMachine, storeClock, raft, readyLoop, pinnedRevisions } =
-    replicator;
+  const { clock, logger, engine, stateMachine, storeClock, raft, readyLoop, pinnedRevisions } = replicator;
   return new LeaderDuties({
     engine,
     stateMachine,
     clock,
     storeClock,
     graceMs: replicator.options.embedded === true ? 0 : replicator.electionTimeoutMs,
-    history: config.node,
+    history,
     isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),
     soleVoterTerm: () => (replicator.isSingleNode() ? raft.term : undefined),
     settledIndex: () =>

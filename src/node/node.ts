@@ -11,6 +11,7 @@ import { hasNoPeers, isSoleVoter, removedMembers } from '../raft/configuration.t
 import type { Configuration, NodeId } from '../raft/types.ts';
 import { PEER_STATUS, type PeerOperation } from '../wire/peer_codec.ts';
 import { DiskWatch } from './background/disk_watch.ts';
+import { HistoryLimits } from './background/history_limits.ts';
 import type { Housekeeping } from './background/housekeeping.ts';
 import type { LeaderDuties } from './background/leader_duties.ts';
 import type { MaintenanceDuties } from './background/maintenance_duties.ts';
@@ -202,7 +203,8 @@ export class KvorumNode {
     this.#housekeeping = makeHousekeeping(replicator, reserve, hold, (error) =>
       this.#housekeepingFailed(error),
     );
-    this.#duties = makeLeaderDuties(replicator, reserve, space, this.#watches);
+    const history = new HistoryLimits(config.node, options.embedded === true, stateMachine.leases);
+    this.#duties = makeLeaderDuties(replicator, reserve, space, this.#watches, history);
 
     // Calls.
     const gate = new AuthGate(stateMachine.auth, clock);
@@ -216,6 +218,7 @@ export class KvorumNode {
       gate,
       features,
       space,
+      history,
       expiry: this.#duties.expiry,
       barrier: keyReads.barrier,
     });
@@ -223,6 +226,7 @@ export class KvorumNode {
     this.#queues = new QueueService(replicator, {
       gate,
       submitter,
+      history,
       rpc,
       watches: this.#watches,
       barrier: keyReads.barrier,
@@ -604,7 +608,7 @@ export class KvorumNode {
   async #compactHistory(): Promise<void> {
     const { engine, stateMachine } = this.#storage;
     await engine.space.counted();
-    // A script that only reads adds no history, and may lack the settings of the program that keeps it.
+    // A run that has changed no key has added no history.
     if (stateMachine.revision === this.#replayedRevision) return;
     const mayWrite = this.#replicator.health.state === 'ok' && !stateMachine.alarms.has('corrupt');
     if (mayWrite && this.#replicator.isSingleNode()) await this.#duties.compactHistory();

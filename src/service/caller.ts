@@ -1,5 +1,7 @@
 /** Describes the connection that a call arrived on. All calls of a connection share one `Caller` object. */
 
+import type { CompactionRules } from '../kv/compaction.ts';
+
 /** 'kvorum' is the native binary protocol, 'json' is etcd's JSON gateway, and 'process' is `server.store`. */
 export type ApiName = 'kvorum' | 'grpc' | 'json' | 'rest' | 'nats' | 'process';
 
@@ -11,6 +13,8 @@ export interface Caller {
   readonly certificateName: string | undefined;
   /** Whether the client came over TLS. */
   readonly encrypted: boolean;
+  /** The history limits of a guest of a shared directory. */
+  readonly history?: CompactionRules | undefined;
 }
 
 /** The properties of a connection from which a listener builds a `Caller`. */

@@ -83,7 +83,7 @@ export interface ConnectionContext {
 export class ListenerConnection implements StreamOutput {
   readonly context: ConnectionContext;
   private signedIn: Identity | undefined;
-  readonly caller: Caller;
+  caller: Caller;
   /** The trace context of the request being parsed. */
   request: RequestContext | undefined;
   /** Response frames of the current event loop turn. */
@@ -312,6 +312,7 @@ export class ListenerConnection implements StreamOutput {
   private handleHello(reader: ByteReader): void {
     const hello = acceptHello(reader);
     this.hasHello = true;
+    if (hello.history !== undefined) this.caller = { ...this.caller, history: hello.history };
     this.lastMembers = this.context.service.knownMembers();
     this.clientMaxFrameBytes = hello.maxFrameBytes;
     this.frames.setLimit(this.context.config.maxFrameBytes);

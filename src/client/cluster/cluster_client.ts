@@ -14,6 +14,7 @@ import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { MAX_TIMER_MS } from '../../foundation/ports.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
+import type { CompactionRules } from '../../kv/compaction.ts';
 import { tcpCallOf } from '../../service/calls.ts';
 import { readMembers } from '../../wire/client/client_admin_codec.ts';
 import type { Welcome } from '../../wire/client/client_codec.ts';
@@ -79,6 +80,8 @@ export interface ClusterClientOptions extends LoginOptions {
   readonly addressOf?: AddressOf | undefined;
   readonly timeoutMs?: number | undefined;
   readonly name?: string | undefined;
+  /** This process's history limits, for the owner of a shared directory. */
+  readonly history?: CompactionRules | undefined;
   /** How many bytes of watch events a node may send ahead of the consumer. */
   readonly watchWindowBytes?: number | undefined;
   /**
@@ -144,6 +147,7 @@ export class ClusterClient implements CallOwner {
       dial: options.dial,
       connectTimeoutMs,
       name: options.name ?? 'kvorum-js',
+      history: options.history,
       changed: () => this.drain(),
       onStaleMembers: () => this.refreshSoon(),
     });

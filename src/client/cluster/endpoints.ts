@@ -18,6 +18,7 @@ import { backoffMs, withJitter } from '../../foundation/backoff.ts';
 import { type ErrorCode, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
+import type { CompactionRules } from '../../kv/compaction.ts';
 import { memberHintsOf } from '../../service/member_hints.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import type { Lineage } from '../../wire/messages/lineage.ts';
@@ -70,6 +71,7 @@ export interface EndpointsOptions {
   readonly dial: Dial | undefined;
   readonly connectTimeoutMs: number;
   readonly name: string;
+  readonly history?: CompactionRules | undefined;
   /** Authenticates each connection. Undefined for an anonymous client. */
   readonly credentials: ClientCredentials | undefined;
   /** Called when a connection opens, closes or makes progress, or when the leader changes. */
@@ -371,6 +373,7 @@ export class Endpoints {
       dial: this.options.dial,
       timeoutMs: this.options.connectTimeoutMs,
       name: this.options.name,
+      history: this.options.history,
       closed: (connection, error) => this.lost(endpoint, connection, error),
       leader: (connection, leader, unsolicited) => {
         const isNews = unsolicited || (leader !== 0 && leader !== this.leaderId);

@@ -9,12 +9,14 @@
  *   or after two round trips if the link is slower than that.
  * - Attempt timeouts are suspended while a large frame is in transit in either direction.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { ByteStream, Dial } from '../../foundation/streams/byte_stream.ts';
 import { dialTcp } from '../../foundation/streams/net_streams.ts';
+import type { CompactionRules } from '../../kv/compaction.ts';
 import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import {
@@ -79,6 +81,7 @@ export interface ConnectionOptions {
   readonly timeoutMs: number;
   /** The client name that appears in the node's log. */
   readonly name: string;
+  readonly history?: CompactionRules | undefined;
   /** Called once when an established connection is lost or starts draining. It accepts no new calls. */
   closed(connection: TcpConnection, error: KvError): void;
   /** Reports the leader's id, or 0 if unknown. An unsolicited report means that the membership changed. */
@@ -170,6 +173,7 @@ export class TcpConnection {
       maxVersion: PROTOCOL_VERSION,
       maxFrameBytes: CLIENT_MAX_FRAME_BYTES,
       name: options.name,
+      history: options.history,
     });
     endFrame(this.out, start);
     this.flush();

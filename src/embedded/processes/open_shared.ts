@@ -77,7 +77,13 @@ async function joinOwner(
 ): Promise<{ readonly client: ClusterClient; readonly channel: Channel }> {
   const ports = realPorts();
   const timeoutMs = config.node.requestTimeoutMs;
-  const client = new ClusterClient({ ...participant.transport, ports, background: unrefPorts(), timeoutMs });
+  const client = new ClusterClient({
+    ...participant.transport,
+    history: config.node,
+    ports,
+    background: unrefPorts(),
+    timeoutMs,
+  });
   participant.onServed = () => client.endpoints.redial();
   try {
     const { clusterId, limits } = await welcomeOfOwner(client, path);

@@ -22,6 +22,7 @@ import type { TreeStats } from '../../storage/tree.ts';
 import { asCluster } from '../../wire/commands/as_user.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { KeyExpiry, LeaseExpiry } from './expiry.ts';
+import type { HistoryLimits } from './history_limits.ts';
 import { OverdueExpiry, type OverdueExpiryOptions } from './overdue_expiry.ts';
 
 const PIN_GRACE_MS = 5_000;
@@ -31,7 +32,7 @@ const CATCH_UP_PAUSE_MS = 5_000;
 export interface LeaderDutiesOptions extends OverdueExpiryOptions {
   /** Returns the applied index if this node leads and has applied its whole log. */
   readonly settledIndex: () => number | undefined;
-  readonly history: CompactionRules;
+  readonly history: HistoryLimits;
   /** Whether the disk is full. History is then dropped to keep the store writable. */
   readonly isLowOnSpace: () => boolean;
   /** Returns the bytes that can be written before disk space is low. */
@@ -108,7 +109,12 @@ export class LeaderDuties {
   }
 
   #compactTarget(): number {
-    const { engine, stateMachine, clock, storeClock, history, isLowOnSpace, lowestPin } = this.#options;
+    const targets = this.#options.history.inForce.map((rules) => this.#compactTargetUnder(rules));
+    return targets.length === 0 ? 0 : Math.min(...targets);
+  }
+
+  #compactTargetUnder(history: CompactionRules): number {
+    const { engine, stateMachine, clock, storeClock, isLowOnSpace, lowestPin } = this.#options;
     if (keepsAllHistory(history)) return 0;
     // Deletes free no space until their history is compacted.
     const lowOnSpace = isLowOnSpace();

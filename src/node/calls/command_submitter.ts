@@ -24,6 +24,7 @@ import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/com
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import type { ClusterSpace } from '../background/cluster_space.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
+import type { HistoryLimits } from '../background/history_limits.ts';
 import type { Replicator } from '../replication/replicator.ts';
 import { FEATURES, usesAtomicWrites } from '../upgrade/features.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
@@ -45,6 +46,7 @@ interface CommandSubmitterOptions {
   /** Resolves when this node has applied everything that the cluster had committed. */
   readonly barrier: () => Promise<void>;
   readonly space: Pick<ClusterSpace, 'isShort' | 'isFull'>;
+  readonly history: HistoryLimits;
   readonly expiry: ExpiryBacklog;
 }
 
@@ -88,6 +90,8 @@ export class CommandSubmitter {
       const submission = this.#submission(bytes, decoded, call);
       const command = submission.decoded;
       checkClientCommand(command, this.#replicator.config.limits, bytes.length);
+      const { history } = this.#options;
+      if (history.followsWriters) history.noteCommand(command, call?.caller);
       if (command.type === 'import') return this.#submitImport(submission, command);
       const needsLevel =
         this.#lacksAtomicWrites(command) || (command.type === 'txn' && this.#lacksEmptyRanges(submission));

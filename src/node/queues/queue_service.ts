@@ -43,6 +43,7 @@ import {
   writeWorkRequest,
   writeWorkResponse,
 } from '../../wire/queue/work_codec.ts';
+import type { HistoryLimits } from '../background/history_limits.ts';
 import { type AuthGate, authorizeWrite, checkWithBarrierRetry } from '../calls/auth/auth_gate.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
 import type { Watches } from '../calls/reads/watches.ts';
@@ -100,6 +101,7 @@ interface WaitingCall {
 interface QueueServiceOptions {
   readonly gate: AuthGate;
   readonly submitter: CommandSubmitter;
+  readonly history: HistoryLimits;
   readonly rpc: PeerRpc;
   readonly watches: Watches;
   readonly barrier: () => Promise<void>;
@@ -132,6 +134,8 @@ export class QueueService {
     checkKey(request.prefix, replicator.config.limits);
     const deadlineMs = replicator.deadline(options);
     if (gate.auth.enabled) await authorizeWrite(gate, barrier, accessOf(request), identity);
+    // The dispatcher writes for the worker.
+    this.#options.history.noteWriter(options?.caller);
     while (replicator.raft.leader === 0) {
       const endMs = replicator.readyLoop.leaderSeenMs + LEADER_WAIT_TIMEOUTS * replicator.electionTimeoutMs;
       await replicator.waiters.until(

@@ -2,7 +2,8 @@
  * Wire encoding of client protocol payloads. See docs/internals/formats/tcp_protocol.md for the full protocol
  * and client_frames.ts for framing.
  *
- *     hello   := 'KVRM' minVersion:u8 maxVersion:u8 maxFrameBytes:varint name:string ...
+ *     hello   := 'KVRM' minVersion:u8 maxVersion:u8 maxFrameBytes:varint name:string [history] ...
+ *     history := 'HIST' revisions:u64 hours:u64 hasBytes:u8 bytes:u64
  *     welcome := 'KVRM' version:u8 nodeId:varint leader:varint clusterId:u64 limit:varint{9} ...
  *                features:varint?                           1: the node accepts TRACE frames
  *     trace   := traceparent:string tracestate:string       applies to the next frame
@@ -26,6 +27,7 @@
 
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import type { CompactionRules } from '../../kv/compaction.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
 import {
@@ -73,6 +75,10 @@ const WATCH_END = 2;
 const WATCH_NO_PUT = 4;
 const WATCH_NO_DELETE = 8;
 
+/** 'HIST'. It tells the history limits from other trailing bytes, which are ignored. */
+const HISTORY_TAG = 0x54534948;
+const HISTORY_BYTES = 29;
+
 export interface Hello {
   readonly minVersion: number;
   readonly maxVersion: number;
@@ -80,6 +86,8 @@ export interface Hello {
   readonly maxFrameBytes: number;
   /** Client name, used in logs. */
   readonly name: string;
+  /** The history limits of a guest of a shared directory. */
+  readonly history?: CompactionRules | undefined;
 }
 
 /** The server's handshake response: its identity and limits. */
@@ -114,17 +122,25 @@ interface WelcomeLimits {
 export function writeHello(writer: ByteWriter, hello: Hello): void {
   writer.u32(MAGIC).u8(hello.minVersion).u8(hello.maxVersion).varint(hello.maxFrameBytes);
   writer.string(hello.name.slice(0, MAX_NAME_BYTES / 4));
+  if (hello.history === undefined) return;
+  const { historyRevisions, historyHours, historyBytes } = hello.history;
+  writer.u32(HISTORY_TAG).u64(historyRevisions).u64(historyHours);
+  writer.bool(historyBytes !== undefined).u64(historyBytes ?? 0);
 }
 
 /** @throws KvError PROTOCOL, including for a wrong magic number, which indicates another protocol. */
 export function readHello(reader: ByteReader): Hello {
   if (reader.u32() !== MAGIC) throw malformed('not the Kvorum client protocol');
-  return {
+  const hello = {
     minVersion: reader.u8(),
     maxVersion: reader.u8(),
     maxFrameBytes: reader.varint(),
     name: reader.string(),
   };
+  if (reader.remaining < HISTORY_BYTES || reader.u32() !== HISTORY_TAG) return hello;
+  const [historyRevisions, historyHours] = [reader.u64(), reader.u64()];
+  const historyBytes = reader.bool() ? reader.u64() : undefined;
+  return { ...hello, history: { historyRevisions, historyHours, historyBytes } };
 }
 
 export function writeWelcome(writer: ByteWriter, welcome: Welcome): void {
