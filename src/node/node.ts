@@ -203,7 +203,10 @@ export class KvorumNode {
     this.#housekeeping = makeHousekeeping(replicator, reserve, hold, (error) =>
       this.#housekeepingFailed(error),
     );
-    const history = new HistoryLimits(config.node, options.embedded === true, stateMachine.leases);
+    const history = new HistoryLimits(config.node, options.embedded === true, stateMachine.leases, () => {
+      reserve.reclaimAgain();
+      space.forget();
+    });
     this.#duties = makeLeaderDuties(replicator, reserve, space, this.#watches, history);
 
     // Calls.

@@ -102,7 +102,7 @@ test('applies the default limits when the process writes in any way', async () =
 
 test('makes room for the first write when the disk is full', async () => {
   assert.not.ok(
-    await run(copyWith(2 * MIB), {}, 24, (store) => sleep(3_000).then(() => store.put('a', 'v'))),
+    await run(copyWith(2 * MIB), {}, 24, (store) => sleep(12_000).then(() => store.put('a', 'v'))),
   );
 });
 

@@ -70,6 +70,11 @@ export class ClusterSpace {
     return this.#options.clock.monotonicMs() - this.#checkedAtMs < RESULT_TTL_MS;
   }
 
+  /** Discards the result of the last `run`, because this node's own state has changed. */
+  forget(): void {
+    this.#quorumLacksSpace = false;
+  }
+
   /** Called several times a second on the leader. */
   run(): void {
     const { clock } = this.#options;

@@ -21,8 +21,11 @@ export class HistoryLimits {
   followsWriters: boolean;
   readonly #own: CompactionRules;
   readonly #leases: LeaseTable;
+  readonly #onFirstWrite: () => void;
 
-  constructor(own: CompactionRules, isEmbedded: boolean, leases: LeaseTable) {
+  /** @param onFirstWrite Called when a writer lets the store drop history that it has kept so far. */
+  constructor(own: CompactionRules, isEmbedded: boolean, leases: LeaseTable, onFirstWrite: () => void) {
+    this.#onFirstWrite = onFirstWrite;
     this.#own = own;
     this.#leases = leases;
     this.followsWriters = isEmbedded && !hasChosenLimits(own);
@@ -39,6 +42,7 @@ export class HistoryLimits {
     if (!this.followsWriters) return;
     // An embedded store serves REST only to `kvorum console`.
     const guest = caller?.door === 'rest' ? DISK_LIMIT_ONLY : caller?.history;
+    if (this.inForce.length === 0) this.#onFirstWrite();
     this.followsWriters = guest !== undefined;
     this.inForce = guest === undefined ? [this.#own] : [this.#own, guest];
   }

@@ -143,6 +143,15 @@ export class DiskReserve {
     this.#start(() => this.#round());
   }
 
+  /** Call it when the store may free what it had to keep. Writes then wait again instead of failing. */
+  reclaimAgain(): void {
+    const now = this.#options.nowMs();
+    this.#progress = { freeBytes: this.freeBytes ?? 0, gainedMs: now, busyMs: now };
+    if (!this.#isExhausted) return;
+    this.#isExhausted = false;
+    this.#options.onExhausted(false);
+  }
+
   /** Shrinks the file to its target at once, which a round does only from twice that. */
   async trim(): Promise<void> {
     while (this.#currentRound !== undefined) await this.#currentRound;
