@@ -11,6 +11,7 @@ import { KvError } from '../src/foundation/errors.ts';
 import { type Bus, type BusSubscription, disconnectedMessage } from '../src/foundation/nats/bus.ts';
 import type { BusStream } from '../src/foundation/nats/bus_stream.ts';
 import { BusStreams } from '../src/foundation/nats/bus_streams.ts';
+import { isClaimPacket } from '../src/foundation/nats/packet.ts';
 import { subjectsOf } from '../src/foundation/nats/subjects.ts';
 import type { Ports } from '../src/foundation/ports.ts';
 import type { ConnectorEvents, PeerConnector, PeerIdentity, PeerSocket } from './connector.ts';
@@ -49,7 +50,9 @@ export class NatsConnector implements PeerConnector {
     this.#subject = subjectsOf(cluster).peer;
     this.#streams = new BusStreams(bus, ports, WINDOW_BYTES);
     const inboxPrefix = this.#subject(name, '');
+    const ownSubject = this.#subject(name, name);
     this.#subscription = bus.subscribe(`${inboxPrefix}*`, (message) => {
+      if (message.subject === ownSubject && isClaimPacket(message.data)) return;
       const peer = natsAddress(message.subject.slice(inboxPrefix.length));
       const accept = this.#events?.accept;
       this.#streams.receive(message, message.subject, accept, peer);

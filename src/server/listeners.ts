@@ -65,9 +65,11 @@ export interface Listeners {
 /** @throws KvError UNAVAILABLE if an address is in use; no listener is left open */
 export async function openListeners(
   options: ApiOptions,
-  { config, addresses, bus, ports, machine }: NetworkOptions,
+  { config, addresses, nameGuard, ports, machine }: NetworkOptions,
   { service, metrics, memory, tls, lifecycle, traces }: ListenerParts,
 ): Promise<Listeners> {
+  lifecycle.natsName = nameGuard;
+  await nameGuard?.opened(() => service.summary().leader !== 0);
   const limits = { ...config.limits, strict: options.strict };
   const { maxConnections, maxConnectionsPerAddress } = config.server;
   const counts = new ConnectionCounts(maxConnectionsPerAddress);
@@ -145,8 +147,10 @@ export async function openListeners(
     const tcp = await startTcpListener({ ...protocol, listen: traffic.wrapListen('kvorum', listen) });
     listeners.push(tcp);
     if (machine.listen === undefined) listeners.push(...(await listenInDirectory(protocol, options)));
-    if (bus !== undefined)
+    if (nameGuard !== undefined) {
+      const { clients: bus } = nameGuard;
       listeners.push(await startNatsListener({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
+    }
     const etcdAddress = await listenForEtcd(etcd, config.server.etcdListen, options);
     tls.onChange(() => {
       etcd.recheckCertificates();

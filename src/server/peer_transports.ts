@@ -24,6 +24,7 @@ import type { Config } from '../foundation/settings/config.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { Identity } from '../node/directory/identity.ts';
 import type { Machine } from './machine.ts';
+import type { NameGuard } from './nats_name/name_guard.ts';
 import type { PeerTls } from './security/server_security.ts';
 
 /** Connects to the configured NATS servers. Returns undefined if there are none. */
@@ -57,6 +58,8 @@ export interface NetworkOptions {
   readonly config: Config;
   readonly addresses: ServerAddresses;
   readonly bus: Bus | undefined;
+  /** Defined if `bus` is. */
+  readonly nameGuard: NameGuard | undefined;
   /** Undefined if peers connect without TLS. */
   readonly peerTls: PeerTls | undefined;
   readonly custom: PeerTransport | undefined;

@@ -53,6 +53,7 @@ import { openListeners } from './listeners.ts';
 import type { Machine } from './machine.ts';
 import { MemberStore } from './member_store.ts';
 import { serverMetrics } from './metrics/server_metrics.ts';
+import { NameGuard } from './nats_name/name_guard.ts';
 import { PeerEventLogger } from './peer_event_logger.ts';
 import {
   checkSchemes,
@@ -219,19 +220,22 @@ async function start(
       'CONFIG_INVALID',
       'server.peerListen is none and nats.servers is not set: peers cannot reach this node',
     );
+  const nameGuard = bus && new NameGuard(bus, config.nats.cluster, ports, logger);
   let guards: ServerSecurity | undefined;
   let probes: Probes | undefined;
   try {
     probes = await openProbes(config.probes, ports, options.logger);
     guards = await openSecurity(config, ports, options.logger);
     warnOfInsecurePorts(config, addresses, options.logger);
-    const network = { config, addresses, bus, peerTls: guards.peerTls, custom, machine, ports, logger };
+    const { peerTls } = guards;
+    const network = { config, addresses, bus, nameGuard, peerTls, custom, machine, ports, logger };
     if (addresses.peerAdvertise !== undefined)
       checkSchemes(network, 'server.peerAdvertise', addresses.peerAdvertise);
     return await startNodeAndListeners(network, options, guards, probes);
   } catch (error) {
     await probes?.close();
     guards?.close();
+    nameGuard?.close();
     await bus?.close();
     throw error;
   }
@@ -356,6 +360,7 @@ async function startNodeAndListeners(
       metrics.close();
       await node.stop();
       guards.close();
+      base.nameGuard?.close();
       await bus?.close();
       await probes.close();
     }
@@ -446,13 +451,15 @@ function makeTransport(
   base: NetworkOptions,
   { founders, logger }: CheckedOptions,
 ): StreamTransport {
-  const { config, ports } = base;
+  const { config, ports, nameGuard } = base;
+  const natsName = natsNameOfNode(config, identity);
+  nameGuard?.start(identity, natsName);
   // The list supplies the current addresses in case all members have moved at once.
   const listed = new Map<number, string>(founders?.members.map(({ id, peerAddress }) => [id, peerAddress]));
   return new StreamTransport({
     id: identity.nodeId,
     clusterId: identity.clusterId,
-    connectors: peerConnectors(base, natsNameOfNode(config, identity)),
+    connectors: peerConnectors({ ...base, bus: nameGuard?.peers }, natsName),
     maxFrameBytes: peerFrameBytes(config),
     ports,
     listed,

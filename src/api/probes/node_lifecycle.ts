@@ -15,6 +15,8 @@ export const START_STEPS = {
 export type StartStep = keyof typeof START_STEPS;
 
 export class NodeLifecycle {
+  /** Set on a node that uses NATS. Tells why it does not serve its cluster name there. */
+  natsName: { readonly problem: string | undefined } | undefined;
   #step: StartStep | undefined = 'data_directory';
   #service: Service | undefined;
   #isStopping = false;

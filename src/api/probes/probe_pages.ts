@@ -56,6 +56,9 @@ const STANDALONE_CHECKS: Readonly<Record<string, Checks>> = {
   livez: { serializable_read: serializableRead },
 };
 
+/** The checks that `/readyz` adds on a node that uses NATS. */
+const NATS_CHECKS: Checks = { nats_name: ({ natsName }) => natsName?.problem };
+
 /** Runs the probe for `path`. Returns undefined if it is not a probe path. */
 export function probePage(
   lifecycle: NodeLifecycle,
@@ -64,7 +67,7 @@ export function probePage(
 ): Promise<Page> | undefined {
   const [, name = '', one = '', ...more] = path.split('/');
   if (!Object.hasOwn(PROBES, name) || more.length > 0) return undefined;
-  const checks = PROBES[name]!;
+  const checks = { ...PROBES[name], ...(name === 'readyz' && lifecycle.natsName && NATS_CHECKS) };
   if (one === '') return reportChecks(lifecycle, name, checks, query);
   const single = Object.entries({ ...checks, ...STANDALONE_CHECKS[name] }).filter(([check]) => check === one);
   return single.length === 0

@@ -4,7 +4,7 @@
  * Invariants:
  * - The bus keeps reconnecting until it is closed, even after the library gives up.
  * - Subscriptions survive reconnects. A rejected subscription is retried, because permissions may be granted
- *   later.
+ *   later: after a delay, or on the next connection if its denial is tolerated.
  * - The bus leaves a server in lame duck mode only after it has connected and subscribed at another.
  * - An exception from one subscriber is reported and does not affect the others.
  */
@@ -12,6 +12,7 @@
 import type { Msg, MsgHdrs, NatsConnection, Status, Subscription } from '@nats-io/transport-node';
 import { backoffMs, withJitter } from '../backoff.ts';
 import { KvError, messageOf } from '../errors.ts';
+import { propertyOf } from '../is_object.ts';
 import type { Ports } from '../ports.ts';
 import { InterruptibleSleep } from '../sleep.ts';
 import type { Bus, BusMessage, BusSubscription, PublishOptions } from './bus.ts';
@@ -64,6 +65,11 @@ export class NatsBus implements Bus {
   #problem: string | undefined;
   /** Errors already reported for this connection, to suppress repeats. */
   readonly #reported = new Set<string>();
+  /** Subjects that the owner can do without, each with the function that hears of its denial. */
+  readonly #optional = new Map<string, (subject: string) => void>();
+  /** The optional subjects that this connection was denied. */
+  readonly #denied = new Set<string>();
+  #hasFailed = false;
   #quietUntilMs = Number.NEGATIVE_INFINITY;
   #closed = false;
   readonly #sleep: InterruptibleSleep;
@@ -85,6 +91,21 @@ export class NatsBus implements Bus {
 
   get problem(): string | undefined {
     return this.#problem;
+  }
+
+  /** Whether a connection was ever lost or could not be made. */
+  get hasFailed(): boolean {
+    return this.#hasFailed;
+  }
+
+  /** Makes a denial of these subjects no error. It is passed to `onDenied`, once for each connection. */
+  tolerateDenials(subjects: readonly string[], onDenied: (subject: string) => void): void {
+    for (const subject of subjects) this.#optional.set(subject, onDenied);
+  }
+
+  /** Whether the server has denied this connection a subject of `tolerateDenials`. */
+  isDenied(subject: string): boolean {
+    return this.#denied.has(subject);
   }
 
   get maxPayloadBytes(): number {
@@ -179,6 +200,7 @@ export class NatsBus implements Bus {
         if (this.#closed) return await connection.close();
         await this.#serveConnection(connection);
       } catch (error) {
+        this.#hasFailed = true;
         this.#fail(error);
       }
       const delayMs = backoffMs(INITIAL_BACKOFF_MS, MAX_BACKOFF_MS, failures);
@@ -191,6 +213,7 @@ export class NatsBus implements Bus {
     const [previous, wasConnected] = [this.#connection, this.#connected];
     this.#connection = connection;
     this.#problem = undefined;
+    this.#denied.clear();
     for (const entry of this.#subscriptions) this.#subscribe(entry);
     const needsSuccessor = new Promise<void>((resolve, reject) => {
       this.#follow(connection, resolve).then(resolve, reject);
@@ -234,8 +257,18 @@ export class NatsBus implements Bus {
         this.#setConnected(true);
         return;
       case 'error':
-        this.#fail(status.error);
+        if (!this.#tolerate(status.error)) this.#fail(status.error);
     }
+  }
+
+  /** Returns true if `error` is the denial of an optional subject. */
+  #tolerate(error: Error): boolean {
+    const subject = String(propertyOf(error, 'subject'));
+    const onDenied = this.#optional.get(subject);
+    if (onDenied === undefined || error.name !== 'PermissionViolationError') return false;
+    if (!this.#denied.has(subject)) onDenied(subject);
+    this.#denied.add(subject);
+    return true;
   }
 
   #setConnected(connected: boolean): void {
@@ -246,7 +279,12 @@ export class NatsBus implements Bus {
       this.#problem = undefined;
       this.#reported.clear();
       this.#report('connected to the NATS server', fields);
-    } else if (!this.#closed) this.#report('disconnected from the NATS server; reconnecting', fields);
+      for (const entry of this.#subscriptions) if (this.#denied.has(entry.subject)) this.#subscribe(entry);
+      this.#denied.clear();
+    } else if (!this.#closed) {
+      this.#hasFailed = true;
+      this.#report('disconnected from the NATS server; reconnecting', fields);
+    }
     for (const listener of [...this.#listeners]) listener(connected);
   }
 
@@ -289,6 +327,7 @@ export class NatsBus implements Bus {
   }
 
   #onSubscribeError(entry: SubscriptionEntry, connection: NatsConnection, error: Error): void {
+    if (this.#tolerate(error)) return;
     this.#fail(new KvError('PERMISSION_DENIED', error.message, { cause: error }));
     this.#options.ports.timers.after(RESUBSCRIBE_DELAY_MS, () => {
       // A newer connection has subscribed by itself.

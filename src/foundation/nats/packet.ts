@@ -44,6 +44,12 @@ export function streamIdOf(packet: Uint8Array): number {
   return viewOf(packet).readUIntLE(1, ID_BYTES);
 }
 
+/** No stream has this ID. Its packets are about the cluster's name (server/nats_name/claims.ts). */
+export const CLAIM_STREAM = 0;
+
+export const isClaimPacket = (packet: Uint8Array): boolean =>
+  packet.length >= BODY_OFFSET && streamIdOf(packet) === CLAIM_STREAM;
+
 /** @throws KvError PROTOCOL */
 export function decodePacket(packet: Uint8Array): Packet {
   const view = viewOf(packet);

@@ -99,7 +99,11 @@ if (binaries !== undefined) {
         lab.client.publish(subject, subject.includes('stream') ? open : timeoutOnlyPayload(), { reply });
     assert.ok((await lab.put('after', 'x')) > 0);
     await lab.client.flush();
-    assert.equal(heard, []);
+    const claims = ['kvorum.main.raft.@all.node-1', 'kvorum.main.raft.node-1.node-1'];
+    assert.equal(
+      heard.filter((subject) => !claims.includes(subject)),
+      [],
+    );
     for (const subscription of watched) subscription.unsubscribe();
   });
 
