@@ -86,10 +86,20 @@ export class SlidingTokenCache {
       return cached;
     const identity = cached ?? readToken(secret, token, nowMs);
     if (identity === undefined || identity.expiresAtMs <= nowMs) return undefined;
-    if (cached === undefined && identity.expiresAtMs > nowMs + this.#ttlMs + MAX_CLOCK_SKEW_MS)
-      return undefined;
+    if (cached === undefined && this.#outlastsTtl(identity, nowMs)) return undefined;
     const extended = { ...identity, expiresAtMs: Math.max(identity.expiresAtMs, nowMs + this.#ttlMs) };
     this.#identities.setNewest(token, extended);
     return extended;
+  }
+
+  /** Like `identify`, but accepts an expired token, and does not extend it. The identity never expires. */
+  identifyAnyAge(secret: Uint8Array, token: string, nowMs: number): Identity | undefined {
+    const identity = readToken(secret, token, 0);
+    if (identity === undefined || this.#outlastsTtl(identity, nowMs)) return undefined;
+    return { ...identity, expiresAtMs: 0 };
+  }
+
+  #outlastsTtl({ expiresAtMs }: Identity, nowMs: number): boolean {
+    return expiresAtMs > nowMs + this.#ttlMs + MAX_CLOCK_SKEW_MS;
   }
 }

@@ -103,6 +103,7 @@ export async function openListeners(
     requests,
     listen: traffic.wrapListen('http', tls.listen),
     strict: options.strict,
+    allowsAnonymousKeepAlive: config.auth.checkLeaseRights === 'no',
     life: lifecycle,
     metrics: () => prometheusText(metrics.collect()),
     http1: http1Server,

@@ -98,6 +98,10 @@ export interface CallOptions {
   readonly onLeaving?: ((listener: () => void) => () => void) | undefined;
   /** For a login: throws if failed logins have locked the caller out since the call began. */
   readonly checkLockout?: (() => void) | undefined;
+  /** For `auth.identify`: accepts a token that has expired. The identity must serve only to renew leases. */
+  readonly acceptsExpired?: boolean | undefined;
+  /** For `leases.list`: the caller needs read permission on the keys of all leases, as in etcd. */
+  readonly needsLeaseKeys?: boolean | undefined;
   /** More writes follow in this turn: a single node queues this one, so that all share one log append. */
   readonly moreFollow?: boolean | undefined;
   /** A write's decoded command refers to buffers that may change as soon as the call returns. */

@@ -54,6 +54,8 @@ export interface EtcdApiOptions extends ApiOptions {
   readonly life?: NodeLifecycle | undefined;
   /** Refuses unknown fields of JSON requests instead of warning of them. */
   readonly strict?: boolean | undefined;
+  /** True if `auth.checkLeaseRights` is `no`. */
+  readonly allowsAnonymousKeepAlive?: boolean | undefined;
 }
 
 export class EtcdApi {
@@ -81,7 +83,8 @@ export class EtcdApi {
     const { service, config, limits, ports } = options;
     this.#options = options;
     const { etcdVersion } = config;
-    const methods = etcdMethods({ service, limits, etcdVersion }, ports);
+    const { allowsAnonymousKeepAlive } = options;
+    const methods = etcdMethods({ service, limits, etcdVersion, allowsAnonymousKeepAlive }, ports);
     this.counts = new GrpcCounts(methods, ports.clock);
     this.#ids = new RequestIds(ports.random);
     this.#maxMessageBytes =

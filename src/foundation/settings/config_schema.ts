@@ -513,6 +513,11 @@ const auth = {
     'no',
     'Whether a node whose `token` is `jwt` accepts simple tokens too. Set it only while you change from one kind to the other, because anyone with a backup can sign a simple token.',
   ),
+  checkLeaseRights: choice(
+    ['yes', 'no'],
+    'yes',
+    "Whether renewing a lease needs write permission on its keys, and etcd's list of leases read permission. With `no`, any user may do both, and etcd's keep-alive needs no login.",
+  ),
   jwks: secret(
     'credentials',
     optionalText(

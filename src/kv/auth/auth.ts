@@ -436,6 +436,12 @@ export class RangeSet {
     return found !== undefined && compareKeys(key, found.end) < 0;
   }
 
+  /** Returns the first key after `key` that is not in the set, or undefined if `key` itself is not. */
+  coveredUntil(key: Uint8Array): Uint8Array | undefined {
+    const end = this.floorRange(key)?.end;
+    return end !== undefined && compareKeys(key, end) < 0 ? end : undefined;
+  }
+
   /** Whether every key of [start, end) is in the set. */
   coversRange(start: Uint8Array, end: Uint8Array): boolean {
     if (compareKeys(start, end) >= 0) return false;

@@ -22,7 +22,7 @@ import { actionOf } from '../../wire/commands/actions.ts';
 import { checkAuthChange } from '../../wire/commands/as_user.ts';
 import type { ClientCommandLimits } from '../../wire/commands/command_codec.ts';
 import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/messages.ts';
-import type { AuthGate } from './auth/auth_gate.ts';
+import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import { ClaimedRoles, JwtIdentities } from './auth/jwt_identities.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
 import type { FeatureGate } from './feature_gate.ts';
@@ -111,11 +111,21 @@ export class NodeAuthService implements AuthService {
     return { token: jwt?.issues === 'nothing' ? '' : signToken(secret, identity), identity };
   }
 
-  identify(token: string): MaybePromise<Identity | undefined> {
+  identify(token: string, options?: CallOptions): MaybePromise<Identity | undefined> {
+    if (options?.acceptsExpired !== true) return this.#identify(token, false);
+    // Some clients never retry a renewal, so a node that lags must not refuse the token of a new user.
+    const barrier = (): Promise<void> => this.#options.barrier(options);
+    return checkWithBarrierRetry(barrier, () => this.#identify(token, true)).then((identity) => identity);
+  }
+
+  #identify(token: string, acceptsExpired: boolean): MaybePromise<Identity | undefined> {
     const { gate, clock } = this.#options;
     if (!gate.auth.enabled) return undefined;
-    if (this.#jwtIdentities !== undefined && isJwt(token)) return this.#jwtIdentities.identify(token);
-    const identity = this.#tokens?.identify(gate.auth.secret, token, clock.wallMs());
+    if (this.#jwtIdentities !== undefined && isJwt(token))
+      return this.#jwtIdentities.identify(token, acceptsExpired);
+    const identity = acceptsExpired
+      ? this.#tokens?.identifyAnyAge(gate.auth.secret, token, clock.wallMs())
+      : this.#tokens?.identify(gate.auth.secret, token, clock.wallMs());
     if (identity === undefined)
       throw new KvError('UNAUTHENTICATED', 'invalid auth token: authenticate again');
     gate.userOf(identity);

@@ -36,6 +36,8 @@ import { SessionEviction } from './session_eviction.ts';
 
 /** A write stops waiting for space this long before its deadline, so that its caller learns the cause. */
 const SPACE_REPLY_MS = 250;
+/** Keeps a drawn lease id positive and 16 hex digits long, like a generated one. */
+const DRAWN_LEASE_BIT = 1n << 62n;
 const SPACE_REFUSALS: readonly string[] = ['QUOTA_EXCEEDED', 'NO_SPACE', 'ALARM_NO_SPACE'];
 
 interface CommandSubmitterOptions {
@@ -251,6 +253,13 @@ export class CommandSubmitter {
       const allowing = this.#withEmptyRanges(submission);
       if (allowing)
         return this.#authorize({ ...submission, decoded: allowing, bytes: encodeCommand(allowing) });
+    }
+    if (decoded.type === 'leaseGrant' && decoded.lease === 0n) {
+      // Any user may attach a key to a lease that has none yet, and so lock its holder out. Ids that the
+      // state machine generates count up, which would let a user guess the next one.
+      const lease = Buffer.from(this.#replicator.ports.random.bytes(8)).readBigUInt64BE() >> 2n;
+      const named = { ...decoded, lease: lease | DRAWN_LEASE_BIT };
+      return this.#authorize({ ...submission, decoded: named, bytes: encodeCommand(named) });
     }
     checkOpen();
     this.#fixDeadline(submission);

@@ -4,10 +4,11 @@
  * Invariant: a query sees everything that was committed before the call.
  */
 
-import { KvError } from '../../foundation/errors.ts';
+import { KvError, refusalError } from '../../foundation/errors.ts';
 import type { Clock, Timers } from '../../foundation/ports.ts';
 import { keyAfter } from '../../foundation/record.ts';
-import { keyOfLeaseRow, leaseRows } from '../../kv/model/lease_rows.ts';
+import { type KeyPermission, leaseDenial } from '../../kv/auth/denial.ts';
+import { keyOfLeaseRow, leaseRowKey, leaseRows } from '../../kv/model/lease_rows.ts';
 import type { CallOptions, LeaseService } from '../../service/service.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
@@ -17,11 +18,13 @@ import type {
   LeaseTimeToLiveResponse,
 } from '../../wire/messages/messages.ts';
 import type { Replicator } from '../replication/replicator.ts';
-import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
+import type { AuthGate } from './auth/auth_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 
 const PAGE_KEYS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
+/** Most leases have so few keys that one such page holds them all. */
+const CHECK_PAGE_KEYS = 4;
 
 interface LeaseServiceOptions {
   readonly forwarding: Forwarding;
@@ -50,8 +53,13 @@ export class NodeLeaseService implements LeaseService {
     const { gate, barrier } = this.#options;
     checkOpen();
     checkLeaseId(lease);
-    // Any authenticated user may renew a lease, because that changes no key.
-    if (gate.auth.enabled) await checkWithBarrierRetry(barrier, () => gate.userOf(options?.identity));
+    if (gate.auth.enabled)
+      await this.#checkKeys(options, 'write', lease).catch(async (error: unknown) => {
+        if (!(error instanceof KvError)) throw error;
+        // The user or the permission may be committed but not yet applied here.
+        await barrier();
+        await this.#checkKeys(options, 'write', lease);
+      });
     // A lease that ran out while the machine slept must not be renewed.
     if (this.#replicator.isSingleNode()) await barrier();
     const ttlMs = await this.#renewals.renew(lease, deadline(options));
@@ -73,7 +81,44 @@ export class NodeLeaseService implements LeaseService {
     const { gate, barrier } = this.#options;
     await barrier();
     if (gate.auth.enabled) gate.userOf(options?.identity);
-    return { revision: stateMachine.revision, leases: stateMachine.leases.ids() };
+    const response = { revision: stateMachine.revision, leases: stateMachine.leases.ids() };
+    if (options?.needsLeaseKeys === true && gate.auth.enabled && !gate.isRoot(options.identity))
+      for (const id of response.leases) await this.#checkKeys(options, 'read', id);
+    return response;
+  }
+
+  /**
+   * Checks that the caller is a user with `permission` on all keys of a lease. The keys are in order, so one
+   * read skips all that a granted range covers: the cost grows with the user's grants, not with the keys.
+   * @throws KvError PERMISSION_DENIED, USER_EMPTY, UNAUTHENTICATED
+   */
+  async #checkKeys(options: CallOptions | undefined, permission: KeyPermission, id: bigint): Promise<void> {
+    const { engine, config, stateMachine } = this.#replicator;
+    const { gate } = this.#options;
+    if (!gate.auth.enabled) return;
+    const user = gate.userOf(options?.identity);
+    if (user === '' || config.auth.checkLeaseRights === 'no') return;
+    const { root, [permission]: granted } = gate.auth.permissionsOf(user);
+    if (root || !stateMachine.leases.get(id)?.keys) return;
+    const { start, end } = leaseRows(id);
+    for (let from = start; ; ) {
+      const { records, more } = await engine.scan({
+        start: from,
+        end,
+        revision: stateMachine.revision,
+        reverse: false,
+        limit: CHECK_PAGE_KEYS,
+        maxBytes: PAGE_BYTES,
+        keysOnly: true,
+      });
+      for (const { key: row } of records) {
+        const key = keyOfLeaseRow(row);
+        const uncovered = key && granted.coveredUntil(key);
+        if (uncovered === undefined) throw refusalError(leaseDenial(user, permission, id));
+        from = leaseRowKey(id, uncovered);
+      }
+      if (!more) return;
+    }
   }
 
   /** @throws KvError REQUEST_TOO_LARGE if the lease's keys exceed the response size limit */

@@ -77,8 +77,8 @@ export class ClusterTokens {
   }
 
   /** @throws KvError UNAUTHENTICATED */
-  async check(token: string): Promise<CheckedToken> {
-    const { payload, key } = await this.#verify(token).catch(throwTokenError);
+  async check(token: string, atMs = this.#clock.wallMs()): Promise<CheckedToken> {
+    const { payload, key } = await this.#verify(token, atMs).catch(throwTokenError);
     const { username, generation, exp = 0 } = payload;
     if (typeof username !== 'string' || username === '') throw invalidTokenError('missing "username" claim');
     return {
@@ -91,12 +91,12 @@ export class ClusterTokens {
     };
   }
 
-  async #verify(token: string): Promise<{ readonly payload: JWTPayload; readonly key: Key }> {
+  async #verify(token: string, atMs: number): Promise<{ readonly payload: JWTPayload; readonly key: Key }> {
     const options = {
       algorithms: [this.#settings.method],
       requiredClaims: ['exp'],
       clockTolerance: CLOCK_TOLERANCE_SECONDS,
-      currentDate: new Date(this.#clock.wallMs()),
+      currentDate: new Date(atMs),
     };
     let signatureError: unknown;
     for (const key of this.#keys.verifying) {

@@ -74,8 +74,8 @@ export class IssuerTokens {
   }
 
   /** @throws KvError UNAUTHENTICATED, UNAVAILABLE */
-  async check(token: string): Promise<CheckedToken> {
-    const { payload, key } = await this.#verifyWithRefresh(token).catch(throwTokenError);
+  async check(token: string, atMs = this.#clock.wallMs()): Promise<CheckedToken> {
+    const { payload, key } = await this.#verifyWithRefresh(token, atMs).catch(throwTokenError);
     const { userClaim, userPrefix, rolesClaim } = this.#settings;
     const user = claimOf(payload, userClaim);
     if (typeof user !== 'string' || user === '')
@@ -93,22 +93,22 @@ export class IssuerTokens {
     };
   }
 
-  async #verifyWithRefresh(token: string): Promise<Verified> {
+  async #verifyWithRefresh(token: string, atMs: number): Promise<Verified> {
     const keys = await this.#keys.current();
     try {
-      return await this.#verify(token, keys);
+      return await this.#verify(token, keys, atMs);
     } catch (error) {
       // A bad signature on a token without `kid` may also mean that the issuer has rotated its keys.
       const mayUseNewKey = isWrongSignature(error) && decodeProtectedHeader(token).kid === undefined;
       if (!isUnknownKey(error) && !mayUseNewKey) throw error;
       const newer = await this.#keys.newerThan(keys);
       if (newer === undefined) throw error;
-      return this.#verify(token, newer);
+      return this.#verify(token, newer, atMs);
     }
   }
 
-  async #verify(token: string, keys: LocalJWKSet): Promise<Verified> {
-    const verifyOptions = { ...this.#verifyOptions, currentDate: new Date(this.#clock.wallMs()) };
+  async #verify(token: string, keys: LocalJWKSet, atMs: number): Promise<Verified> {
+    const verifyOptions = { ...this.#verifyOptions, currentDate: new Date(atMs) };
     try {
       const { payload, key } = await jwtVerify(token, keys, verifyOptions);
       // The cast is safe: a key set holds no secrets.

@@ -32,8 +32,11 @@ export interface JwtTokens {
    * @param revision The revision of users and roles, which etcd tokens carry as a claim.
    */
   issue(user: string, generation: number, revision: number): Promise<IssuedToken>;
-  /** @throws KvError UNAUTHENTICATED, or UNAVAILABLE if the issuer's keys cannot be fetched */
-  check(token: string): Promise<CheckedToken>;
+  /**
+   * @param acceptsExpired Checks an expired token as of the moment of its expiry.
+   * @throws KvError UNAUTHENTICATED, or UNAVAILABLE if the issuer's keys cannot be fetched
+   */
+  check(token: string, acceptsExpired?: boolean): Promise<CheckedToken>;
   /** Increases whenever the keys change, which invalidates cached verification results. */
   readonly keysVersion: number;
   /** Called after the keys have changed. */

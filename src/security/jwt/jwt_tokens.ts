@@ -2,7 +2,7 @@
  * Sets up JWT support from the settings: the cluster's own tokens, an external issuer's, or both. This module
  * is loaded only if JWTs are configured.
  */
-import { decodeJwt } from 'jose';
+import { decodeJwt, type JWTPayload } from 'jose';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { AuthSettings } from '../../foundation/settings/config_schema.ts';
@@ -44,12 +44,14 @@ export async function openJwtTokens(
       if (own === undefined) throw new Error('cannot issue a JWT: this node is configured for simple tokens');
       return own.issue(user, generation, revision);
     },
-    async check(token): Promise<CheckedToken> {
+    async check(token, acceptsExpired): Promise<CheckedToken> {
       // Tokens in etcd's format have no `iss` claim.
       const tokens =
-        external !== undefined && (own === undefined || issuerOf(token) === issuer) ? external : own;
+        external !== undefined && (own === undefined || claimsOf(token).iss === issuer) ? external : own;
       if (tokens === undefined) throw invalidTokenError('this token type is not configured');
-      return tokens.check(token);
+      const exp = acceptsExpired === true ? claimsOf(token).exp : undefined;
+      const nowMs = ports.clock.wallMs();
+      return tokens.check(token, typeof exp === 'number' && exp > 0 ? Math.min(nowMs, exp * 1_000) : nowMs);
     },
     close() {
       own?.close();
@@ -60,12 +62,12 @@ export async function openJwtTokens(
 }
 
 /**
- * Reads the unverified `iss` claim. Use it only to select the verifier.
+ * Reads the unverified claims. Use them only to choose how the token is verified.
  * @throws KvError UNAUTHENTICATED
  */
-function issuerOf(token: string): string | undefined {
+function claimsOf(token: string): JWTPayload {
   try {
-    return decodeJwt(token).iss;
+    return decodeJwt(token);
   } catch (error) {
     return throwTokenError(error);
   }

@@ -180,12 +180,11 @@ test('the etcd3 npm client and curl authenticate with tokens', async () => {
   // A token is valid on every node.
   const { kvs } = curl('/v3/kv/range', { key: base64('greeting') }, authorization, 2);
   assert.is(fromBase64(kvs![0]!.value), 'hello');
-  // A lease keep-alive does not require a valid token.
   const { ID } = curl('/v3/lease/grant', { TTL: 60 }, authorization);
-  for (const header of [[], ['Authorization: old.1']])
-    assert.equal((curl('/v3/lease/keepalive', { ID }, header)['result'] as CurlResponse)['TTL'], '60');
+  assert.is(curl('/v3/lease/keepalive', { ID }).error, 'etcdserver: user name is empty');
+  assert.is((curl('/v3/lease/keepalive', { ID }, authorization, 1)['result'] as CurlResponse)['TTL'], '60');
   assert.is(
-    (curl('/v3/lease/keepalive', { ID: 0 })['result'] as CurlResponse)['TTL'],
+    (curl('/v3/lease/keepalive', { ID: 0 }, authorization)['result'] as CurlResponse)['TTL'],
     undefined,
     'as of one that is over',
   );

@@ -21,6 +21,8 @@ export interface EtcdContext {
   readonly limits: Limits;
   /** The setting `server.etcdVersion`. */
   readonly etcdVersion: string;
+  /** True if `auth.checkLeaseRights` is `no`. */
+  readonly allowsAnonymousKeepAlive?: boolean | undefined;
 }
 
 const NO_BYTES = new Uint8Array(0);
@@ -90,6 +92,16 @@ export function resolveCallOptions(service: Service, context: CallContext): Mayb
     : optionsOf(context, getIdentity);
 }
 
+/**
+ * Returns the options of one keep-alive. Its token may have expired, because etcd's clients do not log in
+ * again for a keep-alive, and would lose their leases. The stream's deadline does not apply.
+ * @throws KvError UNAUTHENTICATED
+ */
+export async function keepAliveOptionsOf(service: Service, context: CallContext): Promise<CallOptions> {
+  const getIdentity = await identifyCaller(service, context, true);
+  return { identity: getIdentity(), caller: context.caller, request: context.request };
+}
+
 function optionsOf(
   { timeoutMs, responseMemory, caller, request }: CallContext,
   getIdentity: IdentityGetter,
@@ -142,14 +154,18 @@ const ANONYMOUS: IdentityGetter = () => undefined;
  *   precedence as in etcd.
  * - Identification is synchronous unless a token needs verification.
  */
-function identifyCaller(service: Service, context: CallContext): MaybePromise<IdentityGetter> {
+function identifyCaller(
+  service: Service,
+  context: CallContext,
+  acceptsExpired = false,
+): MaybePromise<IdentityGetter> {
   const header = context.metadata('token') ?? context.metadata('authorization');
   if (header === undefined) {
     const certIdentity = certificateUser(service, context.caller);
     return certIdentity === undefined ? ANONYMOUS : () => certIdentity;
   }
   try {
-    const found = service.auth.identify(parseBearerToken(header), { caller: context.caller });
+    const found = service.auth.identify(parseBearerToken(header), { caller: context.caller, acceptsExpired });
     return found instanceof Promise ? found.then((identity) => () => identity, deferError) : () => found;
   } catch (error) {
     return deferError(error);

@@ -3,10 +3,11 @@
  * granted TTL up.
  */
 
+import { hasCode } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
-import type { Service } from '../../../service/service.ts';
+import type { CallOptions, Service } from '../../../service/service.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
 import { write } from '../../write.ts';
 import { etcdError } from '../etcd_errors.ts';
@@ -22,8 +23,21 @@ import {
   LeaseTimeToLiveRequest,
   LeaseTimeToLiveResponse,
 } from '../messages/lease.ts';
-import { type ServiceTable, type StreamCall, type StreamHandler, streaming, unary } from '../method.ts';
-import { callOptionsOf, type EtcdContext, LeaderCheck, ResponseHeaders } from './etcd_context.ts';
+import {
+  type CallContext,
+  type ServiceTable,
+  type StreamCall,
+  type StreamHandler,
+  streaming,
+  unary,
+} from '../method.ts';
+import {
+  callOptionsOf,
+  type EtcdContext,
+  keepAliveOptionsOf,
+  LeaderCheck,
+  ResponseHeaders,
+} from './etcd_context.ts';
 import { retryInStream } from './retry_without_leader.ts';
 
 const MAX_TTL_SECONDS = 9_000_000_000;
@@ -32,7 +46,11 @@ const MIN_TTL_SECONDS = 1;
 /** Maximum number of pending keep-alives per stream. */
 const MAX_PENDING = 100_000;
 
-export function leaseService({ service }: EtcdContext, ports: Ports): ServiceTable {
+export function leaseService({ service, allowsAnonymousKeepAlive }: EtcdContext, ports: Ports): ServiceTable {
+  const keepAliveOptions = async (context: CallContext): Promise<CallOptions> =>
+    allowsAnonymousKeepAlive === true
+      ? { identity: INTERNAL_IDENTITY }
+      : keepAliveOptionsOf(service, context);
   const headers = new ResponseHeaders(service);
   return {
     name: 'etcdserverpb.Lease',
@@ -66,7 +84,7 @@ export function leaseService({ service }: EtcdContext, ports: Ports): ServiceTab
         LeaseKeepAliveRequest,
         LeaseKeepAliveResponse,
         true,
-        (call) => new KeepAliveStream(service, ports, call),
+        (call) => new KeepAliveStream(service, ports, call, () => keepAliveOptions(call.context)),
       ),
       unary(
         'LeaseTimeToLive',
@@ -84,7 +102,8 @@ export function leaseService({ service }: EtcdContext, ports: Ports): ServiceTab
         },
       ),
       unary('LeaseLeases', LeaseLeasesRequest, LeaseLeasesResponse, async (_request, call) => {
-        const { revision, leases } = await service.leases.list(callOptionsOf(service, call));
+        const options = { ...callOptionsOf(service, call), needsLeaseKeys: true };
+        const { revision, leases } = await service.leases.list(options);
         return { header: headers.header(revision), leases: leases.map((ID) => ({ ID })) };
       }),
     ],
@@ -94,6 +113,8 @@ export function leaseService({ service }: EtcdContext, ports: Ports): ServiceTab
 /**
  * Responds to keep-alives as they are applied, possibly out of order; clients match responses by lease id. A
  * TTL of 0 means that the lease does not exist.
+ *
+ * Each keep-alive is authorized anew, so a deleted user or a revoked permission ends an open stream.
  */
 class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
   readonly #service: Service;
@@ -101,6 +122,9 @@ class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
   readonly #headers: ResponseHeaders;
   readonly #call: StreamCall<ReturnType<typeof LeaseKeepAliveResponse.create>>;
   readonly #leaderCheck: LeaderCheck;
+  readonly #callOptions: () => Promise<CallOptions>;
+  /** Ends the stream once the pending keep-alives, which may be for other leases, are answered. */
+  #denial: unknown;
   #pending = 0;
   #halfClosed = false;
   #closed = false;
@@ -110,7 +134,9 @@ class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
     service: Service,
     ports: Ports,
     call: StreamCall<ReturnType<typeof LeaseKeepAliveResponse.create>>,
+    callOptions: () => Promise<CallOptions>,
   ) {
+    this.#callOptions = callOptions;
     this.#service = service;
     this.#ports = ports;
     this.#headers = new ResponseHeaders(service);
@@ -120,13 +146,9 @@ class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
 
   message({ ID }: { ID: bigint }): void {
     if (this.#pending >= MAX_PENDING || !this.#call.hasSpace) throw etcdError('RequestTooManyRequests');
-    // 0 is never a valid lease id, so respond as for an expired lease.
-    if (ID === 0n) return this.#call.send({ header: this.#headers.header(), ID, TTL: 0 });
+    if (this.#denial !== undefined) return;
     this.#pending++;
-    // As in etcd, a keep-alive needs no authentication: otherwise a client would lose its leased keys when
-    // its token expires. The stream's deadline does not apply to each request.
-    const renew = () => this.#service.leases.keepAlive(ID, { identity: INTERNAL_IDENTITY });
-    retryInStream(renew, this.#call.context, this.#ports).then(
+    retryInStream(() => this.#renew(ID), this.#call.context, this.#ports).then(
       ({ revision, ttlMs }) => {
         this.#pending--;
         if (this.#closed) return;
@@ -135,9 +157,20 @@ class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
       },
       (error) => {
         this.#pending--;
-        this.#call.end(error);
+        if (!hasCode(error, 'PERMISSION_DENIED')) return this.#call.end(error);
+        this.#denial = error;
+        this.#endIfDone();
       },
     );
+  }
+
+  async #renew(id: bigint): Promise<{ readonly revision?: number; readonly ttlMs: number }> {
+    const service = this.#service;
+    const options = await this.#callOptions();
+    if (id !== 0n) return service.leases.keepAlive(id, options);
+    // 0 is never a valid lease id, so respond as for an expired lease.
+    if (options.identity === undefined && service.auth.isEnforced()) await service.auth.admit(options);
+    return { ttlMs: 0 };
   }
 
   onHalfClose(): void {
@@ -153,6 +186,6 @@ class KeepAliveStream implements StreamHandler<{ ID: bigint }> {
   onDrain(): void {}
 
   #endIfDone(): void {
-    if (this.#halfClosed && this.#pending === 0) this.#call.end();
+    if (this.#pending === 0 && (this.#halfClosed || this.#denial !== undefined)) this.#call.end(this.#denial);
   }
 }

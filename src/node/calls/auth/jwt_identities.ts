@@ -6,6 +6,7 @@
  * - Its user is looked up on every use, so user and permission changes apply immediately.
  * - A password change invalidates tokens that a node issued. A token with only a user name maps to the
  *   current user of that name.
+ * - An expired token creates no user and changes no role.
  */
 
 import { KvError } from '../../../foundation/errors.ts';
@@ -42,29 +43,34 @@ interface JwtIdentitiesOptions {
 export class JwtIdentities {
   readonly #options: JwtIdentitiesOptions;
   readonly #checked: VerifiedTokenCache<JwtIdentity>;
+  readonly #checkedAnyAge: VerifiedTokenCache<JwtIdentity>;
 
   constructor(options: JwtIdentitiesOptions) {
     this.#options = options;
-    this.#checked = new VerifiedTokenCache((token) => this.#check(token));
+    this.#checked = new VerifiedTokenCache((token) => this.#check(token, false));
+    this.#checkedAnyAge = new VerifiedTokenCache((token) => this.#check(token, true));
   }
 
   /**
    * Returns the token's identity, as a promise if the token is not cached.
    * REQUIRES: auth is enabled.
+   * @param acceptsExpired If true, the identity never expires.
    * @throws KvError UNAUTHENTICATED, UNAVAILABLE, OVERLOADED
    */
-  identify(token: string): MaybePromise<JwtIdentity> {
+  identify(token: string, acceptsExpired = false): MaybePromise<JwtIdentity> {
     const { jwt, gate, clock } = this.#options;
-    const found = this.#checked.getOrVerify(token, jwt.keysVersion, clock.wallMs());
+    const cache = acceptsExpired ? this.#checkedAnyAge : this.#checked;
+    const found = cache.getOrVerify(token, jwt.keysVersion, clock.wallMs());
     if (!(found instanceof Promise)) gate.userOf(found);
     return found;
   }
 
-  async #check(token: string): Promise<JwtIdentity> {
-    const { jwt, gate, barrier, claimedRoles } = this.#options;
-    const claims = await jwt.check(token);
-    const identity = identityOf(gate.auth, claims);
-    if (claims.roles !== undefined) {
+  async #check(token: string, acceptsExpired: boolean): Promise<JwtIdentity> {
+    const { jwt, gate, clock, barrier, claimedRoles } = this.#options;
+    const claims = await jwt.check(token, acceptsExpired);
+    const expiresAtMs = acceptsExpired ? Number.POSITIVE_INFINITY : claims.expiresAtMs;
+    const identity = identityOf(gate.auth, { ...claims, expiresAtMs });
+    if (claims.roles !== undefined && claims.expiresAtMs > clock.wallMs()) {
       // The user or roles may be committed but not yet applied on this node.
       await barrier();
       if (await claimedRoles.syncRoles(claims)) await barrier();

@@ -75,7 +75,8 @@ export const INTENDED_DIFFERENCES: readonly IntendedDifference[] = [
     diverges: false,
     applies: ({ call }, ours) =>
       (/^Lease.(LeaseKeepAlive|LeaseTimeToLive|LeaseLeases)$/.test(call) && isUnauthenticated(ours)) ||
-      (call === 'Lease/LeaseTimeToLive' && failedWith(ours, 'permission denied')),
+      (/^Lease.(LeaseKeepAlive|LeaseTimeToLive|LeaseLeases)$/.test(call) &&
+        failedWith(ours, 'permission denied')),
   },
   {
     what: 'who may not do it hears that before what else is wrong with it',
