@@ -115,7 +115,9 @@ export class NodeAuthService implements AuthService {
     if (options?.acceptsExpired !== true) return this.#identify(token, false);
     // Some clients never retry a renewal, so a node that lags must not refuse the token of a new user.
     const barrier = (): Promise<void> => this.#options.barrier(options);
-    return checkWithBarrierRetry(barrier, () => this.#identify(token, true)).then((identity) => identity);
+    const check = (): MaybePromise<Identity | undefined> => this.#identify(token, true);
+    // `then` flattens the type of a JWT's promise.
+    return checkWithBarrierRetry(barrier, check).then((identity) => identity);
   }
 
   #identify(token: string, acceptsExpired: boolean): MaybePromise<Identity | undefined> {

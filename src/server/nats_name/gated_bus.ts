@@ -19,7 +19,7 @@ export class GatedBus implements Bus {
 
   /**
    * @param shutBecause Why the view starts shut.
-   * @param mayPublish By default all messages pass, also while it is shut, so that running calls are answered.
+   * @param mayPublish By default all messages pass, even while it is shut, to answer running calls.
    */
   constructor(bus: Bus, shutBecause: string, mayPublish?: (subject: string) => boolean) {
     this.#bus = bus;

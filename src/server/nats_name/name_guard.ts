@@ -218,7 +218,7 @@ export class NameGuard {
     this.peers.setShut(undefined);
   }
 
-  /** Tells of a store that does not give way, because it is of an earlier release or cannot hear this node. */
+  /** Reports a store that does not give way: it is of an earlier release, or cannot hear this node. */
   #report(own: Claim, heard: Heard): void {
     const { claim, firstMs, isReported } = heard;
     const isConflict = own.state === 'serving' && claim.state === 'serving' && isRival(own, claim);

@@ -30,7 +30,7 @@ const NO_USER = 'etcdserver: user name is empty';
 const directory = temporaryDirectory();
 const keyFile = writePrivateFile(directory, 'priv.pem', privatePem(ecKeys()));
 
-/** Starts a node on which `app` may write below `app/`. The lease `own` has a key there, `other` elsewhere. */
+/** Starts a node where `app` may write below `app/`. The lease `own` has a key there, `other` elsewhere. */
 async function startLab(config: ConfigInput = {}) {
   const real = realPorts();
   let aheadMs = 0;
@@ -100,6 +100,14 @@ test('a keep-alive needs a login and write permission on all keys of the lease',
   assert.is(await renew(7n, token), undefined, 'a lease that does not exist has no TTL');
   await store.auth.grant('app', 'read', { key: 'other' });
   assert.is(await renew(other, token), DENIED);
+});
+
+test("answers a stream's other keep-alives before a denial ends it", async () => {
+  await using lab = await startLab();
+  const body = [lab.other, lab.own].map((id) => `{"ID":"${id}"}`).join('\n');
+  const request = { method: 'POST', body, headers: { authorization: await lab.login() } };
+  const text = await (await fetch(`http://${lab.address}/v3/lease/keepalive`, request)).text();
+  assert.match(text, new RegExp(`"ID":"${lab.own}","TTL":"${RENEWED}".*\\n.*${DENIED}`));
 });
 
 test('finds one forbidden key among many with a few reads', async () => {
