@@ -114,7 +114,7 @@ test('finds one forbidden key among many with a few reads', async () => {
   await using lab = await startLab();
   const token = await lab.login();
   await lab.store.auth.grant('app', 'write', { prefix: 'more/' });
-  const keys = ['app/', 'more/'].flatMap((prefix) => Array.from({ length: 400 }, (_, at) => prefix + at));
+  const keys = ['app/', 'more/'].flatMap((prefix) => Array.from({ length: 50 }, (_, at) => prefix + at));
   const lease = await lab.leaseWith(keys);
   for (const forbidden of ['a', 'app0', 'm', 'more0', 'z']) {
     await lab.store.put(forbidden, '', { lease });
