@@ -22,6 +22,7 @@ import type { StorageConfig } from '../../foundation/settings/config.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { Applier } from '../replication/applier.ts';
+import { LogSamples } from './log_samples.ts';
 
 /** The log may always grow to this size for a follower, unless disk space is low. */
 const FOLLOWER_LOG_BYTES = 1024 * 1024 * 1024;
@@ -89,10 +90,7 @@ export interface HousekeepingOptions {
 
 export class Housekeeping {
   readonly #options: HousekeepingOptions;
-  /**
-   * One sample of applied index and cumulative bytes per round. Used to find the index `logRetainBytes` back.
-   */
-  readonly #samples: { index: number; bytes: number }[] = [];
+  readonly #samples: LogSamples;
   /** Cumulative applied bytes when `#durableIndex` last changed. */
   #durableBytes = 0;
   #durableIndex: number;
@@ -107,6 +105,7 @@ export class Housekeeping {
 
   constructor(options: HousekeepingOptions) {
     this.#options = options;
+    this.#samples = new LogSamples(options.config.logRetainBytes);
     this.#durableIndex = options.engine.durable?.index ?? 0;
     this.#durableSinceMs = options.clock.monotonicMs();
   }
@@ -201,7 +200,7 @@ export class Housekeeping {
     const { engine, applier, config, clock } = this.#options;
     engine.tidy();
     const bytes = applier.appliedBytes;
-    this.#samples.push({ index: applier.appliedIndex, bytes });
+    this.#samples.add(applier.appliedIndex, bytes);
     const durableIndex = engine.durable?.index ?? 0;
     const nowMs = clock.monotonicMs();
     if (durableIndex !== this.#durableIndex) {
@@ -264,16 +263,12 @@ export class Housekeeping {
 
   /** Returns the newest index with at least `logRetainBytes` applied after it. */
   #retainedFrom(): number {
-    const { applier, config, isLowOnSpace } = this.#options;
+    const { applier, isLowOnSpace } = this.#options;
     if (this.#isSingleNode || isLowOnSpace?.() === true) {
-      this.#samples.splice(0, this.#samples.length - 1);
+      this.#samples.dropOld();
       return applier.appliedIndex;
     }
-    const limit = applier.appliedBytes - config.logRetainBytes;
-    let found = 0;
-    while (this.#samples.length > 0 && this.#samples[0]!.bytes <= limit) found = this.#samples.shift()!.index;
-    if (found > 0) this.#samples.unshift({ index: found, bytes: limit });
-    return found;
+    return this.#samples.retainedFrom(applier.appliedBytes);
   }
 }
 

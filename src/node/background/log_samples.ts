@@ -1,0 +1,47 @@
+/**
+ * Finds the log index that lies `logRetainBytes` back. The applier only counts bytes, so housekeeping samples
+ * that count together with the applied index.
+ *
+ * Invariants:
+ * - Samples are spaced by bytes, not by time. A quiet node takes none, and no node holds many more than
+ *   `STEPS`, provided that `retainedFrom` or `dropOld` follows each `add`.
+ * - Skipping a sample only retains more log: at most one step.
+ */
+
+const STEPS = 1024;
+
+export class LogSamples {
+  readonly #retainBytes: number;
+  /** Oldest first. */
+  readonly #samples: { readonly index: number; readonly bytes: number }[] = [];
+
+  constructor(retainBytes: number) {
+    this.#retainBytes = retainBytes;
+  }
+
+  get count(): number {
+    return this.#samples.length;
+  }
+
+  /** @param bytes All bytes applied up to `index`. */
+  add(index: number, bytes: number): void {
+    const last = this.#samples.at(-1);
+    if (last !== undefined && (index === last.index || bytes - last.bytes < this.#retainBytes / STEPS))
+      return;
+    this.#samples.push({ index, bytes });
+  }
+
+  /** Returns the newest sampled index with at least `logRetainBytes` applied after it, or 0. */
+  retainedFrom(appliedBytes: number): number {
+    const limit = appliedBytes - this.#retainBytes;
+    const at = this.#samples.findLastIndex(({ bytes }) => bytes <= limit);
+    if (at < 0) return 0;
+    this.#samples.splice(0, at);
+    return this.#samples[0]!.index;
+  }
+
+  /** Keeps only the newest sample, for a node that retains no log. */
+  dropOld(): void {
+    this.#samples.splice(0, this.#samples.length - 1);
+  }
+}
