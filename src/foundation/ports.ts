@@ -13,7 +13,10 @@ export interface TimerHandle {
   cancel(): void;
 }
 
-/** An asynchronous callback returns its promise, so that a rejection reaches timer_boundary.ts. */
+/**
+ * A delay or an interval may have any length. An asynchronous callback returns its promise, so that a
+ * rejection reaches timer_boundary.ts.
+ */
 export interface Timers {
   after(delayMs: number, run: () => void): TimerHandle;
   /** Like `after`, but the fake timers of an application's tests do not stop it. */

@@ -39,16 +39,31 @@ function afterRealTime(delayMs: number, run: () => void): TimerHandle {
 function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): Ports {
   // Periodic work outlives a test's fake timers, so it stays with the timers that are in force now.
   const { setInterval, clearInterval } = globalThis;
+  /** Divides a wait into equal parts that Node.js can time, or into endless ones. */
+  const inParts = (waitMs: number, run: () => void, repeats: boolean): TimerHandle => {
+    const parts = Math.ceil(waitMs / MAX_TIMER_MS);
+    let passed = 0;
+    const onPart = (): void => {
+      if (++passed % parts !== 0) return;
+      if (!repeats) clearInterval(timer);
+      run();
+    };
+    const partMs = Number.isFinite(waitMs) ? Math.min(Math.ceil(waitMs / parts), MAX_TIMER_MS) : MAX_TIMER_MS;
+    const timer = configureTimer(setInterval(onPart, partMs));
+    return { cancel: () => clearInterval(timer) };
+  };
   return {
     clock: CLOCK,
     timers: {
       after(delayMs, run) {
+        if (delayMs > MAX_TIMER_MS) return inParts(delayMs, run, false);
         // A deadline may have passed, and Node warns of a negative delay.
-        const timer = configureTimer(setTimeout(run, Math.max(0, Math.min(delayMs, MAX_TIMER_MS))));
+        const timer = configureTimer(setTimeout(run, Math.max(0, delayMs)));
         return { cancel: () => clearTimeout(timer) };
       },
       afterRealTime,
       every(intervalMs, run) {
+        if (intervalMs > MAX_TIMER_MS) return inParts(intervalMs, run, true);
         const timer = configureTimer(setInterval(run, intervalMs));
         return { cancel: () => clearInterval(timer) };
       },
