@@ -173,7 +173,7 @@ function withWarningsAsErrors(logger: Logger): Logger {
   return { ...logger, warn: (message, facts) => logger.error(`backup: ${message}`, facts) };
 }
 
-class NodeLogSource implements LogSource {
+export class NodeLogSource implements LogSource {
   /** The archiver has fetched the entries before this index. */
   nextIndex = 0;
   hasBegunSnapshot = false;

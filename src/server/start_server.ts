@@ -271,6 +271,7 @@ async function startNodeAndListeners(
     endpoints: [addresses.client],
     batching: 'io',
     jwt: guards.jwt,
+    passwords: machine.passwords,
     metrics: activity.metrics,
     onReplaced: (change) => onReplaced(change),
     onEnd: (error) => {

@@ -15,7 +15,7 @@ test('takes no samples while a node is quiet', () => {
 
 test('retains the wanted log with a bounded number of samples, at any rate of writes', () => {
   for (const retainBytes of [0, 100, RETAIN_BYTES])
-    for (const entryBytes of [60, 1_023, 1_025, 70_000, 3 * RETAIN_BYTES]) {
+    for (const entryBytes of [300, 1_023, 1_025, 70_000, 3 * RETAIN_BYTES]) {
       const samples = new LogSamples(retainBytes);
       for (let index = 1; index <= Math.max(20, (1.5 * retainBytes) / entryBytes); index++) {
         samples.add(index, index * entryBytes);

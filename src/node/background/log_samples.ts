@@ -34,10 +34,12 @@ export class LogSamples {
   /** Returns the newest sampled index with at least `logRetainBytes` applied after it, or 0. */
   retainedFrom(appliedBytes: number): number {
     const limit = appliedBytes - this.#retainBytes;
-    const at = this.#samples.findLastIndex(({ bytes }) => bytes <= limit);
-    if (at < 0) return 0;
-    this.#samples.splice(0, at);
-    return this.#samples[0]!.index;
+    const samples = this.#samples;
+    let count = 0;
+    while (count < samples.length && samples[count]!.bytes <= limit) count++;
+    if (count === 0) return 0;
+    samples.splice(0, count - 1);
+    return samples[0]!.index;
   }
 
   /** Keeps only the newest sample, for a node that retains no log. */

@@ -35,6 +35,7 @@ export const LONG_FILES: readonly string[] = [
   // Long random runs.
   'system/chaos/chaos.slow.test.js',
   'system/operator/operator.slow.test.js',
+  'system/months/full.slow.test.js',
   'raft/schedules.slow.test.js',
   'sim/check/speed.slow.test.js',
   'sim/member_replacement.slow.test.js',

@@ -70,6 +70,7 @@ npm() {
     'run mutants'*) "$NODE" "$ROOT/build/test/system/mutants/main.js" --help ;;
     'run limits'*) shift 3; "$NODE" "$ROOT/build/test/system/largest_requests/main.js" "$@" --help ;;
     'run operator'*) shift 3; "$NODE" "$ROOT/build/test/system/operator/main.js" "$@" --seeds 1 ;;
+    'run months'*) "$NODE" "$ROOT/build/test/system/months/main.js" --help ;;
     'run bench'*) "$NODE" "$ROOT/build/bench/main.js" "\${@:4}" --help ;;
     'run gate'*) "$NODE" "$ROOT/build/bench/gate/main.js" "\${@:4}" --help ;;
     *) echo "no such command in the pages: npm $*"; return 1 ;;

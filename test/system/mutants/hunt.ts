@@ -7,6 +7,8 @@
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import type { runSeed } from '../../../src/sim/run.ts';
+import { SHORT_BEAT_MS } from '../months/levels.ts';
+import { runMonths } from '../months/run.ts';
 import type { OperatorRun, runOperator } from '../operator/run.ts';
 import { ModuleGraph, removeMutant } from './plant.ts';
 import { PLANTED_BUGS, type PlantedBug } from './planted.ts';
@@ -44,6 +46,8 @@ async function failureOf(
   ops: number,
 ): Promise<OperatorRun['failure']> {
   const load = <T>(file: string): Promise<T> => import(pathToFileURL(join(build, file)).href);
+  if (bug.months !== undefined)
+    return (await runMonths({ ...bug.months, beatMs: SHORT_BEAT_MS }, build)).failure;
   if (bug.operatorStep !== undefined) {
     const operator = await load<{ runOperator: typeof runOperator }>('test/system/operator/run.js');
     return (await operator.runOperator(seed, { favourite: bug.operatorStep })).failure;
@@ -56,7 +60,7 @@ async function failureOf(
 const controlRuns = new Map<string, OperatorRun['failure']>();
 
 async function failureWithout(bug: PlantedBug, seed: number, ops: number): Promise<OperatorRun['failure']> {
-  const run = JSON.stringify([bug.operatorStep, bug.settings, seed, ops]);
+  const run = JSON.stringify([bug.months, bug.operatorStep, bug.settings, seed, ops]);
   if (!controlRuns.has(run)) controlRuns.set(run, await failureOf(modules.build, bug, seed, ops));
   return controlRuns.get(run);
 }
@@ -73,7 +77,7 @@ async function searchSeeds({
   const copy = await modules.plant(bug);
   let found: Detection | undefined;
   try {
-    for (let seed = first; seed < first + seeds; seed++) {
+    for (let seed = first; seed < first + (bug.months === undefined ? seeds : 1); seed++) {
       const failure = await failureOf(copy, bug, seed, ops);
       if (failure === undefined) continue;
       const { invariant, message } = failure;

@@ -2,11 +2,12 @@
  * Bugs that occurred in real stores of this kind, each expressed as a local edit of the source.
  *
  * plant.ts applies one bug at a time to a copy of the build, so none reaches the package.
- * rules/planted_bugs.test.ts checks that each edit still applies. main.ts checks that the simulator or
- * the operator detects each bug.
+ * rules/planted_bugs.test.ts checks that each edit still applies. main.ts checks that the simulator, the
+ * operator or the two months detect each bug.
  */
 import type { FaultPlan } from '../../../src/sim/faults/fault_plan.ts';
 import type { RunOptions } from '../../../src/sim/run.ts';
+import type { Scenario } from '../months/levels.ts';
 
 /** Options of a simulator run other than the seed. */
 export type RunSettings = Pick<RunOptions, 'kinds' | 'parts' | 'faults' | 'config' | 'nodes' | 'broker'>;
@@ -22,6 +23,8 @@ export interface PlantedBug {
   readonly settings?: RunSettings;
   /** If set, the careless operator (test/system/operator) must find the bug, and takes this step often. */
   readonly operatorStep?: string;
+  /** If set, this scenario of the two months (test/system/months) must find the bug. It takes no seed. */
+  readonly months?: Omit<Scenario, 'beatMs'>;
   /** The violations expected from this bug. Any other violation does not count as detection. */
   readonly by: readonly string[];
   /** Number of client calls per run. Defaults to `OPS`. */
@@ -964,6 +967,14 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       },
       { find: 'const verdict = await this.#compareWitness(probe);', replace: "const verdict = 'same';" },
     ],
+  },
+  {
+    name: 'samples-grow-while-quiet',
+    what: 'Housekeeping samples the log in every round, written to or not: a quiet node grows until its next load.',
+    file: 'log_samples.ts',
+    months: { site: 'servers', workload: 'idle' },
+    by: ['stays-level'],
+    edits: [{ find: 'last !== undefined &&', replace: 'false &&' }],
   },
   {
     name: 'emptied-founder-serves-on',
