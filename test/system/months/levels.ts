@@ -14,7 +14,9 @@ export interface Scenario {
 export function scenarios(beatMs: number): Scenario[] {
   const workloads = ['idle', 'trickle', 'daily'] as const;
   const sites = ['servers', 'embedded'] as const;
-  return sites.flatMap((site) => workloads.map((workload) => ({ site, workload, beatMs })));
+  // A node holds its log for 15 minutes after a backup's request, and a backup asks once a beat.
+  const beatOf = (workload: string): number => (workload === 'daily' ? FULL_BEAT_MS : beatMs);
+  return sites.flatMap((site) => workloads.map((workload) => ({ site, workload, beatMs: beatOf(workload) })));
 }
 
 export const nameOf = ({ site, workload }: Scenario): string => `${site} ${workload}`;

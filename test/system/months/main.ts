@@ -10,7 +10,7 @@ import { runMonths } from './run.ts';
 const USAGE = `usage: npm run months -- [OPTIONS]
 
   --only WORD    scenarios whose name contains it: servers, embedded, idle, trickle, daily
-  --short        a beat of ${SHORT_BEAT_MS / 1_000} s in place of ${FULL_BEAT_MS / 1_000} s`;
+  --short        a beat of ${SHORT_BEAT_MS / 1_000} s in place of ${FULL_BEAT_MS / 1_000} s, except for daily`;
 
 async function main(): Promise<number> {
   const { values } = parseArgs({

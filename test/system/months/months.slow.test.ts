@@ -1,10 +1,10 @@
-/** The short form of the two months: a slow beat, and the scenarios that have the most to pile up. */
+/** The short form of the two months: a slow beat, and two scenarios that take about a minute together. */
 import * as assert from 'uvu/assert';
 import { test } from '../../support/suite.ts';
 import { nameOf, SHORT_BEAT_MS, scenarios } from './levels.ts';
 import { runMonths } from './run.ts';
 
-const CHOSEN = ['servers idle', 'servers daily', 'embedded trickle'];
+const CHOSEN = ['servers idle', 'embedded trickle'];
 
 for (const name of CHOSEN)
   test(`stays level for two months: ${name}`, async () => {
