@@ -176,7 +176,7 @@ function withWeightyWarnings(logger: Logger): Logger {
   };
 }
 
-class NodeLogSource implements LogSource {
+export class NodeLogSource implements LogSource {
   /** The archiver has fetched the entries before this index. */
   nextIndex = 0;
   hasBegunSnapshot = false;
