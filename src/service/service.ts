@@ -100,7 +100,7 @@ export interface CallOptions {
   readonly checkLockout?: (() => void) | undefined;
   /** For `auth.identify`: accepts a token that has expired. The identity must serve only to renew leases. */
   readonly acceptsExpired?: boolean | undefined;
-  /** For `leases.list`: the caller needs read permission on the keys of all leases, as in etcd. */
+  /** For `leases.list` and `keepAlive`: the caller needs permission on the leases' keys, as in etcd. */
   readonly needsLeaseKeys?: boolean | undefined;
   /** More writes follow in this turn: a single node queues this one, so that all share one log append. */
   readonly moreFollow?: boolean | undefined;

@@ -86,7 +86,7 @@ const VALUES: Readonly<Record<string, readonly Value[]>> = {
   'peerTls.mode': [undefined, 'require'],
   'auth.token': ['simple', `jwt,pub-key=${node.certificate},priv-key=${node.key},sign-method=ES256`],
   'auth.acceptSimpleTokens': ['no', 'yes'],
-  'auth.checkLeaseRights': ['yes', 'no'],
+  'auth.checkLeaseRights': ['all', 'no'],
   'auth.jwks': [undefined, `${root}/keys.json`],
   'auth.issuer': [undefined, 'issuer'],
   'auth.audience': [undefined, 'kvorum'],

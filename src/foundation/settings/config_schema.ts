@@ -520,9 +520,9 @@ const auth = {
     'Whether a node whose `token` is `jwt` accepts simple tokens too. Set it only while you change from one kind to the other, because anyone with a backup can sign a simple token.',
   ),
   checkLeaseRights: choice(
-    ['yes', 'no'],
-    'yes',
-    "Whether renewing a lease needs write permission on its keys, and etcd's list of leases read permission. With `no`, any user may do both, and etcd's keep-alive needs no login.",
+    ['etcd', 'all', 'no'],
+    'etcd',
+    "Where renewing a lease needs write permission on its keys: over etcd's API, or over all APIs. With `no`, etcd's keep-alive needs no login, and any user may list the leases there.",
   ),
   jwks: secret(
     'credentials',

@@ -17,7 +17,7 @@
  */
 
 import { KvError, messageOf } from '../../foundation/errors.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
+import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { MembershipConfig } from '../../foundation/settings/config.ts';
 import type { Member, NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
@@ -180,7 +180,7 @@ export class MemberReplacement {
     this.#lastProblem = problem;
     this.#lastWarnedMs = nowMs;
     const fields = { node: id, address: peerAddress, reason: problem };
-    this.#options.logger.warn('cannot replace an unresponsive member', fields);
+    this.#options.logger.warn('cannot replace an unresponsive member', weighty('KVORUM_DATA_AT_RISK', fields));
   }
 
   async #replace(member: Member, by: Member): Promise<void> {

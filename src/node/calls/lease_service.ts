@@ -98,20 +98,24 @@ export class NodeLeaseService implements LeaseService {
     const { gate } = this.#options;
     if (!gate.auth.enabled) return;
     const user = gate.userOf(options?.identity);
-    if (user === '' || config.auth.checkLeaseRights === 'no') return;
+    // Programs of earlier releases may renew the leases of other users over Kvorum's own APIs.
+    const scope = config.auth.checkLeaseRights;
+    if (user === '' || !(scope === 'all' || (scope === 'etcd' && options?.needsLeaseKeys === true))) return;
     const { root, [permission]: granted } = gate.auth.permissionsOf(user);
     if (root || !stateMachine.leases.get(id)?.keys) return;
     const { start, end } = leaseRows(id);
     for (let from = start; ; ) {
-      const { records, more } = await engine.scan({
-        start: from,
-        end,
-        revision: stateMachine.revision,
-        reverse: false,
-        limit: CHECK_PAGE_KEYS,
-        maxBytes: PAGE_BYTES,
-        keysOnly: true,
-      });
+      const { records, more } = await readLatest(this.#replicator, (revision) =>
+        engine.scan({
+          start: from,
+          end,
+          revision,
+          reverse: false,
+          limit: CHECK_PAGE_KEYS,
+          maxBytes: PAGE_BYTES,
+          keysOnly: true,
+        }),
+      );
       for (const { key: row } of records) {
         const key = keyOfLeaseRow(row);
         const uncovered = key && granted.coveredUntil(key);

@@ -8,8 +8,10 @@
  *   While its tree is damaged, what it has set aside is part of that copy.
  * - The applied state is backed up before a tree is deleted, so that the node can start without it.
  */
+
 import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { weighty } from '../../foundation/observability/logger.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { isSoleVoter } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
@@ -127,15 +129,19 @@ export class SnapshotSpace {
       await storage.backUpState();
       await disk.removeTree(tree.path);
       await disk.syncDirectory(path);
-      logger.warn('deleted a damaged tree to make space for a snapshot', { ...tree, neededBytes });
+      logger.warn(
+        'deleted a damaged tree to make space for a snapshot',
+        weighty('KVORUM_DATA_AT_RISK', { ...tree, neededBytes }),
+      );
     }
     if ((await isShort()) && engine.stats().tree.sizeBytes > 0 && this.#mayDiscardTree) {
       await storage.backUpState();
       await requireCopies();
       if ((await isShort()) && this.#mayDiscardTree) {
-        logger.warn('deleting the old tables to make space for a snapshot; reads wait for it', {
-          neededBytes,
-        });
+        logger.warn(
+          'deleting the old tables to make space for a snapshot; reads wait for it',
+          weighty('KVORUM_DATA_AT_RISK', { neededBytes }),
+        );
         listener.treeDiscarded();
         unpinTables();
         await engine.discard(storage.emptyState());

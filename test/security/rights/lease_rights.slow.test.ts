@@ -220,6 +220,18 @@ test("an issuer's expired token renews leases, but brings back no role", async (
   assert.is(await lab.renew(lab.own, await tokenOf({ jti: 'unseen too' })), INVALID);
 });
 
+test("by default, Kvorum's own APIs renew any lease for any user, as in earlier releases", async () => {
+  await using lab = await startLab();
+  const path = `/v1/leases/${lab.other.toString(16)}/keep-alive`;
+  const statuses = [await lab.post(path, {}), await lab.post(path, {}, `Bearer ${await lab.login()}`)];
+  assert.equal(
+    statuses.map(({ status }) => status),
+    [401, 200],
+  );
+  await using app = await connect({ endpoints: [lab.address], ...APP });
+  (await app.leases.keepAlive(lab.other)).close();
+});
+
 test('auth.checkLeaseRights: no restores the earlier rules', async () => {
   await using lab = await startLab({ auth: { checkLeaseRights: 'no' } });
   assert.equal([await lab.renew(lab.other), await lab.renew(lab.other, 'made.up')], [RENEWED, RENEWED]);
@@ -229,11 +241,14 @@ test('auth.checkLeaseRights: no restores the earlier rules', async () => {
 });
 
 if (binaries !== undefined) {
-  test('REST, TCP and NATS renew only for a user who may write the keys', async () => {
+  test('with auth.checkLeaseRights: all, REST, TCP and NATS renew only for a user who may write the keys', async () => {
     const nats = await NatsServer.start(binaries['nats-server']);
     const client = await connectNats({ servers: nats.address });
     try {
-      await using lab = await startLab({ nats: { servers: nats.address } });
+      await using lab = await startLab({
+        nats: { servers: nats.address },
+        auth: { checkLeaseRights: 'all' },
+      });
       const bearer = `Bearer ${await lab.login()}`;
       const overRest = async (lease: bigint, token?: string): Promise<number> =>
         (await lab.post(`/v1/leases/${lease.toString(16)}/keep-alive`, {}, token)).status;

@@ -99,7 +99,7 @@ export function resolveCallOptions(service: Service, context: CallContext): Mayb
  */
 export async function keepAliveOptionsOf(service: Service, context: CallContext): Promise<CallOptions> {
   const getIdentity = await identifyCaller(service, context, true);
-  return { identity: getIdentity(), caller: context.caller, request: context.request };
+  return { identity: getIdentity(), caller: context.caller, request: context.request, needsLeaseKeys: true };
 }
 
 function optionsOf(

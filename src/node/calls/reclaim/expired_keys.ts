@@ -4,10 +4,12 @@
  *
  * It reads only this node's replicated state, so it works on a follower, and under a leader of any release.
  */
+
 import { KvError } from '../../../foundation/errors.ts';
 import type { KeyRange, StoredRecord } from '../../../foundation/record.ts';
 import { allExpiryRows, dueKeysRange } from '../../../kv/expiry.ts';
 import type { Replicator } from '../../replication/replicator.ts';
+import { readLatest } from '../reads/latest_read.ts';
 import { waitUpTo } from './reclaim_job.ts';
 
 /** The longest wait for the next deletion, beyond the time that a new leader gives the owners of leases. */
@@ -21,19 +23,17 @@ export async function canExpire(replicator: Replicator): Promise<boolean> {
   );
 }
 
-async function firstRow(
-  { engine, stateMachine }: Replicator,
-  rows: KeyRange,
-): Promise<StoredRecord | undefined> {
-  const { revision } = stateMachine;
-  const page = await engine.scan({
-    ...rows,
-    revision,
-    reverse: false,
-    limit: 1,
-    maxBytes: PAGE_BYTES,
-    keysOnly: true,
-  });
+async function firstRow(replicator: Replicator, rows: KeyRange): Promise<StoredRecord | undefined> {
+  const page = await readLatest(replicator, (revision) =>
+    replicator.engine.scan({
+      ...rows,
+      revision,
+      reverse: false,
+      limit: 1,
+      maxBytes: PAGE_BYTES,
+      keysOnly: true,
+    }),
+  );
   return page.records[0];
 }
 
