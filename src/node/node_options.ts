@@ -31,6 +31,8 @@ export interface NodeOptions {
   readonly transport: (identity: Identity) => Transport;
   /** True if members of a cluster could have this node's peer address from an earlier directory. */
   readonly hasKnownAddress?: boolean | undefined;
+  /** True if the options list other founders, which dial this node even if its directory is not theirs. */
+  readonly hasOtherFounders?: boolean | undefined;
   /** The address scheme of the custom transport, if the node has one. */
   readonly customScheme?: string | undefined;
   /** Client endpoints to report in the node's status. */

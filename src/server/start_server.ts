@@ -276,6 +276,7 @@ async function startNodeAndListeners(
     },
     transport: (identity) => makeTransport(identity, base, options),
     hasKnownAddress: hasKnownAddress(base, options),
+    hasOtherFounders: (options.founders?.members.length ?? 0) > 1,
     customScheme: custom && schemeOf(custom.address),
     endpoints: [addresses.client],
     batching: 'io',

@@ -63,6 +63,11 @@ if (binaries !== undefined)
       await store.put('key', 'before', { timeoutMs: 30_000 });
       await servers.pop()!.stop();
       await store.put('key', 'node 3 is down', { timeoutMs: 30_000 });
+      for (const force of ['', 'flase'])
+        assert.match(
+          await overHttp(`/v1/members/2?force=${force}`, { method: 'DELETE' }),
+          /^400 .*true or false/,
+        );
       await eventually('a node on NATS', () => overNats('status', {}));
       const [overEtcd, ...others] = await Promise.all([
         overHttp('/v3/cluster/member/remove', { method: 'POST', body: '{"ID":"2"}' }),

@@ -1,12 +1,13 @@
 /** Tests what `founders` and `join` do to a directory that has members already. */
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { VACANT_RETRY_MS } from '../../src/node/checks/fork_check.ts';
 import { type Server, type ServerOptions, startServer } from '../../src/server/start_server.ts';
 import { freePorts } from '../support/free_ports.ts';
 import { temporaryDirectory } from '../support/processes.ts';
 import { RecordedLogger } from '../support/recorded_logger.ts';
 import { test } from '../support/suite.ts';
-import { eventually, turns, until } from '../support/waiting.ts';
+import { eventually, sleep, turns, until } from '../support/waiting.ts';
 
 const running = new Set<Machine>();
 let warnings: string[] = [];
@@ -88,6 +89,21 @@ test('a node that ran alone warns and is not ready when given founders or join, 
   await one.restart({ founders, logger });
   assert.match(logger.messagesAt('warn').join(), 'not replicated');
   assert.equal(warnings, []);
+});
+
+test('a node that ran alone keeps its data when the other founders dial it', async () => {
+  const [one, other] = await twoMachines();
+  const founders = { members: [one.member, other.member] };
+  await (await one.restart()).store.put('key', 'value');
+  const logger = new RecordedLogger();
+  await one.restart({ founders, logger });
+  await other.restart({ founders });
+  // The second dial is the evidence against an emptied node, and the fourth is the last quick one.
+  await until(() => warnings.length > 0, 'the rejection of a dial');
+  await sleep(4 * VACANT_RETRY_MS);
+  assert.equal(logger.messagesAt('error'), []);
+  await other.stop();
+  assert.ok(await (await one.restart()).store.get('key'));
 });
 
 test("a node that ran alone does not take the addresses of the list's first member", async () => {

@@ -27,6 +27,8 @@ const TIMEOUT_MS = 1_000;
 /** Members dial a missing peer this often, so that they reach it within `membership.bootstrapWaitMs`. */
 export const VACANT_RETRY_MS = 100;
 const WAIT_STEP_MS = 25;
+/** A longer wait is logged, because the start would seem to hang. */
+const QUIET_WAIT_MS = 1_000;
 /** An older store is not stopped by a dial: a misconfigured stranger must not end a store in use. */
 const NEW_STORE_MS = 24 * 3_600_000;
 
@@ -49,6 +51,8 @@ interface ForkCheckOptions {
   readonly logger: Logger;
   /** Stops this node for good. Without `remedy`, the operator is told to replace the member. */
   readonly stop: (problem: string, remedy?: string) => void;
+  /** As in `NodeOptions`. */
+  readonly hasOtherFounders: boolean;
 }
 
 export class ForkCheck {
@@ -91,6 +95,8 @@ export class ForkCheck {
    * directory. It counts steps, not time, so that a pause of the process hides no dial.
    */
   async awaitFormerPeers(waitMs: number, timers: Timers): Promise<void> {
+    if (waitMs > QUIET_WAIT_MS)
+      this.#options.logger.info('waiting for former peers before starting a new store', { waitMs });
     this.#isBootstrapping = true;
     for (let leftMs = waitMs; leftMs > 0 && this.#isBootstrapping; leftMs -= WAIT_STEP_MS)
       await sleep({ timers }, Math.min(leftMs, WAIT_STEP_MS));
@@ -124,6 +130,8 @@ export class ForkCheck {
     const isNew =
       record.bootstrappedMs > 0 && Math.abs(clock.wallMs() - record.bootstrappedMs) < NEW_STORE_MS;
     if (!neverHadPeers || !isNew) return;
+    // An emptied founder would not be alone. This directory has run alone before, and may be the only copy.
+    if (this.#options.hasOtherFounders) return;
     stop(
       `this store was bootstrapped empty at ${new Date(record.bootstrappedMs).toISOString()}, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory. Writes that this store accepted are not in that cluster`,
       `${replacement(to)}. To keep this store instead, stop the other cluster or choose another --peer-listen, and delete epochs.json`,

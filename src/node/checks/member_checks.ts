@@ -55,6 +55,7 @@ export class MemberChecks {
       clock,
       logger,
       stop,
+      hasOtherFounders: replicator.options.hasOtherFounders === true,
     });
     this.hashes = new HashCheck({
       raft,

@@ -5,11 +5,18 @@
 import * as z from 'zod';
 import { isPeerAddress } from '../../../foundation/address.ts';
 import { isAddress } from '../../../foundation/settings/config.ts';
-import { component, count, flag } from '../routing/components.ts';
+import { component, count } from '../routing/components.ts';
 import { wholeNumber } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
 const MEMBERS = '/v1/members';
+/** Unlike other flags it must be spelt out, because an unset variable must not stop the cluster. */
+const FORCE = z
+  .string()
+  .regex(/^(true|false|1|0)$/i, 'true or false')
+  .transform((text) => /^(true|1)$/i.test(text))
+  .optional()
+  .meta({ type: 'boolean' });
 const MEMBER = `${MEMBERS}/{id}`;
 const PATH_PARAMS = { id: wholeNumber };
 
@@ -85,7 +92,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     path: MEMBER,
     summary: 'Removes a member, unless the remaining voters would have no working majority.',
     inPath: PATH_PARAMS,
-    query: { force: flag.describe('Removes the member even if that stops the cluster.') },
+    query: { force: FORCE.describe('Removes the member even if that stops the cluster.') },
     answer: Members,
     handle: ({ api, options, path: { id }, query }) =>
       api.service.memberRemove(query.force ? { id, force: true } : id, options),
