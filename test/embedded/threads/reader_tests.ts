@@ -9,6 +9,7 @@ import type { KeyEntry } from '../../../src/client/types/store_types.ts';
 import { type EmbeddedStore, open } from '../../../src/embedded/open.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
+import { PinnedRevisions } from '../../../src/node/replication/pinned_revisions.ts';
 import { attachReader } from '../../../src/readers.ts';
 import { codeOrMessageOf } from '../../support/outcomes.ts';
 import { suite } from '../../support/suite.ts';
@@ -190,6 +191,28 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
         wrong: 'INVALID_ARGUMENT',
         half: 'INVALID_ARGUMENT',
       });
+    }));
+
+  test("renews the pin of a reader thread's scan while its consumer is slow", () =>
+    withStore(async (store) => {
+      const { revision } = await store.batch(
+        Array.from({ length: 600 }, (_, at) => ({ type: 'put', key: `k/${at}`, value: '' })),
+      );
+      const pinned: number[] = [];
+      const { touch } = PinnedRevisions.prototype;
+      PinnedRevisions.prototype.touch = (one) => void pinned.push(one);
+      try {
+        const scan = readerModule(`
+          const now = performance.now.bind(performance);
+          let [count, slowEntries] = [0, 0];
+          performance.now = () => now() + 15_000 * slowEntries;
+          for (const entry of reader.scan('k/')) if (++count <= 3) slowEntries++;
+          return count;`);
+        assert.is(await store.readers[0]!.run(scan), 600);
+      } finally {
+        PinnedRevisions.prototype.touch = touch;
+      }
+      assert.ok(pinned.filter((one) => one === revision).length >= 4, `pinned ${pinned}`);
     }));
 
   test('rejects invalid keys, values and revisions in a reader thread with their error codes', () =>
