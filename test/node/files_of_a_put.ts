@@ -36,7 +36,7 @@ for (let i = 0; i < CALLS; i++) {
   const { result } = await session.post('Profiler.takePreciseCoverage');
   for (const { url, functions } of result) {
     const hasRun = functions.some(({ ranges }) => ranges[0]!.count > 0);
-    if (hasRun && url.startsWith(root) && url !== import.meta.url)
+    if (hasRun && url.startsWith(root) && !url.startsWith(`${root}test/`))
       callsByFile.set(url, (callsByFile.get(url) ?? 0) + 1);
   }
 }

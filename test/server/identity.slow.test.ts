@@ -126,7 +126,8 @@ test('keeps a recovered node ready with its old join option, although it has the
 test('stops a replaced first node that was rolled back to a copy in which it is the sole voter', async () => {
   const all = await machines(3);
   const [first, second] = all as [Machine, Machine];
-  await first.start();
+  // A copy with an empty log would be refused during its start instead.
+  await (await first.start()).store.put('owner', 'first');
   await first.close();
   cpSync(first.path, `${first.path}.copy`, { recursive: true });
   await growCluster(all);
