@@ -143,6 +143,8 @@ for (const route of ROUTES)
       if (name === 'keepIndexes') continue;
       // Nor has it a rich value. cli/rich_values.slow.test.ts reads and writes one.
       if (name === 'plain' || name === 'keepTypes') continue;
+      // Nor a voter that is down. api/member_removal.slow.test.ts forces a removal beside one.
+      if (name === 'force') continue;
       if (name === 'wait') {
         assert.match(await observed(route, { wait: '0' }), /^TIMEOUT/);
         continue;
