@@ -8,7 +8,6 @@ import { internalsOf } from '../client/internals.ts';
 import { keepProcessAlive } from '../foundation/close_on_exit.ts';
 import { KvError } from '../foundation/errors.ts';
 import { realPorts } from '../foundation/real_ports.ts';
-import { MemoryDisk } from '../storage/disk/memory_disk.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
 import { EmbeddedChannel } from './embedded_channel.ts';
 import { backupOf, startEmbeddedNode } from './embedded_node.ts';
@@ -20,7 +19,10 @@ import { publisherFor } from './threads/store_readers.ts';
 export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   const { options, path, config, logger } = settings;
   const publisher = publisherFor(options.readers);
-  const disk = options.memory ? new MemoryDisk() : new NodeDisk();
+  // Most stores have a real disk, and need not load the one in memory.
+  const disk = options.memory
+    ? new (await import('../storage/disk/memory_disk.ts')).MemoryDisk()
+    : new NodeDisk();
   const backup = await backupOf(settings);
   const time = options.memory ? new TestTime(realPorts().clock) : undefined;
   const node = await startEmbeddedNode({ path, disk, config, logger, publisher, clock: time?.clock }).catch(
