@@ -180,7 +180,10 @@ export class MemberReplacement {
     this.#lastProblem = problem;
     this.#lastWarnedMs = nowMs;
     const fields = { node: id, address: peerAddress, reason: problem };
-    this.#options.logger.warn('cannot replace an unresponsive member', weighty('KVORUM_DATA_AT_RISK', fields));
+    this.#options.logger.warn(
+      'cannot replace an unresponsive member',
+      weighty('KVORUM_DATA_AT_RISK', fields),
+    );
   }
 
   async #replace(member: Member, by: Member): Promise<void> {
