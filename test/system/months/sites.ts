@@ -5,6 +5,7 @@ import { ClusterLogSource, type LogSource } from '../../../src/backup/archiver/l
 import { ClusterClient } from '../../../src/client/cluster/cluster_client.ts';
 import { TcpConnection } from '../../../src/client/cluster/tcp_connection.ts';
 import { storeOnCluster } from '../../../src/client/connect_with.ts';
+import { internalsOf } from '../../../src/client/internals.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { NodeLogSource } from '../../../src/embedded/embedded_backup.ts';
 import { EmbeddedChannel } from '../../../src/embedded/embedded_channel.ts';
@@ -164,7 +165,12 @@ export async function startServers(logger: Logger, loop: EventLoop): Promise<Sit
       const store = await storeOnCluster(
         new ClusterClient({ endpoints, ports, dial: process.dial, ...login }),
       );
-      return { store, vanish: () => process.kill(), leave: () => store.close() };
+      const vanish = (): void => {
+        process.kill();
+        // Node.js keeps a signal that has listeners, and with it all that a killed process would free.
+        internalsOf(store).core.closeController.abort();
+      };
+      return { store, vanish, leave: () => store.close() };
     },
   };
 }
@@ -183,11 +189,13 @@ class ClientProcess {
   readonly dial: (address: string) => Duplex;
   readonly #timers = new Set<TimerHandle>();
   readonly #streams = new Set<Duplex>();
+  #isKilled = false;
 
   constructor(dial: (address: string) => Duplex) {
     const real = realPorts();
     const held = (timer: TimerHandle): TimerHandle => {
-      this.#timers.add(timer);
+      if (this.#isKilled) timer.cancel();
+      else this.#timers.add(timer);
       return { cancel: () => void (this.#timers.delete(timer) && timer.cancel()) };
     };
     const after = (delayMs: number, run: () => void): TimerHandle => {
@@ -202,14 +210,16 @@ class ClientProcess {
     const every = (intervalMs: number, run: () => void) => held(real.timers.every(intervalMs, run));
     this.ports = { ...real, timers: { ...real.timers, after, every } };
     this.dial = (address) => {
+      if (this.#isKilled) return streamPair()[0];
       const stream = dial(address);
       this.#streams.add(stream);
       return stream.once('close', () => this.#streams.delete(stream));
     };
   }
 
-  /** The client learns nothing of it, so it releases nothing. */
+  /** Nothing that the client does afterwards reaches a node, so it releases nothing. */
   kill(): void {
+    this.#isKilled = true;
     for (const timer of this.#timers) timer.cancel();
     for (const stream of this.#streams) stream.removeAllListeners().destroy();
   }
