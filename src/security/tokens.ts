@@ -55,6 +55,7 @@ function macOf(secret: Uint8Array, claims: Uint8Array): Buffer {
 }
 
 const MAX_TOKENS = 10_000;
+const FORGOTTEN_PER_TOKEN = 8;
 /** A token is extended once this fraction of its TTL has elapsed, rather than on every call. */
 const RENEWAL_FRACTION = 1 / 16;
 /** How far the clock of the node that issued a token may be ahead. */
@@ -74,6 +75,10 @@ export class SlidingTokenCache {
     this.#ttlMs = ttlMs;
   }
 
+  get size(): number {
+    return this.#identities.size;
+  }
+
   /** Returns the token's identity, or undefined if the token is invalid or expired. */
   identify(secret: Uint8Array, token: string, nowMs: number): Identity | undefined {
     if (secret !== this.#secret) {
@@ -87,6 +92,7 @@ export class SlidingTokenCache {
     const identity = cached ?? readToken(secret, token, nowMs);
     if (identity === undefined || identity.expiresAtMs <= nowMs) return undefined;
     if (cached === undefined && this.#outlastsTtl(identity, nowMs)) return undefined;
+    if (cached === undefined) this.#forgetExpired(nowMs);
     const extended = { ...identity, expiresAtMs: Math.max(identity.expiresAtMs, nowMs + this.#ttlMs) };
     this.#identities.setNewest(token, extended);
     return extended;
@@ -97,6 +103,15 @@ export class SlidingTokenCache {
     const identity = readToken(secret, token, 0);
     if (identity === undefined || this.#outlastsTtl(identity, nowMs)) return undefined;
     return { ...identity, expiresAtMs: 0 };
+  }
+
+  /** Drops more tokens than a call adds, so the cache shrinks without a long step. */
+  #forgetExpired(nowMs: number): void {
+    for (let left = FORGOTTEN_PER_TOKEN; left > 0; left--) {
+      const { oldest } = this.#identities;
+      if (oldest === undefined || oldest.value.expiresAtMs > nowMs) return;
+      this.#identities.delete(oldest.key);
+    }
   }
 
   #outlastsTtl({ expiresAtMs }: Identity, nowMs: number): boolean {

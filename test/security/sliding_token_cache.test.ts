@@ -36,6 +36,16 @@ test('invalidates cached tokens when the secret changes, and evicts idle ones wh
   assert.ok(tokens.identify(secret, tokenOf('9999', TTL_MS), TTL_MS + 1));
 });
 
+test('forgets expired tokens as new ones arrive, and keeps those in use', () => {
+  const tokens = new SlidingTokenCache(TTL_MS);
+  const resident = tokenOf('resident', TTL_MS);
+  for (let nowMs = 0; nowMs < 100 * TTL_MS; nowMs += TTL_MS / 10) {
+    assert.ok(tokens.identify(secret, resident, nowMs));
+    assert.ok(tokens.identify(secret, tokenOf('visitor', nowMs + TTL_MS), nowMs));
+  }
+  assert.is(tokens.size, 11);
+});
+
 test('refuses a token that outlasts the TTL by more than clocks may differ', () => {
   const tokens = new SlidingTokenCache(TTL_MS);
   assert.ok(tokens.identify(secret, tokenOf('ann', TTL_MS + 60_000), 0));
