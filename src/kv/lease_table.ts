@@ -43,7 +43,7 @@ export interface Lease {
 }
 
 /** Stale heap entries or rows may outnumber the live leases by this many before they are cleaned up. */
-const STALE_ENTRY_SLACK = 1_024;
+const STALE_ENTRY_SLACK = 32;
 
 export class LeaseTable {
   private readonly leases = new LinkedMap<bigint, Lease>();
