@@ -131,6 +131,8 @@ export class EventLoop {
     const isImmediate = this.#immediates.next !== this.#immediates;
     const timer = isImmediate ? this.#immediates.next : this.#timers.next;
     if (timer === this.#timers) return;
+    // A lone interval of this length keeps the process alive while real I/O, such as an import, is awaited.
+    if (timer.intervalMs === MAX_TIMER_MS && timer.next === this.#timers) return;
     timer.cancel();
     if (!isImmediate) this.nowMs = timer.atMs;
     if (timer.intervalMs !== undefined) this.#arm(timer, Math.max(1, timer.intervalMs));

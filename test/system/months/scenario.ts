@@ -27,6 +27,7 @@ export async function passMonths(loop: EventLoop, scenario: Scenario, folder: st
   const site = await (scenario.site === 'servers' ? startServers(logger, loop) : startEmbedded(logger));
   const archive = new MemoryArchive();
   const workload = await WORKLOADS[scenario.workload]({ site, loop, archive, logger });
+  assert.ok(loop.nowMs < HOUR_MS, 'the start has not used up the time that is to be measured');
   // A start warns of what the settings leave open.
   problems.length = 0;
   loop.beatMs = scenario.beatMs;

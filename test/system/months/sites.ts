@@ -52,6 +52,8 @@ const SERVER_SETTINGS = {
     tokenTtlMs: DAY_MS / 8,
     rangeHashIntervalMs: DAY_MS / 4,
   },
+  // The sessions of killed clients stay until the table is full.
+  limits: { maxSessions: 12 },
   raft: { tickMs: 10_000, heartbeatTicks: 1, electionTicks: 1_000 },
   // A long poll lasts until the next beat.
   log: { slowCallMs: 0 },

@@ -137,6 +137,9 @@ async function visit({ site, loop }: Surroundings, turn: number): Promise<void> 
   assert.equal((await event).value.revision, written.revision);
   const lock = await store.lock(`locks/${turn}`, { lease: kept });
   await store.put(`documents/${turn % 10}`, VALUE);
+  // A flush a day, so that the tree goes through its merges within the first week.
+  await store.put('upload', new Uint8Array(LOG_RETAIN_BYTES / 4));
+  await store.delete('upload');
   assert.equal(await store.increment(`hits/${turn}`, { ttlMs: HOUR_MS }), 1);
   await store.transaction(async (tx) => tx.put('last', `${turn} of ${await tx.count('present/')}`));
   assert.ok((await store.range('visits/', { keysOnly: true })).entries.length <= 8);
