@@ -70,6 +70,11 @@ type FileChange =
 const MAX_SYNCED_BYTES = 64 * 1024;
 /** Approximate memory overhead per change. */
 const CHANGE_OVERHEAD_BYTES = 64;
+/**
+ * Before a file with this many unsynced changes is rewritten whole, they become durable, as an operating
+ * system would have written them back. A file that is never synced would otherwise keep every version.
+ */
+const MAX_REWRITES = 16;
 
 export class FileNode {
   #current = new Content();
@@ -91,6 +96,10 @@ export class FileNode {
   }
 
   write(data: Uint8Array, offset: number): void {
+    if (this.#changes.length >= MAX_REWRITES && offset === 0 && data.byteLength >= this.sizeBytes) {
+      this.sync();
+      this.#durableContent();
+    }
     this.#current.write(data, offset);
     // Copy the data, because the caller may reuse it. `slice()` on a Buffer would only create a view.
     this.#changes.push({ type: 'write', offset, data: new Uint8Array(data) });

@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { DiskError } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
-import { LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
+import { FileNode, LOSS_RULES } from '../../../src/storage/disk/memory_disk_nodes.ts';
 import { thrownBy } from '../../support/outcomes.ts';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
@@ -415,6 +415,14 @@ test('drops a delayed disk operation when a simulated crash happens during the d
   release();
   assert.ok(isCode('IO')(await removal));
   assert.equal(await disk.list('/d'), ['a']);
+});
+
+test('keeps only the last versions of a file that is rewritten and never synced', () => {
+  const file = new FileNode();
+  for (let version = 1; version <= 200; version++) file.write(Uint8Array.of(version), 0);
+  const left = new Uint8Array(1);
+  assert.is(file.afterCrash('all', () => 0).read(left, 0), 1);
+  assert.is(left[0], 192, 'a crash still loses the last ones');
 });
 
 test.run();
