@@ -212,7 +212,7 @@ export class Membership {
     return raft.leader;
   }
 
-  /** The leader accepts no writes during a transfer, so one to a member that is down would be an outage. */
+  /** Refuses a successor that is down, because the leader accepts no writes while a transfer waits. */
   async #checkSuccessor(id: NodeId, deadlineMs: number): Promise<void> {
     if (!this.#replicator.raft.status().configuration.voters.includes(id)) return;
     const shortfall = await awaitMajorities(this.#replicator, [[id]], 0, deadlineMs);

@@ -67,7 +67,7 @@ export class ClaimChannel {
     for (const subject of this.#targets) if (!bus.isDenied(subject)) bus.publish(subject, encodeClaim(claim));
   }
 
-  /** Asks the nodes of earlier releases to answer. */
+  /** Probes for nodes of releases up to 0.6.0, which send no claims. */
   poll(): void {
     const { bus } = this.#options;
     const subject = this.#toNamesakes;

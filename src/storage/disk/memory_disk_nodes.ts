@@ -71,8 +71,8 @@ const MAX_SYNCED_BYTES = 64 * 1024;
 /** Approximate memory overhead per change. */
 const CHANGE_OVERHEAD_BYTES = 64;
 /**
- * Before a file with this many unsynced changes is rewritten whole, they become durable, as an operating
- * system would have written them back. A file that is never synced would otherwise keep every version.
+ * A write that replaces a whole file syncs it first if it has this many unsynced changes. That models the
+ * operating system's writeback. A file that is never synced would otherwise keep every version.
  */
 const MAX_REWRITES = 16;
 
