@@ -8,6 +8,7 @@ import { type ByteStream, StreamEvents } from '../../src/foundation/streams/byte
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { PROTOCOL_VERSION, writeWelcome } from '../../src/wire/client/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
+import { encodeResult } from '../../src/wire/commands/result_codec.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
@@ -15,24 +16,32 @@ import { sleep, until } from '../support/waiting.ts';
 
 useVirtualTime();
 
-/** A connection to a node that answers only HELLO by itself. A write is one byte, its number. */
+/** A connection to a node. The first one answers no write by itself. A write is one byte, its number. */
 class ScriptedStream extends StreamEvents implements ByteStream {
   readonly writableLength = 0;
   destroyed = false;
   readonly writes: number[] = [];
   readonly #requestIds = new Map<number, number>();
   readonly #frames = new FrameReader(4096);
+  #answers: boolean;
+
+  constructor(answers: boolean) {
+    super();
+    this.#answers = answers;
+  }
 
   write(bytes: Uint8Array): void {
     const frames = this.#frames;
     for (frames.push(new Uint8Array(bytes)); frames.next(); ) {
       if (frames.opcode === OPCODE.HELLO) setImmediate(() => this.#greet());
+      if (frames.opcode === OPCODE.PING) setImmediate(() => this.#send(OPCODE.PONG, 0, () => undefined));
       if (frames.opcode !== OPCODE.WRITE) continue;
       const reader = frames.payload(new ByteReader(new Uint8Array(0)));
       reader.varint();
       const write = reader.u8();
       this.writes.push(write);
       this.#requestIds.set(write, frames.requestId);
+      if (this.#answers) setImmediate(() => this.#answer(write));
     }
   }
 
@@ -44,6 +53,16 @@ class ScriptedStream extends StreamEvents implements ByteStream {
     this.#send(OPCODE.ERROR, this.#requestIds.get(write)!, (out) =>
       encodeError(out, new KvError(code, 'no')),
     );
+  }
+
+  /** Answers the writes that arrive from now on. */
+  recover(): void {
+    this.#answers = true;
+  }
+
+  #answer(write: number): void {
+    const result = { type: 'done', revision: write } as const;
+    this.#send(OPCODE.RESULT, this.#requestIds.get(write)!, (out) => encodeResult(result, out));
   }
 
   end(): void {}
@@ -85,13 +104,13 @@ interface Scene {
   received(count: number): Promise<number[]>;
 }
 
-function scenario(title: string, keepsWriteOrder: boolean, run: (scene: Scene) => Promise<void>): void {
+function scenario(title: string, run: (scene: Scene) => Promise<void>): void {
   test(title, async () => {
     const streams: ScriptedStream[] = [];
-    const dial = (): ByteStream => streams[streams.push(new ScriptedStream()) - 1]!;
+    const dial = (): ByteStream => streams[streams.push(new ScriptedStream(streams.length > 0)) - 1]!;
     // Every backoff is as long as it can be.
     const ports = { ...testPorts, random: { bytes: testPorts.random.bytes, next: () => 0.999 } };
-    const client = new ClusterClient({ endpoints: ['node:1'], ports, dial, keepsWriteOrder });
+    const client = new ClusterClient({ endpoints: ['node:1'], ports, dial });
     const channel = new TcpChannel(client);
     const write: Scene['write'] = (number, signal) =>
       void Promise.allSettled([channel.write(Uint8Array.of(number), { signal })]);
@@ -110,19 +129,14 @@ function scenario(title: string, keepsWriteOrder: boolean, run: (scene: Scene) =
   });
 }
 
-for (const keepsOrder of [true, false])
-  scenario(
-    `sends a ${keepsOrder ? 'guest' : 'client'}'s lost writes before those made while the node closed`,
-    keepsOrder,
-    async ({ first, write, received }) => {
-      first.goAway();
-      write(3);
-      first.destroy();
-      assert.equal(await received(3), [1, 2, 3]);
-    },
-  );
+scenario('sends lost writes before those made while the node closed', async ({ first, write, received }) => {
+  first.goAway();
+  write(3);
+  first.destroy();
+  assert.equal(await received(3), [1, 2, 3]);
+});
 
-scenario('holds later writes while a refused one backs off', true, async (scene) => {
+scenario('holds later writes while a refused one backs off', async (scene) => {
   scene.first.goAway();
   scene.first.refuse(1, 'UNAVAILABLE');
   scene.first.destroy();
@@ -132,7 +146,7 @@ scenario('holds later writes while a refused one backs off', true, async (scene)
   assert.equal(await scene.received(3), [1, 2, 3]);
 });
 
-scenario('holds later writes while the closing node has not answered earlier ones', true, async (scene) => {
+scenario('holds later writes while the closing node has not answered earlier ones', async (scene) => {
   scene.first.goAway();
   scene.client.endpoints.redial();
   await until(() => scene.client.endpoints.usable.length > 0);
@@ -142,17 +156,37 @@ scenario('holds later writes while the closing node has not answered earlier one
   assert.equal(await scene.received(3), [1, 2, 3]);
 });
 
-scenario('sends refused writes in call order when the refusals come in another', true, async (scene) => {
+scenario('sends refused writes in call order when the refusals come in another', async (scene) => {
   scene.first.refuse(2, 'OVERLOADED');
   scene.first.refuse(1, 'OVERLOADED');
+  scene.first.recover();
   scene.write(3);
   assert.equal(await scene.received(5), [1, 2, 1, 2, 3]);
 });
 
-scenario('sends a held write when the one before it is cancelled', true, async (scene) => {
+scenario('sends one write at a time after a refusal, until one succeeds', async (scene) => {
+  scene.first.refuse(1, 'NO_LEADER');
+  scene.first.refuse(2, 'NO_LEADER');
+  await scene.received(3);
+  scene.write(3);
+  await sleep(500);
+  assert.equal(scene.first.writes, [1, 2, 1]);
+});
+
+scenario('resends all writes when the first times out on a node that answers only pings', async (scene) => {
+  await sleep(900);
+  scene.write(3);
+  await scene.received(3);
+  scene.first.recover();
+  await sleep(1_500);
+  assert.equal(scene.first.writes, [1, 2, 3, 1, 2, 3]);
+});
+
+scenario('sends a held write when the one before it is cancelled', async (scene) => {
   const controller = new AbortController();
   scene.write(3, controller.signal);
   await scene.received(3);
+  for (const write of [1, 2]) scene.first.refuse(write, 'INVALID_ARGUMENT');
   scene.first.refuse(3, 'OVERLOADED');
   scene.write(4);
   controller.abort();

@@ -6,7 +6,7 @@
  * - `maybeApplied` is set if an attempt had an unknown outcome that no later attempt resolved.
  * - Non-idempotent calls are retried only if they were definitely rejected.
  * - Calls and bytes in flight are bounded. Further calls queue up to `MAX_WAITING`, then fail as OVERLOADED.
- * - Queued calls are sent in call order, except that one in its backoff may be overtaken (`keepsWriteOrder`).
+ * - Queued calls are sent in call order. Only a read may be overtaken during its backoff (write_line.ts).
  */
 
 import { KvError } from '../../foundation/errors.ts';
@@ -36,6 +36,7 @@ import { ClientCredentials, type LoginOptions, type Reauthentication } from './c
 import { type AddressOf, Endpoints } from './endpoints.ts';
 import { StalledWatches } from './stalled_watches.ts';
 import type { TcpConnection } from './tcp_connection.ts';
+import { isWrite, WriteLine } from './write_line.ts';
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
 const SWEEP_MS = 50;
@@ -84,11 +85,6 @@ export interface ClusterClientOptions extends LoginOptions {
   readonly history?: CompactionRules | undefined;
   /** How many bytes of watch events a node may send ahead of the consumer. */
   readonly watchWindowBytes?: number | undefined;
-  /**
-   * Holds a write back while an earlier one waits for its retry, or for the answer of a node that is closing.
-   * REQUIRES: there is one endpoint. In a cluster, one stuck node would hold back the writes to all others.
-   */
-  readonly keepsWriteOrder?: boolean | undefined;
 }
 
 export class ClusterClient implements CallOwner {
@@ -107,11 +103,7 @@ export class ClusterClient implements CallOwner {
   private waitingBytes = 0;
   private inFlightBytes = 0;
   private lastSequence = 0;
-  private readonly keepsWriteOrder: boolean;
-  /** These three count only writes that keep their order. All that are in flight share one connection. */
-  private hasWaitingWrite = false;
-  private writesInFlight = 0;
-  private writeConnection: TcpConnection | undefined;
+  private readonly writes = new WriteLine();
   private readonly streamWaiters = new Set<() => void>();
   private refreshing = false;
   private refreshWanted = true;
@@ -134,7 +126,6 @@ export class ClusterClient implements CallOwner {
     const background = options.background ?? options.ports;
     this.keepsAlive = background !== options.ports;
     this.onClose = options.onClose;
-    this.keepsWriteOrder = options.keepsWriteOrder === true;
     this.timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
     this.watchWindowBytes = options.watchWindowBytes ?? WATCH_WINDOW_BYTES;
     const connectTimeoutMs = this.timeoutMs;
@@ -283,6 +274,7 @@ export class ClusterClient implements CallOwner {
       return;
     }
     call.lastError = error;
+    if (isWrite(call)) this.writes.retries(error.code === 'TIMEOUT');
     // Skip the backoff after a leader redirect, or if the first attempt lost its connection.
     const redirected = leaderless && this.endpoints.leaderKnown && call.attempts <= MAX_REDIRECTS;
     const immediate = redirected || (connection.ended && call.attempts === 1);
@@ -328,6 +320,7 @@ export class ClusterClient implements CallOwner {
 
   answered(call: PendingCall): void {
     this.endAttempt(call);
+    if (isWrite(call)) this.writes.answered();
   }
 
   /** Called when the caller cancels a call that is in flight. */
@@ -338,17 +331,12 @@ export class ClusterClient implements CallOwner {
 
   private endAttempt(call: PendingCall): void {
     this.inFlightBytes -= call.request.sizeBytes;
-    if (this.isOrdered(call)) this.writesInFlight--;
-  }
-
-  private isOrdered(call: PendingCall): boolean {
-    return this.keepsWriteOrder && call.request.opcode === OPCODE.WRITE;
+    if (isWrite(call)) this.writes.ended();
   }
 
   /** Whether the call could overtake an earlier write if it were sent now. */
   private isHeld(call: PendingCall): boolean {
-    if (!this.isOrdered(call)) return false;
-    return this.hasWaitingWrite || (this.writesInFlight > 0 && this.writeConnection?.usable === false);
+    return isWrite(call) && this.writes.isHeld(this.endpoints.leader);
   }
 
   private enqueue(call: PendingCall): void {
@@ -364,7 +352,7 @@ export class ClusterClient implements CallOwner {
     }
     this.waiting.push(call);
     this.waitingBytes += sizeBytes;
-    this.hasWaitingWrite ||= this.isOrdered(call);
+    this.writes.hasWaiting ||= isWrite(call);
   }
 
   /** Returns a connection for the next attempt, or undefined if none is available yet. */
@@ -379,13 +367,13 @@ export class ClusterClient implements CallOwner {
     const { sizeBytes, preferLeader } = call.request;
     if (this.inFlightBytes > 0 && this.inFlightBytes + sizeBytes > MAX_IN_FLIGHT_BYTES) return false;
     const route = isBinding(call.reauthentication) ? undefined : call.route;
-    const connection = route === undefined ? this.pick(preferLeader, call) : route.pick(call, nowMs);
+    const taken = isWrite(call) ? this.writes.connection : undefined;
+    if (taken?.hasSpace === false) return false;
+    const connection =
+      taken ?? (route === undefined ? this.pick(preferLeader, call) : route.pick(call, nowMs));
     if (connection === undefined) return call.settled;
     this.inFlightBytes += sizeBytes;
-    if (this.isOrdered(call)) {
-      this.writesInFlight++;
-      this.writeConnection = connection;
-    }
+    if (isWrite(call)) this.writes.sent(connection);
     call.sendOn(connection, nowMs);
     return true;
   }
@@ -403,7 +391,7 @@ export class ClusterClient implements CallOwner {
     const { waiting } = this;
     this.waiting = [];
     this.waitingBytes = 0;
-    this.hasWaitingWrite = false;
+    this.writes.hasWaiting = false;
     // A failed attempt has queued its call behind those that were made meanwhile.
     waiting.sort((a, b) => a.sequence - b.sequence);
     let blocked = false;
@@ -451,6 +439,7 @@ export class ClusterClient implements CallOwner {
     this.credentials?.renew(this.endpoints.usable, nowMs);
     this.onSweep?.(nowMs);
     this.stalledWatches.sweep(nowMs, this.endpoints.leader);
+    this.writes.sweep(this.endpoints.leader, nowMs);
     this.drain();
     this.wakeStreams();
     const sinceMs = nowMs - this.lastRefreshMs;

@@ -230,6 +230,15 @@ export class TcpConnection {
     this.closeIfDrained();
   }
 
+  /** Ends the attempts of all writes, so that they can be sent again elsewhere. */
+  abandonWrites(reason: string): void {
+    const writes = [...this.calls].filter(([, { opcode }]) => opcode === OPCODE.WRITE);
+    for (const [requestId] of writes) this.calls.delete(requestId);
+    const error = new KvError('UNAVAILABLE', `${this.address} ${reason}`, { maybeApplied: true });
+    for (const [, call] of writes) call.failed(error, this);
+    this.closeIfDrained();
+  }
+
   /** Grants a stream more flow-control credit. */
   grant(requestId: number, creditBytes: number): void {
     if (this.isClosed || !this.streams.has(requestId)) return;

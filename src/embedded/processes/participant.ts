@@ -77,9 +77,8 @@ export class Participant {
   }
 
   /** The options that lead a cluster client to the owner, whatever addresses the members have. */
-  readonly transport: { endpoints: string[]; addressOf: () => string; dial: Dial; keepsWriteOrder: true } = {
+  readonly transport: { endpoints: string[]; addressOf: () => string; dial: Dial } = {
     endpoints: [SOCKET_FILE],
-    keepsWriteOrder: true,
     addressOf: () => SOCKET_FILE,
     dial: () => {
       const { path } = this.#options;

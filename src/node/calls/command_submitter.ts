@@ -315,14 +315,21 @@ export class CommandSubmitter {
     const { forwarding } = this.#options;
     const { bytes, decoded, call, deadlineMs } = submission;
     checkOpen();
-    if (raft.role !== 'leader') return forwarding.write(bytes, this.#fixDeadline(submission), call);
+    if (raft.role !== 'leader') {
+      // The earlier writes may be lost with this node's term, and their retries would follow this one.
+      if (followsPendingWrite(decoded) && this.#replicator.proposals.pendingCount > 0)
+        throw new KvError('NO_LEADER', 'this node has stepped down before earlier writes were committed', {
+          details: raft.leader === 0 ? {} : { leader: raft.leader },
+        });
+      return forwarding.write(bytes, this.#fixDeadline(submission), call);
+    }
     if (this.#options.space.isFull && !cannotGrowStore(decoded))
       throw this.#replicator.health.spaceError(
         'the disk is full: only reads, deletes and compaction are accepted until space is freed',
       );
     if (decoded.type !== 'write' || decoded.id.session !== 0) this.#eviction.makeRoomFor(decoded);
     const earlier = this.#preflightQueue.tail;
-    let reading: Promise<void> | undefined;
+    let reading: Promise<unknown> | undefined;
     if (submission.shape !== undefined || this.#options.expiry.backlog !== undefined)
       reading = this.#preflight.check(submission, earlier);
     else if (this.#replicator.isSingleNode()) reading = engine.checkReadable(stateMachine.reads(decoded));
@@ -330,7 +337,7 @@ export class CommandSubmitter {
     return writer.propose(bytes, deadlineMs, call, decoded);
   }
 
-  #proposeAfter(reading: Promise<void> | undefined, submission: Submission): Promise<CommandResult> {
+  #proposeAfter(reading: Promise<unknown> | undefined, submission: Submission): Promise<CommandResult> {
     const { bytes, call } = submission;
     // The wait for a backlog is part of opening the store, and does not count against the write.
     if (this.#options.expiry.backlog === undefined) this.#fixDeadline(submission);
@@ -344,6 +351,14 @@ export class CommandSubmitter {
 /** Decodes the command anew, because `decoded` may refer to the caller's buffers. */
 function withBytes(submission: Submission, bytes: Uint8Array): Submission {
   return { ...submission, bytes, decoded: decodeCommand(bytes) };
+}
+
+/** Whether the command's client has sent it before it had the results of all its earlier writes. */
+function followsPendingWrite(command: Command): boolean {
+  const plain = command.type === 'asUser' ? command.command : command;
+  return (
+    'id' in plain && plain.id.fingerprint === undefined && plain.id.acknowledgedBelow < plain.id.sequence
+  );
 }
 
 function hasFingerprint(command: Command): command is Extract<Command, { id: unknown }> {

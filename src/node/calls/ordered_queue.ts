@@ -6,7 +6,7 @@ export class OrderedQueue {
   tail: Promise<unknown> | undefined;
 
   /** Calls `next` once `wait` has resolved and the earlier entries have left. A failure waits, too. */
-  add<T>(wait: Promise<void> | undefined, next: () => MaybePromise<T>): Promise<T> {
+  add<T>(wait: Promise<unknown> | undefined, next: () => MaybePromise<T>): Promise<T> {
     const turn = Promise.allSettled([wait, this.tail]);
     this.tail = turn;
     return turn.then(([own]) => {

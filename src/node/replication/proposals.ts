@@ -318,18 +318,19 @@ export class Proposals {
   }
 
   /**
-   * Returns whether local callers wait for this entry's results. Rejects waiters whose entry was overwritten
-   * by one from another term.
+   * Returns whether local callers wait for this entry's results. If the entry has overwritten theirs,
+   * rejects them, and the callers of all later entries of earlier terms, which can no longer commit either.
    */
   hasWaiters(index: number, term: number): boolean {
     const batch = this.#inFlight.get(index);
     if (batch === undefined) return false;
     if (batch.term === term) return true;
-    this.#removeBatch(index, batch);
-    this.#rejectAll(
-      batch.waiters,
-      new KvError('UNAVAILABLE', 'the leader changed before the write was committed; it did not take effect'),
-    );
+    const message = 'the leader changed before the write was committed; it did not take effect';
+    for (const [at, lost] of this.#inFlight) {
+      if (at !== index && (at < index || lost.term >= term)) continue;
+      this.#removeBatch(at, lost);
+      this.#rejectAll(lost.waiters, new KvError('UNAVAILABLE', message));
+    }
     return false;
   }
 
