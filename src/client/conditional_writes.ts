@@ -30,6 +30,7 @@ export async function writeIf(
     keysOnly: true,
   } as const;
   const body = { compares: [revisionCompare(key, expected)], success: [operation], failure: [read] };
+  const calledAtMs = core.ports.clock.wallMs();
   for (;;) {
     const result = core.accept(
       'txn',
@@ -37,12 +38,10 @@ export async function writeIf(
     );
     if (result.succeeded) return result;
     const found = result.results[0]?.type === 'range' ? result.results[0].records[0] : undefined;
-    // A comparison sees an expired key until it is deleted, which a linearizable read does at once.
-    const mayHaveExpired = expected === 0 && found !== undefined && found.expiresAtMs !== 0;
-    if (
-      mayHaveExpired &&
-      (await core.channel.get({ key, ...readOptionsOf({}) }, options)).record === undefined
-    )
+    // A leader before 0.7.0 compares an expired key until it is deleted, which a linearizable read does at
+    // once. A key that was alive at the call gets no retry, which would follow the later writes.
+    const hadExpired = expected === 0 && found?.expiresAtMs && found.expiresAtMs <= calledAtMs;
+    if (hadExpired && (await core.channel.get({ key, ...readOptionsOf({}) }, options)).record === undefined)
       continue;
     const modRevision = found?.modRevision ?? 0;
     const state = modRevision === 0 ? 'does not exist' : `is at revision ${modRevision}`;

@@ -8,6 +8,7 @@
  * - The retry of a write that was applied is never refused.
  */
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import type { RecordHeader } from '../../foundation/record.ts';
 import {
   CommandBudget,
   type CommandShape,
@@ -54,7 +55,36 @@ export class Preflight<W extends PendingWrite> {
    * @param earlier Settles when the earlier writes that wait for their checks are proposed.
    * @throws KvError REQUEST_TOO_LARGE, CORRUPT, TIMEOUT; synchronously or as a rejection
    */
-  check(write: W, earlier: Promise<unknown> | undefined): Promise<void> | undefined {
+  check(write: W, earlier: Promise<unknown> | undefined): Promise<unknown> | undefined {
+    const reading = this.#checkReads(write, earlier);
+    const expiring = this.#expireIfCreating(write.decoded);
+    return reading && expiring ? Promise.all([reading, expiring]) : (reading ?? expiring);
+  }
+
+  /**
+   * Deletes an expired key before a write that requires it to be missing, as `ifAbsent` does. Otherwise the
+   * client would have to send that write again, after the ones that it has sent since.
+   */
+  #expireIfCreating(command: Command): Promise<void> | undefined {
+    const { engine, stateMachine, storeClock } = this.#replicator;
+    const compares = txnOf(command)?.compares;
+    if (compares?.length !== 1) return undefined;
+    const { target, number, key, end } = compares[0]!;
+    if (target !== 'modRevision' || number !== 0 || end !== undefined) return undefined;
+    const copy = new Uint8Array(key);
+    const expire = (header: RecordHeader | undefined): Promise<void> | undefined =>
+      header?.expiresAtMs && header.expiresAtMs <= storeClock.nowMs()
+        ? this.#expiry.expireIfDue([copy])
+        : undefined;
+    try {
+      const header = engine.getHeader(copy, stateMachine.revision);
+      return header instanceof Promise ? header.then(expire, leaveToApply) : expire(header);
+    } catch {
+      return leaveToApply();
+    }
+  }
+
+  #checkReads(write: W, earlier: Promise<unknown> | undefined): Promise<void> | undefined {
     const replicator = this.#replicator;
     const { engine, stateMachine, applier, raft } = replicator;
     const { decoded, shape } = write;
@@ -167,6 +197,9 @@ export class Preflight<W extends PendingWrite> {
     if (this.#replicator.clock.monotonicMs() > deadlineMs) throw timedOut();
   }
 }
+
+/** A key that cannot be read is reported by the check of the write's reads, or repaired before the apply. */
+const leaveToApply = (): undefined => undefined;
 
 const timedOut = (): KvError =>
   new KvError('TIMEOUT', 'the write timed out before it was proposed; it did not take effect');
