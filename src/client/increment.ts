@@ -8,6 +8,7 @@
 import { ChurnMap } from '../foundation/churn_map.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import type { Clock } from '../foundation/ports.ts';
+import type { MaybePromise } from '../foundation/record.ts';
 import type { IncrementOp } from '../kv/model/command.ts';
 import { addToCounter } from '../kv/model/counters.ts';
 import { userKey } from '../kv/model/keyspace.ts';
@@ -28,6 +29,8 @@ interface PendingIncrement {
 }
 
 export class Counters {
+  /** Set once the store has taken the single write. Until then, later writes wait for an increment's end. */
+  isAtomic = false;
   readonly #clock: Clock;
   #refusedUntilMs = 0;
   /** Queued increments by key. A key is present while an increment is in flight for it. */
@@ -41,22 +44,22 @@ export class Counters {
    * Returns the sum, from `write` if the store takes it, and otherwise from `compareAndSet`.
    * @throws KvError INVALID_ARGUMENT, or any write error
    */
-  async increment(
+  increment(
     { ttlMs, keepTtl }: IncrementOp,
-    write: () => Promise<number>,
+    write: () => MaybePromise<number>,
     compareAndSet: () => Promise<number>,
-  ): Promise<number> {
+  ): MaybePromise<number> {
     // Compare-and-set cannot keep the expiry, which every increment of a window after the first has to do.
     if (keepTtl && ttlMs > 0) return write();
-    if (this.#refusedUntilMs === 0 || this.#clock.monotonicMs() >= this.#refusedUntilMs) {
-      try {
-        return await write();
-      } catch (error) {
-        if (!(error instanceof KvError) || error.code !== 'UNSUPPORTED' || error.maybeApplied) throw error;
-        this.#refusedUntilMs = this.#clock.monotonicMs() + REFUSAL_MS;
-      }
-    }
-    return compareAndSet();
+    if (this.#refusedUntilMs !== 0 && this.#clock.monotonicMs() < this.#refusedUntilMs)
+      return compareAndSet();
+    const sum = write();
+    if (!(sum instanceof Promise)) return sum;
+    return sum.catch((error: unknown) => {
+      if (!(error instanceof KvError) || error.code !== 'UNSUPPORTED' || error.maybeApplied) throw error;
+      this.#refusedUntilMs = this.#clock.monotonicMs() + REFUSAL_MS;
+      return compareAndSet();
+    });
   }
 
   /**

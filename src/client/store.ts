@@ -344,19 +344,32 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     core.counters ??= new Counters(core.ports.clock);
     const { counters } = core;
     const command = { type: 'write', id: NO_WRITE_ID, operation } as const;
-    return counters.increment(
-      operation,
-      async () => core.accept('increment', await core.writeInOrder(command, options)).value,
-      async () => {
-        const root = new KvStore(core, BYTES, core.limits, userKey);
-        const store: CounterStore = {
-          getEntry: (counter) => root.getEntry(counter),
-          txn: (request) => root.txn(request, core.order.inTurn),
-        };
-        return core.order.run({ keys: [nameOf(operation.key)], group: counters }, options, (left) =>
-          withSignalAndTimeout(left, true, core.ports.timers, () => counters.compareAndSet(store, operation)),
-        );
-      },
+    if (counters.isAtomic) return core.accept('increment', await core.writeInOrder(command, options)).value;
+    const sumOf = (result: CommandResult): number => {
+      const { value } = core.accept('increment', result);
+      counters.isAtomic = true;
+      return value;
+    };
+    const scope = { keys: [nameOf(operation.key)], group: counters, kind: 'retried' } as const;
+    return await core.order.run(scope, options, (left) =>
+      counters.increment(
+        operation,
+        () => {
+          core.checkOpen();
+          const written = core.write(command, left);
+          return written instanceof Promise ? written.then(sumOf) : sumOf(written);
+        },
+        async () => {
+          const root = new KvStore(core, BYTES, core.limits, userKey);
+          const store: CounterStore = {
+            getEntry: (counter) => root.getEntry(counter),
+            txn: (request) => root.txn(request, core.order.inTurn),
+          };
+          return withSignalAndTimeout(left, true, core.ports.timers, () =>
+            counters.compareAndSet(store, operation),
+          );
+        },
+      ),
     );
   }
 

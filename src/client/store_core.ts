@@ -4,7 +4,7 @@ import { KvError } from '../foundation/errors.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { MaybePromise } from '../foundation/record.ts';
 import { PutMemory } from '../foundation/slab.ts';
-import type { Command, CommandResult, TxnCommand, WriteCommand } from '../kv/model/command.ts';
+import type { Command, CommandResult } from '../kv/model/command.ts';
 import { ByteWriter } from '../wire/bytes/varint.ts';
 import {
   decodeCommand,
@@ -23,7 +23,6 @@ import { type SessionOptions, withSessions } from './retries/session_channel.ts'
 import { ScanHolds } from './scan_holds.ts';
 import type { StoreTime } from './store_time.ts';
 import type { KeyLocks } from './transactions/key_locks.ts';
-import type { NestedWrites } from './transactions/nested_writes.ts';
 import { WriteOrder } from './transactions/write_order.ts';
 import { PLAIN, scopeOf } from './transactions/write_scope.ts';
 import type { Channel, ChannelOptions } from './types/channel.ts';
@@ -90,8 +89,8 @@ export class StoreCore implements ReadSource {
   counters: Counters | undefined;
   /** Created on the first conflict of a transaction. */
   keyLocks: KeyLocks | undefined;
-  /** Created on the first conflict of a transaction over a collection. */
-  nestedWrites: NestedWrites | undefined;
+  /** The locks that even a hurried call waits for. */
+  guardedLocks: KeyLocks | undefined;
   /** Created by the first layer that needs the store's time. */
   time: StoreTime | undefined;
   /** Sees every command but a plain put, before it is sent. */
@@ -154,11 +153,13 @@ export class StoreCore implements ReadSource {
     return result as CommandResult & { type: Type };
   }
 
-  /** Sends a plain write, after the earlier calls that have a turn on one of its keys. */
-  writeInOrder(command: WriteCommand | TxnCommand, options: CallOptions): MaybePromise<CommandResult> {
+  /** Sends a plain write, after the earlier plain writes, and the earlier calls for one of its keys. */
+  writeInOrder(command: Command, options: CallOptions): MaybePromise<CommandResult> {
     const { order } = this;
     if (!order.isIdle && options !== order.inTurn) {
-      const scope = scopeOf([command.type === 'write' ? command.operation : command], PLAIN);
+      const operations =
+        command.type === 'write' ? [command.operation] : command.type === 'txn' ? [command] : [];
+      const scope = scopeOf(operations, PLAIN);
       if (!order.isFree(scope)) {
         // The caller may reuse its buffers during the wait.
         const copy = decodeCommand(encodeCommand(command));

@@ -70,7 +70,7 @@ export class LeaseClient implements StoreLeases {
 
   async #run(command: Command, options: CallOptions): Promise<CommandResult> {
     this.#core.checkOpen();
-    const result = await this.#core.write(command, options);
+    const result = await this.#core.writeInOrder(command, options);
     this.#core.observeRevision(result.revision);
     return result;
   }

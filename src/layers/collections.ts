@@ -19,7 +19,7 @@ import type { CallOptions, Store, Transaction, Tuple } from '../client/types/sto
 import { invalidArgument } from '../foundation/errors.ts';
 import { isObject, propertyOf } from '../foundation/is_object.ts';
 import { below } from '../foundation/tuple_layout.ts';
-import { clear, drop, migrate } from './collections/bulk.ts';
+import { clearInOrder, drop, migrate } from './collections/bulk.ts';
 import { check } from './collections/check.ts';
 import { CollectionContext, keysOf } from './collections/context.ts';
 import { Finds } from './collections/finds.ts';
@@ -280,11 +280,7 @@ export function collection(
       if (unset !== undefined)
         throw invalidArgument(`${unset} is empty: omit it to clear without that bound`);
       const { ranges } = selectIds(context.keys, known);
-      return core.order.run({ ranges }, known, async (left) => {
-        let deleted = 0;
-        for (const range of ranges) deleted += (await clear(context, range, left)).deleted;
-        return { deleted };
-      });
+      return { deleted: await clearInOrder(context, ranges, known) };
     },
     drop: async (input = {}) => ({
       deleted: await core.order.run(allRecords, exact(ALONE.plain, input), (left) =>

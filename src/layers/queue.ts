@@ -152,8 +152,9 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     get: async (id) => (mayExist(id) ? reads.get(context, id) : undefined),
     list: async (given) => reads.list(context, exact(OPTIONS.list, given ?? {})),
     cancel: async (id) =>
-      mayExist(id) && context.inTurn(id, () => context.transaction((tx) => admin.cancelIn(context, tx, id))),
-    runNow: async (id) => mayExist(id) && context.inTurn(id, () => admin.runNow(context, id)),
+      mayExist(id) &&
+      context.inTurn(id, (turn) => context.transaction(turn, (tx) => admin.cancelIn(context, tx, id))),
+    runNow: async (id) => mayExist(id) && context.inTurn(id, (turn) => admin.runNow(context, id, turn)),
     clear: async (given = {}) => admin.clear(context, exact(OPTIONS.clear, given)),
     pause: async () => void (await view.put(['paused'], true)),
     resume: async () => void (await view.delete(['paused'])),

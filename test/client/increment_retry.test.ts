@@ -36,7 +36,7 @@ test('does not apply a rejected increment when its batch is retried', async () =
 test('increment falls back to compare-and-set only when unsupported, and retries natively later', async () => {
   let nowMs = 1;
   const counters = new Counters({ wallMs: () => nowMs, monotonicMs: () => nowMs });
-  const attempt = (error?: KvError) =>
+  const attempt = async (error?: KvError) =>
     counters.increment(
       increment('n', 1),
       async () => (error === undefined ? 1 : Promise.reject(error)),

@@ -1,6 +1,7 @@
 /** Tests the turns of writes, with timers that the test fires. */
 
 import * as assert from 'uvu/assert';
+import { Clearing, MAX_SWEPT_KEYS } from '../../src/client/transactions/clearing.ts';
 import { WriteOrder } from '../../src/client/transactions/write_order.ts';
 import { PLAIN } from '../../src/client/transactions/write_scope.ts';
 import { KvError } from '../../src/foundation/errors.ts';
@@ -24,7 +25,7 @@ function setUp() {
   let release = (): void => undefined;
   const gate = new Promise<void>((resolve) => (release = resolve));
   const update = (key: string, change: () => Promise<unknown>) =>
-    order.run({ keys: [key] }, {}, (_, turn) => order.callOut(turn, change));
+    order.run({ keys: [key] }, {}, (_, turn) => order.functions.callOut(turn, change));
   return { order, time, timers, gate, release, update };
 }
 
@@ -37,7 +38,7 @@ test('holds up only its own keys, and keeps nothing when many calls give up', as
     codeOf(order.run(n % 2 ? A : { ranges: [{ start: 'a', end: 'b' }] }, { signal }, () => n)),
   );
   const last = order.run(A, {}, () => 'last');
-  assert.is(order.size, 3);
+  assert.is(order.size, 2);
   controller.abort();
   assert.equal([...new Set(await Promise.all(aborted))], ['CANCELLED']);
   await order.run({ keys: ['b'] }, {}, () => 'other');
@@ -58,18 +59,35 @@ test('pipelines plain writes, and starts the next call when all have ended', asy
   await last;
 });
 
-test('needs no timer for crossing functions once one has stalled', async () => {
+test('needs no timer for functions that write their own or each other’s keys', async () => {
   const { order, timers, update } = setUp();
   const nesting = (key: string, other: string) =>
     update(key, () => turns(1).then(() => update(other, async () => undefined)));
   await update('a', () => update('a', async () => undefined));
-  const stalled = nesting('a', 'a');
-  await turns(3);
-  assert.ok(await pending(stalled));
-  for (const run of timers) if (timers.delete(run)) run();
-  await stalled;
   await Promise.all([nesting('a', 'b'), nesting('b', 'c'), nesting('c', 'a'), nesting('d', 'd')]);
   assert.equal([order.size, order.isIdle, timers.size], [0, true, 0]);
+});
+
+test('lets calls for further keys wait for a clear that remembers its most keys', async () => {
+  const { order, gate, release } = setUp();
+  const swept: number[] = [];
+  const steps = { sweep: async (keys: readonly string[]) => swept.push(keys.length), batches: () => gate };
+  const cleared = order.clear(new Clearing([{ start: 'a', end: 'b' }], steps), {});
+  await order.run({ keys: Array.from({ length: MAX_SWEPT_KEYS }, (_, n) => `a${n}`) }, {}, () => undefined);
+  await order.run({ keys: ['a0'] }, {}, () => undefined);
+  const further = order.run(A, {}, () => undefined);
+  assert.ok(await pending(further));
+  release();
+  await Promise.all([cleared, further]);
+  assert.equal([swept, order.size, order.isIdle], [[MAX_SWEPT_KEYS], 0, true]);
+});
+
+test('fails a clear whose sweep has failed, and runs the later call', async () => {
+  const { order } = setUp();
+  const sweep = () => Promise.reject(new KvError('NO_LEADER', 'none'));
+  const clearing = new Clearing([{ start: 'a', end: 'b' }], { sweep, batches: async () => undefined });
+  const calls = [order.clear(clearing, {}), order.run(A, {}, () => undefined)];
+  assert.equal(await Promise.all(calls.map((call) => codeOf(call))), ['NO_LEADER', 'fine']);
 });
 
 test('fails the calls that have waited a whole timeout when the store is unreachable', async () => {

@@ -3,6 +3,7 @@ import { mock } from 'node:test';
 import * as assert from 'uvu/assert';
 import { internalsOf } from '../../src/client/internals.ts';
 import { storedKeyOf } from '../../src/client/requests/key_range.ts';
+import { nameOf } from '../../src/client/transactions/write_buffer.ts';
 import { open, richCodec, startTestCluster } from '../../src/index.ts';
 import { kvorumDriver } from '../../src/layers/adapters/unstorage.ts';
 import { collectionKeyOf } from '../../src/layers/collections/keys.ts';
@@ -15,27 +16,31 @@ import { turns } from '../support/waiting.ts';
 import { everywhere, type JsonStore } from './write_order_lab.ts';
 
 const docsOf = (store: JsonStore) => collection<{ n: number }>(store, 'docs', { indexes: { n: {} } });
+const recordName = (store: JsonStore, id: string) =>
+  nameOf(storedKeyOf(['collection', 'docs', 'record', id], internalsOf(store).limits));
 const plusOne = (old: { n: number } | undefined) => ({ n: (old?.n ?? 0) + 1 });
 
-everywhere('skips a call that fails, is aborted or times out while it waits', async (store) => {
-  const docs = docsOf(store);
-  const controller = new AbortController();
-  const first = docs.update('a', async () => {
-    await turns(1);
-    await late;
-    return { n: 1 };
-  });
-  const late = rejects(docs.putMany([{ id: 'a', value: { n: 20 } }], { timeoutMs: 5 }), 'TIMEOUT');
-  const aborted = rejects(docs.put('a', { n: 30 }, { signal: controller.signal }), 'CANCELLED');
-  const refused = rejects(docs.put('a', { n: 40 }, { ifAbsent: true }), 'CONDITION_FAILED');
-  const last = docs.update('a', plusOne);
-  controller.abort();
-  await Promise.all([first, late, aborted, refused, last]);
-  assert.equal(
-    [(await late).details?.['done'], (await aborted).maybeApplied, await last],
-    [0, false, { n: 2 }],
-  );
-});
+everywhere(
+  'skips a call that fails, is aborted or times out behind one without a function',
+  async (store) => {
+    const docs = docsOf(store);
+    const controller = new AbortController();
+    const first = internalsOf(store).core.order.run({ keys: [recordName(store, 'a')] }, {}, () =>
+      turns(1).then(() => late),
+    );
+    const late = rejects(docs.putMany([{ id: 'a', value: { n: 20 } }], { timeoutMs: 5 }), 'TIMEOUT');
+    const put = docs.put('a', { n: 1 });
+    const aborted = rejects(docs.put('a', { n: 30 }, { signal: controller.signal }), 'CANCELLED');
+    const refused = rejects(docs.put('a', { n: 40 }, { ifAbsent: true }), 'CONDITION_FAILED');
+    const last = docs.update('a', plusOne);
+    controller.abort();
+    await Promise.all([first, late, put, aborted, refused, last]);
+    assert.equal(
+      [(await late).details?.['done'], (await aborted).maybeApplied, await last],
+      [0, false, { n: 2 }],
+    );
+  },
+);
 
 everywhere('ends when functions write their own and each other’s records', async (store) => {
   const docs = docsOf(store);

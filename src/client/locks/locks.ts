@@ -423,7 +423,7 @@ function recipeStore(core: StoreCore, options: CallOptions): RecipeStore {
   return {
     async txn(body: TxnBody): Promise<TxnResult> {
       core.checkOpen();
-      return core.accept('txn', await core.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options));
+      return core.accept('txn', await core.writeInOrder({ type: 'txn', id: NO_WRITE_ID, ...body }, options));
     },
     async range(request: RangeRequest): Promise<RangeResponse> {
       core.checkOpen();

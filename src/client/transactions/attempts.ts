@@ -1,6 +1,11 @@
 /**
  * Runs a transaction's function until an attempt commits.
  *
+ * After a conflict, the next attempt takes a lock on what the last one has touched (key_locks.ts), and other
+ * transactions wait for that lock. A hurried call passes the locks (function_waits.ts). Two exceptions keep
+ * that from starving anyone: a function that has lost a conflict waits for its lock however long it takes,
+ * and no call passes a running attempt whose transaction has lost under a lock before.
+ *
  * Invariant: the function runs again only after an attempt that is known to have written nothing.
  */
 
@@ -15,8 +20,8 @@ import { streamSignal } from '../store_streams.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { TransactionOptions } from '../types/store_types.ts';
 import { Attempt } from './attempt.ts';
-import { type KeyLock, KeyLocks } from './key_locks.ts';
-import { findRead, NestedWrites } from './nested_writes.ts';
+import { type Footprint, findRead, type KeyLock, KeyLocks } from './key_locks.ts';
+import type { Turn } from './turn.ts';
 
 const DEFAULT_ATTEMPTS = 64;
 const MAX_PAUSE_MS = 500;
@@ -26,18 +31,22 @@ const MAX_COMPACTED_ATTEMPTS = 3;
 const PROMPT_ATTEMPTS = 8;
 /**
  * A lock lasts at most this long, plus a multiple of the first attempt's time. Its function may be waiting
- * for another transaction, which waits for the lock.
+ * for a transaction that it has not called itself, which waits for the lock.
  */
 const LOCK_MS = 250;
 const LOCK_FACTOR = 4;
 
-/** @throws KvError CONFLICT, COMPACTED, TIMEOUT, CANCELLED, any error of a write, or what `work` throws */
+/**
+ * @param call The caller's turn, if it has one.
+ * @throws KvError CONFLICT, COMPACTED, TIMEOUT, CANCELLED, any error of a write, or what `work` throws
+ */
 export async function runAttempts<T>(
   core: StoreCore,
   work: (attempt: Attempt) => T | Promise<T>,
   { signal, timeoutMs, maxAttempts = DEFAULT_ATTEMPTS }: TransactionOptions,
+  call: Turn = core.order.placeOfCall(),
 ): Promise<T> {
-  const { clock, random, timers } = core.ports;
+  const { clock, random } = core.ports;
   const startMs = clock.monotonicMs();
   const callOptions = (own: ChannelOptions = NO_OPTIONS): ChannelOptions => {
     if (signal?.aborted) throw cancelled(false);
@@ -48,32 +57,39 @@ export async function runAttempts<T>(
   };
   let lock: KeyLock | undefined;
   let lockMs: number | undefined;
-  const enclosing = core.nestedWrites?.enclosing;
-  /** The keys that the function has written through other transactions, if it is being followed. */
-  let nested: Uint8Array[] | undefined;
+  /** The last attempt's, if the next one must not be passed. */
+  let guarded: Footprint | undefined;
+  let mayPass = true;
   for (let attempts = 1, compacted = 0, losses = 0; ; attempts++) {
     const attempt = new Attempt(core, callOptions);
-    let limit: { cancel(): void } | undefined;
     let gaveWay = false;
     try {
-      if (lock?.ready !== undefined) await waitFor(core, lock.ready, callOptions());
-      limit = lock && timers.after(lockMs!, lock.end);
+      if (lock?.ready !== undefined) await waitFor(core, call, lock.ready, mayPass, callOptions());
+      if (guarded !== undefined) await takeGuard(core, call, guarded, callOptions());
+      if (lock !== undefined) {
+        hold(call, lock.end);
+        const limit = core.ports.timers.after(lockMs!, () => call.releaseLock?.());
+        hold(call, () => limit.cancel());
+      }
       core.checkOpen();
       callOptions();
-      const result = await (nested === undefined
+      const result = await (lock === undefined
         ? attempt.resultOf(work(attempt))
-        : core.nestedWrites!.follow(nested, () => attempt.resultOf(work(attempt))));
+        : core.order.functions.follow(call, () => attempt.resultOf(work(attempt))));
       attempt.end();
       const { keyLocks: locks } = core;
-      // The enclosing transaction holds a lock, and waits for this one.
-      if (lock === undefined && enclosing === undefined && locks !== undefined && !locks.isEmpty) {
+      // An enclosing transaction that holds a lock waits for this one.
+      if (locks !== undefined && !locks.isEmpty && !call.ancestors().some((one) => one.releaseLock)) {
         const { footprint } = attempt;
-        const others = locks.conflictsWith(footprint.writes);
+        const others =
+          lock === undefined && !call.isHurried ? locks.conflictsWith(footprint.writes) : undefined;
         gaveWay = others !== undefined && attempts < maxAttempts && locks.overwrites(footprint);
-        if (others !== undefined && !gaveWay) await waitFor(core, others, callOptions());
+        if (others !== undefined && !gaveWay) await waitFor(core, call, others, true, callOptions());
+        if (!gaveWay && guarded === undefined && (call.isHurried || others !== undefined))
+          await takeGuard(core, call, { reads: [], ranges: [], writes: footprint.writes }, callOptions());
       }
       if (!gaveWay && (await attempt.commit())) {
-        enclosing?.push(...attempt.writes.keys);
+        if (call.enclosing !== undefined) noteNestedWrites(call, attempt);
         return result;
       }
     } catch (error) {
@@ -82,15 +98,17 @@ export async function runAttempts<T>(
         if (++compacted >= Math.min(MAX_COMPACTED_ATTEMPTS, maxAttempts)) throw tooOld(error);
       } else if (!attempt.isOutdated) throw withCallerStack(error);
     } finally {
-      limit?.cancel();
+      call.releaseLock?.();
       lock?.end();
     }
-    const spoiled = nested && findRead(nested, attempt.footprint);
+    const { footprint } = attempt;
+    const spoiled = call.nestedWrites && findRead(call.nestedWrites, footprint);
     if (spoiled !== undefined) throw conflictWithItself(spoiled, attempts);
     if (attempts >= maxAttempts) throw await conflict(attempt, attempts);
-    nested = attempt.hasCollections ? [] : undefined;
-    if (nested !== undefined) core.nestedWrites ??= new NestedWrites();
+    call.nestedWrites = attempt.hasCollections ? [] : undefined;
     lockMs ??= LOCK_MS + LOCK_FACTOR * (clock.monotonicMs() - startMs);
+    if (call.hasFunction && !gaveWay) mayPass = false;
+    guarded = !mayPass && (lock !== undefined || attempts + 1 >= maxAttempts) ? footprint : undefined;
     // A lock does not hold back other processes, or writes outside transactions.
     if (lock !== undefined && ++losses > (core.isRemote ? 0 : PROMPT_ATTEMPTS)) {
       const pauseMs = backoffMs(1, MAX_PAUSE_MS, attempts) * random.next();
@@ -98,21 +116,53 @@ export async function runAttempts<T>(
       await sleep(core.ports, delayMs, streamSignal(core, signal));
     }
     core.keyLocks ??= new KeyLocks();
-    lock = core.keyLocks.take(attempt.footprint);
+    lock = core.keyLocks.take(footprint);
   }
 }
 
-/** Returns early if the call ends. */
+/** Takes a lock that no call passes, for an attempt that must not starve or a commit that may spoil one. */
+async function takeGuard(
+  core: StoreCore,
+  call: Turn,
+  footprint: Footprint,
+  options: ChannelOptions,
+): Promise<void> {
+  core.guardedLocks ??= new KeyLocks();
+  const guard = core.guardedLocks.take(footprint);
+  if (guard.ready !== undefined) await waitFor(core, call, guard.ready, false, options);
+  hold(call, guard.end);
+}
+
+/** Adds to what the call's `releaseLock` does. */
+function hold(call: Turn, release: () => void): void {
+  const releaseEarlier = call.releaseLock;
+  call.releaseLock = () => {
+    releaseEarlier?.();
+    release();
+    call.releaseLock = undefined;
+  };
+}
+
+/** Returns early if the call is cancelled, or after half of its remaining time, so that it can go ahead. */
 async function waitFor(
-  { ports }: StoreCore,
-  lock: Promise<unknown>,
+  { ports, order }: StoreCore,
+  call: Turn,
+  locks: Promise<unknown>,
+  mayPass: boolean,
   { signal, timeoutMs }: ChannelOptions,
-): Promise<unknown> {
-  if (signal === undefined && timeoutMs === undefined) return lock;
+): Promise<void> {
+  if (signal === undefined && timeoutMs === undefined)
+    return order.functions.awaitLocks(call, locks, mayPass);
   const done = new AbortController();
   const stop = signal === undefined ? done.signal : AbortSignal.any([signal, done.signal]);
-  const givenUp = sleep(ports, timeoutMs ?? Number.MAX_SAFE_INTEGER, stop);
-  return Promise.race([lock, givenUp]).finally(() => done.abort());
+  const givenUp = sleep(ports, (timeoutMs ?? Number.MAX_SAFE_INTEGER) / 2, stop);
+  await order.functions.awaitLocks(call, Promise.race([locks, givenUp]), mayPass);
+  done.abort();
+}
+
+/** Tells the enclosing transactions that their own functions have written these keys. */
+function noteNestedWrites(call: Turn, { writes }: Attempt): void {
+  for (const { nestedWrites } of call.ancestors()) nestedWrites?.push(...writes.keys);
 }
 
 async function conflict(attempt: Attempt, attempts: number): Promise<KvError> {

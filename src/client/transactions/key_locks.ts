@@ -102,6 +102,15 @@ export class KeyLocks {
   }
 }
 
+/** Returns one of the written keys that an attempt has read. */
+export function findRead(
+  written: readonly Uint8Array[],
+  { reads, ranges }: Footprint,
+): Uint8Array | undefined {
+  const names = new Set(reads);
+  return written.find((key) => names.has(nameOf(key)) || ranges.some((range) => contains(range, [key])));
+}
+
 function allOf(locks: Set<Promise<unknown> | undefined>): Promise<unknown> | undefined {
   locks.delete(undefined);
   return locks.size === 0 ? undefined : Promise.all(locks);

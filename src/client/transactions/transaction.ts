@@ -46,6 +46,7 @@ import type {
 } from '../types/store_types.ts';
 import { Attempt } from './attempt.ts';
 import { runAttempts } from './attempts.ts';
+import type { Turn } from './turn.ts';
 import { deletion, nameOf, type Write } from './write_buffer.ts';
 import { scopeOf } from './write_scope.ts';
 
@@ -57,8 +58,9 @@ export function runTransaction<In, Out, K, T>(
   view: StoreInternals<In, Out, K>,
   work: (tx: Transaction<In, Out, K>) => T | Promise<T>,
   options: TransactionOptions,
+  turn?: Turn,
 ): Promise<T> {
-  return runAttempts(view.core, (attempt) => work(new BufferedTransaction(attempt, view)), options);
+  return runAttempts(view.core, (attempt) => work(new BufferedTransaction(attempt, view)), options, turn);
 }
 
 /**
@@ -73,16 +75,18 @@ export function runAfterEarlierWrites<In, Out, K, T>(
   if (typeof work !== 'function')
     throw invalidArgument('transaction takes a function; for an object with compare and then, use txn');
   const { order } = view.core;
-  if (order.isIdle) return runTransaction(view, work, options);
+  const place = order.placeOfCall();
+  place.hasFunction = true;
+  if (order.isIdle) return runTransaction(view, work, options, place);
   order.checkOpen();
-  const { sequence } = order;
   return runAttempts(
     view.core,
     (attempt) => {
-      attempt.beforeSend = (writes, left) => order.after(scopeOf(writes), left, sequence);
+      attempt.beforeSend = (writes, left) => order.after(scopeOf(writes), left, place);
       return work(new BufferedTransaction(attempt, view));
     },
     options,
+    place,
   );
 }
 
@@ -102,7 +106,9 @@ export function runUpdate<In, Out, K, V extends In | undefined>(
     const work = async (attempt: Attempt): Promise<V> => {
       const tx = new BufferedTransaction(attempt, { core, form, limits: core.limits });
       try {
-        return await tx.update(userKey(stored), (old) => order.callOut(turn, () => change(old)), { ttlMs });
+        return await tx.update(userKey(stored), (old) => order.functions.callOut(turn, () => change(old)), {
+          ttlMs,
+        });
       } finally {
         // The read may have passed an earlier put, and without a commit nothing would compare it.
         if (unseen !== undefined && attempt.writes.size === 0 && !(await wasSeen)) {
@@ -112,7 +118,7 @@ export function runUpdate<In, Out, K, V extends In | undefined>(
         }
       }
     };
-    return runAttempts(core, work, left);
+    return runAttempts(core, work, left, turn);
   });
 }
 

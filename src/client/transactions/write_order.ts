@@ -1,65 +1,28 @@
 /**
- * Makes one store's writes to a key take effect in the order of their calls (decision 36).
+ * Makes one store's writes take effect in the order of their calls (decision 36).
  *
- * A call that reads before it writes, or may retry, takes a turn on its keys. It starts when the earlier
- * turns on those keys have ended. Keys are named by `nameOf`.
+ * The channel keeps commands in order, which is enough for a plain write such as `put`. A call that reads
+ * before it writes sends its command late, so it takes a turn on its keys, and later calls for those keys
+ * wait for that turn. A plain write that has to wait holds up all later calls, whatever their keys.
+ * function_waits.ts limits the waits for the application's functions, and clearing.ts those for a clear.
  *
  * Invariants:
  * - A turn takes all its keys within its call, and waits only for earlier turns, so turns form no cycle.
- * - The application's code can close a cycle, so a turn that awaits it holds up others for a limited time.
  * - Turns decide only when a call runs. Its comparisons decide whether it commits.
  * - Nothing refers to a turn once it and those before it have ended.
  */
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
-import { propertyOf } from '../../foundation/is_object.ts';
-import type { Ports, TimerHandle, Timers } from '../../foundation/ports.ts';
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import { Warnings } from '../../foundation/warnings.ts';
 import { cancelled, onAbort } from '../requests/call_options.ts';
 import type { CallOptions } from '../types/store_types.ts';
-import { NestedWrites } from './nested_writes.ts';
-import { contains, covers, type NameRange, overlap, type Scope } from './write_scope.ts';
+import type { Clearing } from './clearing.ts';
+import { FunctionWaits } from './function_waits.ts';
+import { Turn } from './turn.ts';
+import { contains, covers, type NameRange, overlap, PLAIN, type Scope } from './write_scope.ts';
 
-/** For how long an update's function may hold up other calls. */
-const FUNCTION_HOLD_MS = 1_000;
-/** A schema hardly ever waits for a write of its own record, so it gets longer. */
-export const SCHEMA_HOLD_MS = 5_000;
-/** A hold is counted in steps, so that a blocked event loop uses up only one. */
-const HOLD_STEP_MS = 250;
-/** Following functions across awaits slows the process, so it lasts this long after a turn has given way. */
-const FOLLOW_MS = 60_000;
 const NONE: readonly never[] = [];
-const warnings = new Warnings('KVORUM_WRITE_ORDER');
-
-export class Turn {
-  readonly scope: Scope;
-  readonly sequence: number;
-  hasStarted = false;
-  hasEnded = false;
-  /** The turns directly before it, which stay listed until they and all before them have ended. */
-  earlier: Set<Turn> | undefined;
-  later: Turn[] | undefined;
-  /** How many of the earlier turns keep it from starting. */
-  blockers = 0;
-  /** Set while it waits. */
-  wake: (() => void) | undefined;
-  /** Set if it, or a turn directly before it, has found the store unreachable. */
-  outage: KvError | undefined;
-  /** The pending calls of its function, as far as they are known. */
-  nested: Set<Turn> | undefined;
-  enclosing: Turn | undefined;
-  holdTimer: TimerHandle | undefined;
-
-  constructor(scope: Scope, sequence: number) {
-    this.scope = scope;
-    this.sequence = sequence;
-  }
-
-  blocks({ scope: { group } }: Turn): boolean {
-    return !this.hasStarted || group === undefined || group !== this.scope.group;
-  }
-}
 
 /** Gets the call's options, with the time that the wait has left. */
 export type TurnWork<O, T> = (options: O, turn: Turn) => MaybePromise<T>;
@@ -67,41 +30,38 @@ export type TurnWork<O, T> = (options: O, turn: Turn) => MaybePromise<T>;
 export class WriteOrder {
   /** Counts the turns that were taken. */
   sequence = 0;
-  /** No turn is pending, and the store is not closing. A field, because every plain write reads it. */
+  /** No call is pending, and the store is not closing. A field, because every plain write reads it. */
   isIdle = true;
   /** As the options of a plain write, says that its caller has the turn. */
   readonly inTurn: CallOptions = {};
   /** A plain write takes no turn unless it has to wait, because the channel keeps such writes in order. */
   lastPlainWrite: Promise<unknown> | undefined;
+  readonly functions: FunctionWaits;
   readonly #ports: Ports;
   readonly #defaultTimeoutMs: number;
-  readonly #holdTimers: Pick<Timers, 'after'>;
   readonly #lastOfKey = new ChurnMap<string, Turn>();
   readonly #lastOfRange = new Map<NameRange, Turn>();
-  /** The turns that await the application, and for how long each may hold up others. */
-  readonly #awaiting = new Map<Turn, number>();
-  /** By key, the turns whose functions have made calls. */
-  readonly #enclosingOfKey = new ChurnMap<string, Turn>();
+  /** The last plain write that has not sent its command. */
+  #lastHeld: Turn | undefined;
+  /** The clears that have not ended, in the order of their calls. */
+  readonly #clears = new Map<Turn, Clearing>();
   #pending = 0;
   /** The only turn. Its keys enter the maps when another call looks there, so a lone caller hashes none. */
   #unlisted: Turn | undefined;
-  /** The turn whose function is on the stack. */
-  #calling: Turn | undefined;
-  #followed: NestedWrites<Turn> | undefined;
-  #followsUntilMs = 0;
   #onDrained: (() => void) | undefined;
 
   constructor(ports: Ports, defaultTimeoutMs: number) {
     this.#ports = ports;
     this.#defaultTimeoutMs = defaultTimeoutMs;
-    // These end a deadlock between calls, so they must run under fake timers too.
-    const { afterRealTime } = ports.timers;
-    this.#holdTimers = afterRealTime === undefined ? ports.timers : { after: afterRealTime };
+    this.functions = new FunctionWaits(ports.timers, {
+      endTurn: (turn) => this.#endTurn(turn),
+      endCall: (turn) => this.#endCall(turn),
+    });
   }
 
   /** The number of entries that it keeps. */
   get size(): number {
-    return this.#lastOfKey.size + this.#lastOfRange.size + this.#awaiting.size + this.#enclosingOfKey.size;
+    return this.#lastOfKey.size + this.#lastOfRange.size + this.#clears.size + (this.#lastHeld ? 1 : 0);
   }
 
   /** @throws KvError CLOSED */
@@ -111,42 +71,69 @@ export class WriteOrder {
 
   /** Whether a plain write can be sent at once. */
   isFree(scope: Scope): boolean {
-    return this.#onDrained === undefined && this.#lastOf(scope) === undefined;
+    for (const clearing of this.#clears.values()) if (clearing.keysAtRisk(scope).length > 0) return false;
+    return this.#onDrained === undefined && this.#lastOf(scope).size === 0;
   }
 
   /**
-   * Runs `work` in its turn: within this call, if no earlier turn has one of its keys.
+   * Runs `work` in its turn: within this call, if it has no earlier turn to wait for.
    * @throws KvError CLOSED, CANCELLED, TIMEOUT, or what `work` throws
    */
   run<O extends CallOptions, T>(scope: Scope, options: O, work: TurnWork<O, T>): Promise<T> {
     if (this.isIdle) {
-      this.#count(1);
-      this.#unlisted = new Turn(scope, ++this.sequence);
+      this.#unlisted = this.#newTurn(scope, undefined);
       return this.#start(this.#unlisted, options, work);
     }
-    const turn = this.#newTurn(scope, this.#lastOf(scope));
+    const turn = this.#newTurn(scope, this.#earlierThan(scope));
     this.#list(turn);
-    return turn.blockers === 0 ? this.#start(turn, options, work) : this.#wait(turn, options, work);
+    return this.#startOrWait(turn, options, work);
   }
 
-  #list(turn: Turn): void {
-    const { scope } = turn;
-    for (const range of scope.ranges ?? NONE) {
-      // Later calls wait for these through the new turn.
-      for (const key of keysIn(this.#lastOfKey, range)) this.#lastOfKey.delete(key);
-      for (const other of this.#lastOfRange.keys()) if (covers(range, other)) this.#lastOfRange.delete(other);
-      this.#lastOfRange.set(range, turn);
-    }
-    for (const key of scope.keys ?? NONE) this.#lastOfKey.set(key, turn);
+  /** Runs a clear after the earlier calls in its ranges. Only later calls with a range wait for its end. */
+  clear(clearing: Clearing, options: CallOptions): Promise<void> {
+    const scope = { ranges: clearing.ranges };
+    const turn = this.#newTurn(scope, this.#earlierThan(scope));
+    this.#clears.set(turn, clearing);
+    return clearing.run(this.afterPlainWrites(), (work) => this.#startOrWait(turn, options, work));
   }
 
-  /** Waits for the turns up to `sequence`, and holds up no later call. Returns the remaining options. */
-  after<O extends CallOptions>(scope: Scope, options: O, sequence = this.sequence): MaybePromise<O> {
-    const found = this.#lastOf(scope) ?? new Set();
+  /** Resolves when the clears in the range that precede the turn have ended. Undefined if there are none. */
+  clearsBefore(turn: Turn, range: NameRange): Promise<unknown> | undefined {
+    if (this.#clears.size === 0) return undefined;
+    const ends = [...this.#clears].flatMap(([{ sequence }, { ranges, ended }]) =>
+      sequence < turn.sequence && ranges.some((own) => overlap(own, range)) ? [ended] : [],
+    );
+    // Their callers get their errors.
+    return ends.length === 0 ? undefined : Promise.allSettled(ends);
+  }
+
+  /** Returns the place of a call whose keys are not known yet. No other call waits for it. */
+  placeOfCall(): Turn {
+    const place = new Turn({}, this.sequence, this.functions.enclosing);
+    if (!this.isIdle) place.earlier = this.#lastOf({});
+    return place;
+  }
+
+  /** Waits for the turns that precede `place`, and holds up no later call. Returns the remaining options. */
+  after<O extends CallOptions>(scope: Scope, options: O, place = this.placeOfCall()): MaybePromise<O> {
+    const { sequence } = place;
+    const found = this.#earlierThan({ ...scope, kind: 'inner' }, sequence);
     for (const turn of found)
       if (turn.sequence > sequence) for (const one of turn.earlier ?? NONE) found.add(one);
+    for (const held of place.earlier ?? NONE) if (!held.hasEnded || held.earlier?.size) found.add(held);
     const earlier = new Set([...found].filter((turn) => turn.sequence <= sequence));
-    return earlier.size === 0 ? options : this.#wait(this.#newTurn(scope, earlier), options, (left) => left);
+    if (earlier.size === 0) return options;
+    const { enclosing, releaseLock, waitedMs, isHurried } = place;
+    const turn = Object.assign(this.#newTurn(scope, earlier), {
+      enclosing,
+      releaseLock,
+      waitedMs,
+      isHurried,
+    });
+    return this.#wait(turn, options, (left) => {
+      Object.assign(place, { waitedMs: turn.waitedMs, isHurried: turn.isHurried });
+      return left;
+    });
   }
 
   /** Resolves when reads see the plain writes up to this one. Their callers get their errors. */
@@ -163,89 +150,105 @@ export class WriteOrder {
     return hasEnded;
   }
 
-  /** Calls a function of the application, which may make calls that wait for this turn. */
-  callOut<T>(turn: Turn, call: () => MaybePromise<T>): MaybePromise<T> {
-    const outer = this.#calling;
-    this.#calling = turn;
-    try {
-      const follows = this.#followed !== undefined && this.#ports.clock.monotonicMs() < this.#followsUntilMs;
-      const result = follows ? this.#followed!.follow(turn, call) : call();
-      return typeof propertyOf(result, 'then') === 'function'
-        ? this.holdFor(turn, Promise.resolve(result), FUNCTION_HOLD_MS)
-        : result;
-    } finally {
-      this.#calling = outer;
-    }
-  }
-
-  /** Awaits the application. The turn ends early once that has held up another call for `limitMs`. */
-  async holdFor<T>(turn: Turn, result: Promise<T>, limitMs: number): Promise<T> {
-    if (!turn.hasEnded) this.#awaiting.set(turn, limitMs);
-    if (turn.later !== undefined || this.#onDrained !== undefined) this.#limitHold(turn);
-    try {
-      return await result;
-    } finally {
-      this.#stopAwaiting(turn);
-    }
-  }
-
-  /** Refuses new turns, and resolves when the others have ended. REQUIRES: it is not idle. */
+  /** Refuses new calls, and resolves when the others have ended. REQUIRES: it is not idle. */
   drain(): Promise<void> {
-    for (const turn of this.#awaiting.keys()) this.#limitHold(turn);
-    return new Promise((resolve) => {
-      this.#onDrained = resolve;
-    });
+    const endWait = this.functions.beginClose(this.placeOfCall());
+    return new Promise<void>((resolve) => (this.#onDrained = resolve)).then(endWait);
   }
 
-  #lastOf({ keys = NONE, ranges = NONE, ignoresRanges }: Scope): Set<Turn> | undefined {
+  /**
+   * Like `#lastOf`, but first gives the clears up to `sequence` a turn to sweep the scope's keys.
+   * @throws KvError CLOSED
+   */
+  #earlierThan(scope: Scope, sequence = this.sequence): Set<Turn> {
+    this.checkOpen();
+    const fullClears: Turn[] = [];
+    for (const [clear, clearing] of this.#clears) {
+      if (clear.sequence > sequence || clear.hasEnded) continue;
+      // A call that waits for a later call with a range thereby waits for the whole clear.
+      const behind = [...this.#lastOfRange].filter(([, turn]) => turn.sequence > clear.sequence);
+      const keys = clearing
+        .keysAtRisk(scope)
+        .filter((key) => !behind.some(([range]) => contains(range, key)));
+      if (keys.length === 0) continue;
+      if (clearing.isFull) {
+        fullClears.push(clear);
+        continue;
+      }
+      clearing.spare(keys);
+      if (scope.kind === 'new') continue;
+      const own: Scope = { keys, kind: 'inner' };
+      const sweep = this.#newTurn(own, addAll(this.#lastOf(own), fullClears), clear.sequence);
+      this.#list(sweep);
+      clearing.sweep(keys, (work) => this.#startOrWait(sweep, {}, () => work(sweep)));
+    }
+    return addAll(this.#lastOf(scope), fullClears);
+  }
+
+  /** Returns the turns directly before a new one. */
+  #lastOf({ keys = NONE, ranges = NONE, kind }: Scope): Set<Turn> {
     if (this.#unlisted !== undefined) this.#list(this.#unlisted);
     this.#unlisted = undefined;
-    let found: Set<Turn> | undefined;
+    const found = new Set<Turn>();
+    if (this.#lastHeld !== undefined && kind !== 'inner') found.add(this.#lastHeld);
     for (const key of keys) {
       const turn = this.#lastOfKey.get(key);
-      if (turn !== undefined) found = (found ?? new Set()).add(turn);
+      if (turn !== undefined) found.add(turn);
     }
-    for (const range of ranges)
-      for (const key of keysIn(this.#lastOfKey, range))
-        found = (found ?? new Set()).add(this.#lastOfKey.get(key)!);
-    if (this.#lastOfRange.size === 0 || ignoresRanges) return found;
     for (const [range, turn] of this.#lastOfRange)
       if (keys.some((key) => contains(range, key)) || ranges.some((own) => overlap(own, range)))
-        found = (found ?? new Set()).add(turn);
+        found.add(turn);
+    for (const range of ranges) {
+      for (const key of keysIn(this.#lastOfKey, range)) found.add(this.#lastOfKey.get(key)!);
+      for (const [clear, clearing] of this.#clears)
+        if (clearing.ranges.some((other) => overlap(range, other))) found.add(clear);
+    }
     return found;
   }
 
-  #newTurn(scope: Scope, earlier: Set<Turn> | undefined): Turn {
-    this.checkOpen();
-    const turn = new Turn(scope, ++this.sequence);
+  #list(turn: Turn): void {
+    const { keys = NONE, ranges = NONE, group, kind } = turn.scope;
+    for (const range of ranges) {
+      // Later calls wait for these through the new turn.
+      for (const key of keysIn(this.#lastOfKey, range)) this.#lastOfKey.delete(key);
+      for (const other of this.#lastOfRange.keys()) if (covers(range, other)) this.#lastOfRange.delete(other);
+      this.#lastOfRange.set(range, turn);
+    }
+    for (const key of keys) this.#lastOfKey.set(key, turn);
+    if (kind === 'retried' || (group === PLAIN && !turn.hasStarted)) this.#lastHeld = turn;
+  }
+
+  #newTurn(scope: Scope, earlier: Set<Turn> | undefined, sequence = ++this.sequence): Turn {
+    const turn = new Turn(scope, sequence, this.functions.enclosing);
+    turn.isPending = true;
     this.#count(1);
     turn.earlier = earlier;
     for (const one of earlier ?? NONE) {
       one.later ??= [];
       one.later.push(turn);
       if (one.blocks(turn)) turn.blockers++;
-      this.#limitHold(one);
     }
-    const enclosing = this.#calling ?? this.#followed?.enclosing;
-    if (enclosing === undefined || enclosing.hasEnded) return turn;
-    turn.enclosing = enclosing;
-    enclosing.nested = (enclosing.nested ?? new Set()).add(turn);
-    for (const key of enclosing.scope.keys ?? NONE) this.#enclosingOfKey.set(key, enclosing);
     return turn;
+  }
+
+  #startOrWait<O extends CallOptions, T>(turn: Turn, options: O, work: TurnWork<O, T>): Promise<T> {
+    return turn.blockers === 0 ? this.#start(turn, options, work) : this.#wait(turn, options, work);
   }
 
   async #start<O extends CallOptions, T>(turn: Turn, options: O, work: TurnWork<O, T>): Promise<T> {
     turn.hasStarted = true;
     turn.outage = undefined;
+    if (turn === this.#lastHeld && turn.scope.group === PLAIN) this.#lastHeld = undefined;
     for (const one of turn.later ?? NONE) if (!turn.blocks(one)) unblock(one);
     try {
-      return await work(options, turn);
+      const result = work(options, turn);
+      return result instanceof Promise ? await result : result;
     } catch (error) {
       if (options.timeoutMs === undefined && hasCode(error, 'TIMEOUT', 'UNAVAILABLE', 'NO_LEADER'))
         turn.outage = error;
       throw error;
     } finally {
-      this.#end(turn);
+      this.#endCall(turn);
     }
   }
 
@@ -254,6 +257,7 @@ export class WriteOrder {
     const options = { ...given };
     const { signal, timeoutMs } = options;
     const startMs = clock.monotonicMs();
+    const endWait = this.functions.beginWait(turn, timeoutMs);
     let timer: TimerHandle | undefined;
     let ignoreSignal: (() => void) | undefined;
     try {
@@ -262,8 +266,6 @@ export class WriteOrder {
         turn.wake = resolve;
         ignoreSignal = signal && onAbort(signal, () => reject(cancelled(false)));
         if (timeoutMs !== undefined) timer = timers.after(timeoutMs, () => reject(timedOut(timeoutMs)));
-        if (turn.enclosing !== undefined && this.#waitsFor(turn, turn.enclosing))
-          this.#giveWay(turn.enclosing);
       });
       const waitedMs = clock.monotonicMs() - startMs;
       if (timeoutMs !== undefined) {
@@ -272,82 +274,42 @@ export class WriteOrder {
       } else if (turn.outage !== undefined && waitedMs >= this.#defaultTimeoutMs) {
         // Otherwise each call in the line would add a whole timeout to the wait of the next.
         const { outage: cause } = turn;
-        throw new KvError(cause.code, `an earlier write of the same key failed: ${cause.message}`, { cause });
+        throw new KvError(cause.code, `an earlier write of this store failed: ${cause.message}`, { cause });
       }
     } catch (error) {
-      this.#end(turn);
+      this.#endCall(turn);
       throw error;
     } finally {
       turn.wake = undefined;
+      endWait();
       timer?.cancel();
       ignoreSignal?.();
     }
     return await this.#start(turn, options, work);
   }
 
-  /** Follows the calls of functions to the functions that hold their keys. The time limit finds the rest. */
-  #waitsFor(waiter: Turn, holder: Turn): boolean {
-    const reached = new Set([waiter]);
-    for (const { hasStarted, nested, scope } of reached) {
-      for (const one of nested ?? NONE) reached.add(one);
-      if (hasStarted) continue;
-      for (const key of scope.keys ?? NONE) reached.add(this.#enclosingOfKey.get(key) ?? waiter);
-      for (const range of scope.ranges ?? NONE)
-        for (const key of keysIn(this.#enclosingOfKey, range)) reached.add(this.#enclosingOfKey.get(key)!);
-    }
-    return reached.has(holder);
+  #endCall(turn: Turn): void {
+    if (!turn.isPending) return;
+    turn.isPending = false;
+    turn.enclosing = undefined;
+    if (turn === this.#unlisted) this.#unlisted = undefined;
+    else this.#endTurn(turn);
+    this.#count(-1);
   }
 
-  #limitHold(turn: Turn, heldMs = HOLD_STEP_MS): void {
-    const limitMs = this.#awaiting.get(turn);
-    if (limitMs === undefined) return;
-    turn.holdTimer ??= this.#holdTimers.after(HOLD_STEP_MS, () => {
-      turn.holdTimer = undefined;
-      if (heldMs < limitMs) return this.#limitHold(turn, heldMs + HOLD_STEP_MS);
-      if (turn.later !== undefined)
-        warnings.warnOnce(
-          'hold',
-          `an update's function or a schema has held up a later write of the same key for ${limitMs} ms, ` +
-            'so that write goes first: do slow work and other writes outside the function',
-        );
-      this.#followed ??= new NestedWrites();
-      this.#giveWay(turn);
-    });
-  }
-
-  /** The call goes on without its turn, and runs again if another write changes what it has read. */
-  #giveWay(turn: Turn): void {
-    this.#followsUntilMs = this.#ports.clock.monotonicMs() + FOLLOW_MS;
-    this.#end(turn);
-  }
-
-  #stopAwaiting(turn: Turn): void {
-    this.#awaiting.delete(turn);
-    turn.holdTimer?.cancel();
-    turn.holdTimer = undefined;
-  }
-
-  #end(ended: Turn): void {
+  #endTurn(ended: Turn): void {
     if (ended.hasEnded) return;
     ended.hasEnded = true;
-    if (this.#awaiting.size > 0) this.#stopAwaiting(ended);
-    if (ended === this.#unlisted) {
-      this.#unlisted = undefined;
-      this.#count(-1);
-      return;
-    }
-    ended.enclosing?.nested?.delete(ended);
-    ended.enclosing = undefined;
     // A call that gives up its wait must not let the next one pass those before it.
     if (ended.earlier?.size) return;
     const removable = [ended];
     for (const turn of removable) {
-      for (const key of turn.scope.keys ?? NONE) {
+      for (const key of turn.scope.keys ?? NONE)
         if (this.#lastOfKey.get(key) === turn) this.#lastOfKey.delete(key);
-        if (turn.nested !== undefined) this.#enclosingOfKey.delete(key);
-      }
       for (const range of turn.scope.ranges ?? NONE)
         if (this.#lastOfRange.get(range) === turn) this.#lastOfRange.delete(range);
+      if (turn === this.#lastHeld) this.#lastHeld = undefined;
+      this.#clears.delete(turn);
       for (const one of turn.later ?? NONE) {
         one.earlier!.delete(turn);
         if (!one.hasStarted) one.outage ??= turn.outage;
@@ -356,11 +318,10 @@ export class WriteOrder {
       }
       turn.later = undefined;
     }
-    this.#count(-removable.length);
   }
 
-  #count(turns: number): void {
-    this.#pending += turns;
+  #count(calls: number): void {
+    this.#pending += calls;
     this.isIdle = this.#pending === 0 && this.#onDrained === undefined;
     if (this.#pending === 0) this.#onDrained?.();
   }
@@ -370,8 +331,13 @@ function unblock(turn: Turn): void {
   if (--turn.blockers === 0) turn.wake?.();
 }
 
+function addAll(set: Set<Turn>, turns: readonly Turn[]): Set<Turn> {
+  for (const turn of turns) set.add(turn);
+  return set;
+}
+
 const timedOut = (timeoutMs: number): KvError =>
-  new KvError('TIMEOUT', `timed out after ${timeoutMs} ms waiting for an earlier write of the same key`);
+  new KvError('TIMEOUT', `timed out after ${timeoutMs} ms waiting for an earlier write of this store`);
 
 function keysIn(turns: ChurnMap<string, Turn>, range: NameRange): string[] {
   const keys: string[] = [];

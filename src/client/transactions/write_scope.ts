@@ -13,11 +13,15 @@ export interface Scope {
   readonly ranges?: readonly NameRange[];
   /** The calls of a group keep their order once they have started, so each waits only for that. */
   readonly group?: string | object | undefined;
-  /** For a key that the calls on ranges leave alone. */
-  readonly ignoresRanges?: boolean;
+  /**
+   * - `retried`: a plain write that may need several commands, so all later calls wait for its end.
+   * - `new`: its keys were just generated, so no clear has to delete them first.
+   * - `inner`: a step of an earlier call, so it does not wait for the plain writes of other keys.
+   */
+  readonly kind?: 'retried' | 'new' | 'inner' | undefined;
 }
 
-/** The group of the calls that send one command as they start. */
+/** The group of the plain writes, which send one command as they start. */
 export const PLAIN = 'plain';
 /** No stored key has this character, so names that begin with it are free for other uses. */
 export const NO_KEY = '\u0100';
@@ -30,15 +34,16 @@ export const namesOf = ({ start, end }: StoredRange): NameRange => ({
   end: nameOf(end),
 });
 
-/** Returns what the operations may write, in any branch. */
+/** Returns what the operations may compare, read or write, in any branch. */
 export function scopeOf(operations: readonly Operation[], group?: string): Scope {
   const keys: string[] = [];
   const ranges: NameRange[] = [];
+  const addKeys = ({ key, end }: { readonly key: Uint8Array; readonly end?: Uint8Array | undefined }) =>
+    end === undefined ? keys.push(nameOf(key)) : ranges.push(namesOf({ start: key, end }));
   const add = (one: Operation): void => {
-    if (one.type === 'txn') for (const branch of [one.success, one.failure]) branch.forEach(add);
-    else if (one.type === 'delete' && one.end !== undefined)
-      ranges.push(namesOf({ start: one.key, end: one.end }));
-    else if (one.type !== 'range') keys.push(nameOf(one.key));
+    if (one.type !== 'txn') return void addKeys(one);
+    one.compares.forEach(addKeys);
+    for (const branch of [one.success, one.failure]) branch.forEach(add);
   };
   operations.forEach(add);
   return { keys, ranges, group };

@@ -15,7 +15,7 @@ import { KnownOptions } from '../../client/requests/known_options.ts';
 import type { KeyBounds, Store, Tuple } from '../../client/types/store_types.ts';
 import { invalidArgument, type KvError } from '../../foundation/errors.ts';
 import { AdapterView, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
-import { deleteInSteps, inTurnOf } from './delete_keys.ts';
+import { deleteKeys } from './delete_keys.ts';
 
 const OPTIONS = new KnownOptions('KvorumKeyv', []);
 const SEPARATOR = '::';
@@ -132,10 +132,9 @@ export class KvorumKeyv {
       // A later `set` must not widen what this call deletes.
       const own = new Set(this.#prefixes);
       if (clearsMarks) this.#prefixes.add('');
-      return inTurnOf(view, clearsMarks ? [bounds, MARKS] : [bounds], async () => {
+      return deleteKeys(view, clearsMarks ? [bounds, MARKS] : [bounds], async () => {
         const isOwn = await this.#filterOf(view, namespace, own);
-        await deleteInSteps(view, bounds, { only: (key) => isOwn(String(key[1])) });
-        if (clearsMarks) await deleteInSteps(view, MARKS, { only: (key) => own.has(String(key[1])) });
+        return ([section, key]) => (section === true ? own.has(String(key)) : isOwn(String(key)));
       });
     });
   }

@@ -27,7 +27,7 @@ import type { StoredRecord } from '../../foundation/record.ts';
 import { utf8Slice } from '../../foundation/stored_json.ts';
 import type { ScanPageRequest } from '../../wire/messages/messages.ts';
 import { AdapterView, bufferCodec, isStrict, type StoreOrPromise } from './adapter_view.ts';
-import { deleteKeys } from './delete_keys.ts';
+import { deleteFirstKeys, deleteKeys } from './delete_keys.ts';
 
 /** The default encodings of a database. Both default to `'utf8'`. */
 export type LevelOptions<K, V> = Pick<AbstractDatabaseOptions<K, V>, 'keyEncoding' | 'valueEncoding'>;
@@ -115,10 +115,9 @@ export class KvorumLevel<K = string, V = string> extends AbstractLevel<Buffer | 
   }
 
   protected _clear(options: Range): Promise<void> {
-    return deleteKeys(this.#view, boundsOf(options), {
-      limit: limitOf(options),
-      reverse: Boolean(options.reverse),
-    });
+    const [bounds, limit] = [boundsOf(options), limitOf(options)];
+    if (!Number.isFinite(limit)) return deleteKeys(this.#view, [bounds]);
+    return deleteFirstKeys(this.#view, bounds, { limit, reverse: Boolean(options.reverse) });
   }
 
   protected _iterator(options: IteratorOptions): AbstractIterator<this, Data, Data> {

@@ -7,15 +7,17 @@
 
 import { nothingReturned } from '../../client/internals.ts';
 import { checkCount } from '../../client/requests/operations.ts';
+import { Clearing } from '../../client/transactions/clearing.ts';
+import type { Turn } from '../../client/transactions/turn.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { withCallerStack } from '../../foundation/caller_stack.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
-import { compareKeys } from '../../foundation/record.ts';
+import { compareKeys, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { below } from '../../foundation/tuple_layout.ts';
 import { countJsonParts } from '../../wire/bytes/json_outline.ts';
-import { type CollectionContext, evenIfFull } from './context.ts';
+import { type CollectionContext, evenIfFull, type Tx } from './context.ts';
 import type { IndexBuilder } from './index_builder.ts';
 import { bytesOf, idAfter, type KeyRange, RecordId } from './keys.ts';
 import type { Change } from './rules.ts';
@@ -27,6 +29,40 @@ import type { Writes } from './writes.ts';
 /** Parsing more would hold a node for too long, and could fill its heap. */
 const MAX_TOOL_PARTS = 500_000;
 
+/** Clears the ranges beside the store's later writes, and returns the number of deleted records. */
+export async function clearInOrder(
+  context: CollectionContext,
+  ranges: readonly KeyRange[],
+  options: CallOptions,
+): Promise<number> {
+  let deleted = 0;
+  const clearing: Clearing = new Clearing(ranges, {
+    async sweep(keys, turn) {
+      let left = keys;
+      const isOld = ({ createRevision }: StoredRecord): boolean => !clearing.isNew(createRevision);
+      const step = async (tx: Tx, size: number, withoutMarks: boolean) => {
+        const count = await deleteRecords(context, tx, left.slice(0, size), { withoutMarks, isOld });
+        const done = (): void => {
+          left = left.slice(size);
+          deleted += count;
+        };
+        return { more: left.length > size, done };
+      };
+      await evenIfFull((withoutMarks) =>
+        context.inBatches((tx, size) => step(tx, size, withoutMarks), undefined, { turn }),
+      );
+    },
+    async batches(left, turn) {
+      for (const range of ranges) {
+        const result = await clear(context, range, left, false, { clearing, turn });
+        deleted += result.deleted;
+      }
+    },
+  });
+  await context.core.order.clear(clearing, options);
+  return deleted;
+}
+
 /**
  * Deletes records up to the one that is last at the start, so that writers cannot keep it running.
  * @param isTool It may run in a node, so the bytes and the entries of a batch are bounded too.
@@ -36,32 +72,23 @@ export async function clear(
   range: KeyRange,
   options: CallOptions,
   isTool = false,
+  { clearing, turn }: { readonly clearing?: Clearing; readonly turn?: Turn } = {},
 ): Promise<{ deleted: number; revision: number }> {
   const result = { deleted: 0, revision: 0 };
-  const [last] = (await context.list(range, 1, options, true)).records;
+  const { records, revision } = await context.list(range, 1, options, true);
+  const [last] = records;
+  clearing?.beginAt(revision);
   if (last === undefined) return result;
+  const isOld = ({ createRevision }: StoredRecord, key: string): boolean =>
+    !clearing?.isNew(createRevision) && !clearing?.isSwept(key);
   await evenIfFull((withoutMarks) =>
     context.walk(
       { start: range.start, end: `${nameOf(last.key)}\0` },
-      async (tx, records) => {
-        const count = await context.plan(tx, (plan, reads) => {
-          const indexes = context.indexesIn(reads);
-          const present = records.filter(({ key }) => reads.read(nameOf(key)) !== undefined);
-          let entries = 0;
-          const onEntries = (_: string, { length }: readonly string[]): void => {
-            entries += length;
-          };
-          for (const { key, value } of present) {
-            // This halves the batch before it has cost much.
-            if (isTool) checkCount(entries, context.limits);
-            entries += indexes.live.length;
-            const id = idAfter(context.keys.records, key);
-            const isUnread = isTool && countJsonParts(value) > MAX_TOOL_PARTS;
-            if (id === undefined) plan.delete(nameOf(key));
-            else plan.change(indexes, { id, stored: undefined, withoutMarks, isUnread, onEntries })();
-          }
-          return present.length;
-        });
+      async (tx, listed) => {
+        const keys = listed.map(({ key }) => nameOf(key));
+        const large = listed.filter(({ value }) => isTool && countJsonParts(value) > MAX_TOOL_PARTS);
+        const unread = isTool ? new Set(large.map(({ key }) => nameOf(key))) : undefined;
+        const count = await deleteRecords(context, tx, keys, { withoutMarks, isOld, unread });
         return () =>
           Object.assign(result, {
             deleted: result.deleted + count,
@@ -70,9 +97,47 @@ export async function clear(
       },
       options,
       !isTool,
+      turn,
     ),
   );
   return result;
+}
+
+interface Deletion {
+  readonly withoutMarks: boolean;
+  isOld(record: StoredRecord, key: string): boolean;
+  /** Present for a tool: the keys of the records that are too large to parse. */
+  readonly unread?: ReadonlySet<string> | undefined;
+}
+
+/** Buffers the deletion of the old records among the keys, and returns their number. */
+function deleteRecords(
+  context: CollectionContext,
+  tx: Tx,
+  keys: readonly string[],
+  { withoutMarks, isOld, unread }: Deletion,
+): MaybePromise<number> {
+  return context.plan(tx, (plan, reads) => {
+    const indexes = context.indexesIn(reads);
+    const present = keys.filter((key) => {
+      const record = reads.read(key);
+      return record !== undefined && isOld(record, key);
+    });
+    let entries = 0;
+    const onEntries = (_: string, { length }: readonly string[]): void => {
+      entries += length;
+    };
+    for (const key of present) {
+      // This halves the batch before it has cost much.
+      if (unread !== undefined) checkCount(entries, context.limits);
+      entries += indexes.live.length;
+      const id = idAfter(context.keys.records, bytesOf(key));
+      const isUnread = unread?.has(key) ?? false;
+      if (id === undefined) plan.delete(key);
+      else plan.change(indexes, { id, stored: undefined, withoutMarks, isUnread, onEntries })();
+    }
+    return present.length;
+  });
 }
 
 /** The indexes go first, which spares the deletes their work. */

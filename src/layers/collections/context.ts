@@ -5,6 +5,7 @@
  */
 
 import { type AnyStore, internalsOf, type TransactionInternals } from '../../client/internals.ts';
+import { withSignalAndTimeout } from '../../client/requests/call_options.ts';
 import { prefixRange } from '../../client/requests/key_range.ts';
 import type { StoreLimits } from '../../client/requests/operations.ts';
 import { readOptionsOf } from '../../client/requests/ranges.ts';
@@ -14,6 +15,7 @@ import { PAGE_BYTES } from '../../client/store_streams.ts';
 import { StoreTime } from '../../client/store_time.ts';
 import type { Attempt } from '../../client/transactions/attempt.ts';
 import { runAttempts } from '../../client/transactions/attempts.ts';
+import type { Turn } from '../../client/transactions/turn.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { NO_KEY, type Scope } from '../../client/transactions/write_scope.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
@@ -101,11 +103,13 @@ export class CollectionContext {
   readonly limits: StoreLimits;
   readonly keys: CollectionKeys;
   readonly registry: Registry;
+  readonly #records: KeyRange;
 
   constructor(core: StoreCore, keys: CollectionKeys, declared?: ReadonlyMap<string, Declaration>) {
     this.core = core;
     this.limits = core.limits;
     this.keys = keys;
+    this.#records = below(keys.records);
     this.registry = new Registry(keys, core.limits.maxKeyBytes, declared);
   }
 
@@ -113,7 +117,7 @@ export class CollectionContext {
   scopeOf(joined: Tx | undefined, ids: readonly RecordId[]): Scope {
     if (joined !== undefined) joined.turnPrefix ??= `${NO_KEY}${this.core.order.sequence}:`;
     const prefix = joined?.turnPrefix ?? '';
-    return { keys: ids.map((id) => prefix + this.keys.record(id)) };
+    return { keys: ids.map((id) => prefix + this.keys.record(id)), kind: joined && 'inner' };
   }
 
   reads(tx: Tx): TransactionReads {
@@ -189,8 +193,21 @@ export class CollectionContext {
   transaction<T>(
     work: (attempt: Attempt) => MaybePromise<T>,
     { signal, timeoutMs }: CallOptions,
+    turn?: Turn,
   ): Promise<T> {
-    return runAttempts(this.core, work, { signal, timeoutMs });
+    return runAttempts(this.core, work, { signal, timeoutMs }, turn);
+  }
+
+  /** Repeats a write after the earlier clears, whose records may still take up its unique value or room. */
+  besideClears<T>(turn: Turn, options: CallOptions, write: () => Promise<T>): Promise<T> {
+    const { order, ports } = this.core;
+    const cleared = order.clearsBefore(turn, this.#records);
+    if (cleared === undefined) return write();
+    return write().catch(async (error: unknown) => {
+      if (!hasCode(error, 'UNIQUE_VIOLATION', ...FULL) || error.maybeApplied) throw error;
+      await withSignalAndTimeout(options, false, ports.timers, () => cleared);
+      return write();
+    });
   }
 
   /**
@@ -204,10 +221,12 @@ export class CollectionContext {
     { signal, timeoutMs }: CallOptions = NO_OPTIONS,
     {
       joined,
+      turn,
       halvesOn = [],
       most = BATCH_RECORDS,
     }: {
       readonly joined?: Tx | undefined;
+      readonly turn?: Turn | undefined;
       readonly halvesOn?: readonly string[];
       readonly most?: number;
     } = {},
@@ -221,7 +240,7 @@ export class CollectionContext {
       const maxAttempts = size === 1 ? Number.MAX_SAFE_INTEGER : BATCH_ATTEMPTS;
       try {
         const batch = await (joined === undefined
-          ? runAttempts(this.core, (tx) => step(tx, size), { signal, timeoutMs: leftMs, maxAttempts })
+          ? runAttempts(this.core, (tx) => step(tx, size), { signal, timeoutMs: leftMs, maxAttempts }, turn)
           : joined.exclusively(() => step(joined as Attempt, size)));
         batch.done?.();
         if (!batch.more) return;
@@ -243,17 +262,22 @@ export class CollectionContext {
     step: (tx: Attempt, keys: readonly StoredRecord[]) => MaybePromise<(() => void) | undefined>,
     options: CallOptions = NO_OPTIONS,
     keysOnly = true,
+    turn?: Turn,
   ): Promise<void> {
     let { start } = range;
-    return this.inBatches(async (tx, size) => {
-      const { records, more } = await this.list({ start, end: range.end }, size, options, false, keysOnly);
-      const after = await step(tx, records);
-      const done = (): void => {
-        if (more) start = `${nameOf(records.at(-1)!.key)}\0`;
-        after?.();
-      };
-      return { more, done };
-    }, options);
+    return this.inBatches(
+      async (tx, size) => {
+        const { records, more } = await this.list({ start, end: range.end }, size, options, false, keysOnly);
+        const after = await step(tx, records);
+        const done = (): void => {
+          if (more) start = `${nameOf(records.at(-1)!.key)}\0`;
+          after?.();
+        };
+        return { more, done };
+      },
+      options,
+      { turn },
+    );
   }
 
   /** Reads keys outside any transaction, so that others' writes to them cause no conflict. */

@@ -100,9 +100,7 @@ export class IndexBuilder {
         // `ready` and the finds resume the work, and report what stops it.
         if (!(error instanceof KvError && error.retryable)) this.#stopped.add(name);
       });
-    const { nestedWrites } = this.#context.core;
-    if (nestedWrites === undefined) start();
-    else nestedWrites.outside(start);
+    this.#context.core.order.functions.outside(start);
   }
 
   /** Removes the entries that writes around the rules have left. */

@@ -8,7 +8,8 @@
  */
 
 import { typeName } from '../../client/stored_value.ts';
-import { SCHEMA_HOLD_MS, type Turn } from '../../client/transactions/write_order.ts';
+import { SCHEMA_CLOSE_MS } from '../../client/transactions/function_waits.ts';
+import type { Turn } from '../../client/transactions/turn.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { hasProperty, propertyOf } from '../../foundation/is_object.ts';
@@ -105,14 +106,18 @@ async function writeBatches<Item>(
       return { more: left.length > size, done: onCommit };
     };
     if (left.length === 0) return;
-    const write = (own: CallOptions): Promise<void> =>
+    const inBatchesOfPuts = (own: CallOptions, turn: Turn): Promise<void> => {
+      const put = () => context.inBatches(step, own, { joined, turn, halvesOn: REFUSALS });
+      return joined === undefined ? context.besideClears(turn, own, put) : put();
+    };
+    const write = (own: CallOptions, turn: Turn): Promise<void> =>
       left[0]!.stored !== undefined
-        ? context.inBatches(step, own, { joined, halvesOn: REFUSALS })
+        ? inBatchesOfPuts(own, turn)
         : evenIfFull((withoutMarks) => {
             left = left.map((change) => ({ ...change, withoutMarks }));
-            return context.inBatches(step, own, { joined });
+            return context.inBatches(step, own, { joined, turn });
           });
-    if (held !== undefined) return write(done === 0 ? held.left : options);
+    if (held !== undefined) return write(done === 0 ? held.left : options, held.turn);
     const ids = left.map(({ id }) => id);
     current = ids[0];
     return order.run(context.scopeOf(joined, ids), options, write);
@@ -127,7 +132,9 @@ async function writeBatches<Item>(
     current = RecordId.checked(call.idOf(item));
     const change = call.changeOf(current, item);
     if (!(change instanceof Promise)) return buffer(change);
-    return (held === undefined ? change : order.holdFor(held.turn, change, SCHEMA_HOLD_MS)).then(buffer);
+    return (
+      held === undefined ? change : order.functions.awaitFunction(held.turn, change, SCHEMA_CLOSE_MS)
+    ).then(buffer);
   };
   try {
     try {

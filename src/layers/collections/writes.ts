@@ -9,7 +9,9 @@ import { nothingReturned } from '../../client/internals.ts';
 import { describe, isPlain, type Storable } from '../../client/rich_codec.ts';
 import { TRANSIENT } from '../../client/store_core.ts';
 import type { Attempt } from '../../client/transactions/attempt.ts';
-import { SCHEMA_HOLD_MS, type Turn, type TurnWork } from '../../client/transactions/write_order.ts';
+import { SCHEMA_CLOSE_MS } from '../../client/transactions/function_waits.ts';
+import type { Turn } from '../../client/transactions/turn.ts';
+import type { TurnWork } from '../../client/transactions/write_order.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
@@ -60,11 +62,20 @@ export class Writes {
     // The call reports a refusal in its turn, unless it has failed before.
     if (output instanceof Promise) output.catch(() => undefined);
     return this.#inTurn(joined, id, options, async (left, turn) => {
-      const { order } = this.#context.core;
-      const stored = output instanceof Promise ? await order.holdFor(turn, output, SCHEMA_HOLD_MS) : output;
-      await this.#put(joined, { id, stored, ttlMs: left.ttlMs, check }, left);
+      const stored = output instanceof Promise ? await this.#awaitSchema(turn, output) : output;
+      await this.#put(joined, { id, stored, ttlMs: left.ttlMs, check }, left, turn);
       return stored.value;
     });
+  }
+
+  #awaitSchema(turn: Turn, output: Promise<Storable>): Promise<Storable> {
+    return this.#context.core.order.functions.awaitFunction(turn, output, SCHEMA_CLOSE_MS);
+  }
+
+  /** Runs the transaction of a put or an update. */
+  #store<T>(turn: Turn, options: CallOptions, work: (attempt: Attempt) => MaybePromise<T>): Promise<T> {
+    const context = this.#context;
+    return context.besideClears(turn, options, () => context.transaction(work, options, turn));
   }
 
   #inTurn<O extends CallOptions, T>(
@@ -85,14 +96,19 @@ export class Writes {
     return settled.then(() => (Object.is(kept.at(0), value) ? output : this.#validator.output(kept.at(0))));
   }
 
-  #put(joined: Tx | undefined, change: Change, options: Condition & CallOptions): Promise<unknown> {
+  #put(
+    joined: Tx | undefined,
+    change: Change,
+    options: Condition & CallOptions,
+    turn: Turn,
+  ): Promise<unknown> {
     if (joined !== undefined) return joined.exclusively(async () => this.apply(joined, [change]));
     let mayGuess = !options.ifRevision && (this.#expectsInsert || options.ifAbsent === true);
-    return this.#context.transaction((attempt) => {
+    return this.#store(turn, options, (attempt) => {
       const isGuessed = mayGuess && this.#insert(attempt, [change]);
       mayGuess = false;
       return isGuessed ? undefined : this.apply(attempt, [change]);
-    }, options);
+    });
   }
 
   async putMany(
@@ -193,9 +209,9 @@ export class Writes {
       await this.apply(tx, [{ id, stored: undefined, check, withoutMarks }]);
       return existed;
     };
-    return this.#inTurn(joined, id, options, (left) =>
+    return this.#inTurn(joined, id, options, (left, turn) =>
       joined === undefined
-        ? evenIfFull((withoutMarks) => this.#context.transaction((tx) => run(tx, withoutMarks), left))
+        ? evenIfFull((withoutMarks) => this.#context.transaction((tx) => run(tx, withoutMarks), left, turn))
         : joined.exclusively(() => run(joined, false)),
     );
   }
@@ -216,11 +232,11 @@ export class Writes {
         const reading = tx.read(key, TRANSIENT);
         const before = reading instanceof Promise ? await reading : reading;
         check?.(before);
-        const input = await order.callOut(turn, () => change(decodeRecord(before)));
+        const input = await order.functions.callOut(turn, () => change(decodeRecord(before)));
         if (input === undefined && before !== undefined) throw nothingReturned();
         if (input === undefined) return undefined;
         const output = this.#validator.updated(before, input, false);
-        const stored = output instanceof Promise ? await order.holdFor(turn, output, SCHEMA_HOLD_MS) : output;
+        const stored = output instanceof Promise ? await this.#awaitSchema(turn, output) : output;
         const write = async (): Promise<boolean> => {
           // A parallel call in the application's transaction may have written the record.
           const current = joined?.writes.find(key) === undefined ? before : await tx.read(key, TRANSIENT);
@@ -236,7 +252,7 @@ export class Writes {
       );
     };
     return this.#inTurn(joined, id, options, (left, turn) =>
-      joined === undefined ? context.transaction((tx) => run(tx, turn), left) : run(joined, turn),
+      joined === undefined ? this.#store(turn, left, (tx) => run(tx, turn)) : run(joined, turn),
     );
   }
 

@@ -1,7 +1,6 @@
 /** One claim of a job, and the `Job` through which the application ends it. */
 
 import type { TransactionInternals } from '../../client/internals.ts';
-import { NO_OPTIONS } from '../../client/store_core.ts';
 import { streamSignal } from '../../client/store_streams.ts';
 import { hasCode, invalidArgument, isError, KvError, messageOf, shortened } from '../../foundation/errors.ts';
 import { fieldsOf, propertyOf } from '../../foundation/is_object.ts';
@@ -122,9 +121,7 @@ export class Claim {
   /** @throws KvError JOB_LOST, or as any write */
   async write(action: JobAction): Promise<void> {
     const startMs = this.queue.core.ports.clock.monotonicMs();
-    // A clear leaves running jobs alone, and may take longer than this claim lasts.
-    const scope = { keys: [this.queue.turnKey(this.id)], ignoresRanges: true };
-    const writing = this.queue.core.order.run(scope, NO_OPTIONS, () => this.#send(action));
+    const writing = this.queue.inTurn(this.id, () => this.#send(action));
     if (action.type !== 'extend') this.#ends(writing);
     if (!(await writing)) throw this.lose();
     if (action.type === 'extend') this.extended(action.ms, { sentAtMs: startMs });

@@ -14,8 +14,8 @@ import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
 import { streamSignal } from '../../client/store_streams.ts';
 import { StoreTime } from '../../client/store_time.ts';
 import { runTransaction } from '../../client/transactions/transaction.ts';
+import type { Turn } from '../../client/transactions/turn.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
-import { type NameRange, NO_KEY, namesOf } from '../../client/transactions/write_scope.ts';
 import type { CallOptions, Codec, Store, Transaction } from '../../client/types/store_types.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { sleep } from '../../foundation/sleep.ts';
@@ -99,26 +99,17 @@ export class QueueContext {
     return nameOf(this.keys.key([section, id]));
   }
 
-  /** The same for a new job with a generated id, which only a clear of waiting jobs has to wait for. */
-  newJobKey(id: string): string {
-    return NO_KEY + nameOf(this.keys.prefix) + id;
+  inTurn<T>(id: string, work: (turn: Turn) => Promise<T>, section?: 'schedule'): Promise<T> {
+    return this.core.order.run({ keys: [this.turnKey(id, section)] }, NO_OPTIONS, (_, turn) => work(turn));
   }
 
-  turnRanges(withNewJobs: boolean): NameRange[] {
-    const known = namesOf(this.keys.range('value'));
-    return withNewJobs ? [known, { start: this.newJobKey(''), end: this.newJobKey(NO_KEY) }] : [known];
-  }
-
-  inTurn<T>(id: string, work: () => Promise<T>, section?: 'schedule'): Promise<T> {
-    return this.core.order.run({ keys: [this.turnKey(id, section)] }, NO_OPTIONS, work);
-  }
-
-  /** REQUIRES: the caller has the turn. */
+  /** @param turn The caller's turn on the jobs that it writes. */
   transaction<T>(
+    turn: Turn,
     work: (tx: Transaction<unknown, unknown, string>) => Promise<T>,
     options = NO_OPTIONS,
   ): Promise<T> {
-    return runTransaction(internalsOf(this.view), work, options);
+    return runTransaction(internalsOf(this.view), work, options, turn);
   }
 
   /** Writes the operations in one transaction. Returns for each whether it took effect. */

@@ -9,7 +9,7 @@ import { checkCount } from '../../client/requests/operations.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { mayNotFit } from '../../client/transactions/cleanups.ts';
 import { isCleanup } from '../../client/transactions/write_buffer.ts';
-import { PLAIN } from '../../client/transactions/write_scope.ts';
+import { PLAIN, type Scope } from '../../client/transactions/write_scope.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { DeleteOp, Operation, PutOp } from '../../kv/model/command.ts';
@@ -108,13 +108,15 @@ export function addJobs(
   const needsTime = additions.some(({ isTimed }) => isTimed) && !queue.time.isSynced;
   const reads = additions.some(readsState);
   const isPlain = !needsTime && !reads;
-  if (isPlain && order.isIdle && !additions.some(({ hasOwnId }) => hasOwnId)) {
+  const areNew = !additions.some(({ hasOwnId }) => hasOwnId);
+  if (isPlain && order.isIdle && areNew) {
     const adding = addUnread(queue, additions, options);
     order.lastPlainWrite = adding;
     return adding;
   }
-  const keys = additions.map(({ id, hasOwnId }) => (hasOwnId ? queue.turnKey(id) : queue.newJobKey(id)));
-  return order.run({ keys, group: isPlain ? PLAIN : undefined }, options, async ({ signal, timeoutMs }) => {
+  const keys = additions.map(({ id }) => queue.turnKey(id));
+  const scope: Scope = { keys, group: isPlain ? PLAIN : undefined, kind: areNew ? 'new' : undefined };
+  return order.run(scope, options, async ({ signal, timeoutMs }, turn) => {
     if (needsTime) {
       const startMs = ports.clock.monotonicMs();
       await withSignalAndTimeout({ signal, timeoutMs }, false, ports.timers, () => queue.time.sync());
@@ -122,11 +124,15 @@ export function addJobs(
     }
     const left = { signal, timeoutMs };
     if (!reads) return addUnread(queue, additions, left);
-    return queue.transaction(async (tx) => {
-      let outcome: AddOutcome = 'kept';
-      for (const addition of additions) outcome = await addNow(queue, tx, addition);
-      return outcome;
-    }, left);
+    return queue.transaction(
+      turn,
+      async (tx) => {
+        let outcome: AddOutcome = 'kept';
+        for (const addition of additions) outcome = await addNow(queue, tx, addition);
+        return outcome;
+      },
+      left,
+    );
   });
 }
 

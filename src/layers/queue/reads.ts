@@ -35,7 +35,7 @@ export type Reader = Transaction<unknown, unknown, string>;
 export const KEYS = new QueueKeys(new Uint8Array(0));
 
 export const boundsOf = ({ start, end }: Range) => ({ gte: start, lt: end });
-const idOf = ({ key }: Entry): string => partsOfText(key).at(-1)!;
+export const idOf = ({ key }: Entry): string => partsOfText(key).at(-1)!;
 
 /** In key order. While the clocks differ, the ready and delayed ranges overlap, and need `hasState`. */
 export function rangesOf(state: JobState, { storeMs, wallMs }: Clocks): Range[] {

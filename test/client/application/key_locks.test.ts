@@ -103,36 +103,24 @@ test('ends a lock whose function waits for another transaction on its key', asyn
   assert.is(await store.get('n'), 2);
 });
 
-test('stops waiting for its lock when its timeout or signal says so', async () => {
+test('stops waiting for a lock at its signal, and goes ahead before its timeout', async () => {
   await using store = await numbers();
   let release: (() => void) | undefined;
   let attempts = 0;
-  const holder = store.update('n', async (n = 0) => {
-    await (++attempts === 1 ? store.put('n', 5) : new Promise<void>((resolve) => (release = resolve)));
-    return n + 1;
-  });
+  const holder = store.transaction((tx) =>
+    tx.update('n', async (n = 0) => {
+      if (++attempts === 1) await store.put('n', 5);
+      else if (attempts === 2) await new Promise<void>((resolve) => (release = resolve));
+      return n + 1;
+    }),
+  );
   await until(() => release !== undefined);
   const caller = new AbortController();
-  const cancelled = rejects(
-    store.update(
-      'n',
-      () => {
-        setImmediate(() => caller.abort());
-        return 0;
-      },
-      { signal: caller.signal },
-    ),
-    'CANCELLED',
-  );
-  await Promise.all([
-    cancelled,
-    rejects(
-      store.update('n', () => 0, { timeoutMs: 5 }),
-      'TIMEOUT',
-    ),
-  ]);
+  const abort = () => setImmediate(() => caller.abort()) && 0;
+  await rejects(store.update('n', abort, { signal: caller.signal }), 'CANCELLED');
+  await store.update('n', () => 10, { timeoutMs: 400 });
   release!();
-  assert.is(await holder, 6);
+  assert.is(await holder, 11);
 });
 
 test.run();

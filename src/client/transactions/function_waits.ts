@@ -1,0 +1,221 @@
+/**
+ * Limits how long calls wait for the application's functions, such as that of an `update` (decision 36).
+ *
+ * Such a function may be slow, or may await a later write of the same store, which waits for it in turn.
+ * There is one remedy for both: the function's call gives way. Its turn ends, and if another write then
+ * changes what it has read, its function runs again.
+ *
+ * Invariants:
+ * - A call that has waited for functions for `PATIENCE_MS`, or for half of its timeout, is hurried. Every
+ *   call that it waits for is then hurried too, and urged.
+ * - A call gives way if it is urged or part of a cycle, and its function outlasts an event loop iteration.
+ * - A call releases its key lock when it, or a call of its function, waits. So locks are part of no cycle.
+ */
+import type { AsyncLocalStorage } from 'node:async_hooks';
+import { propertyOf } from '../../foundation/is_object.ts';
+import type { TimerHandle, Timers } from '../../foundation/ports.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
+import { Warnings } from '../../foundation/warnings.ts';
+import type { Turn } from './turn.ts';
+
+const PATIENCE_MS = 1_000;
+/** A schema hardly ever waits for `close`, so `close` waits longer for it than for other functions. */
+export const SCHEMA_CLOSE_MS = 5_000;
+/**
+ * Waits are sampled, so that a blocked event loop counts as one step. A prime keeps the samples from always
+ * falling between two functions that sleep for a round time.
+ */
+const STEP_MS = 23;
+const NONE: readonly never[] = [];
+const warnings = new Warnings('KVORUM_WRITE_ORDER');
+
+export interface TurnOwner {
+  /** Lets the later calls start. */
+  endTurn(turn: Turn): void;
+  /** Also lets `close` go on without the call. */
+  endCall(turn: Turn): void;
+}
+
+export class FunctionWaits {
+  readonly #owner: TurnOwner;
+  readonly #timers: Timers;
+  /** Enabled only while a function runs, because it slows every promise of the process on Node.js 20. */
+  #context: AsyncLocalStorage<Turn | undefined> | undefined;
+  #running = 0;
+  /** The calls that await their function, and for how much longer `close` waits for each. */
+  readonly #inFunction = new Map<Turn, number>();
+  /** The calls that wait for key locks, and thus for the functions of other calls. */
+  readonly #atLocks = new Set<Turn>();
+  /** The calls that may have to give way. */
+  readonly #suspects = new Set<Turn>();
+  #waits = 0;
+  #sampler: TimerHandle | undefined;
+  #isClosing = false;
+
+  constructor(timers: Timers, owner: TurnOwner) {
+    this.#timers = timers;
+    this.#owner = owner;
+  }
+
+  /** The call whose function is the caller, also after an `await`. */
+  get enclosing(): Turn | undefined {
+    const turn = this.#running === 0 ? undefined : this.#context?.getStore();
+    return turn?.runs ? turn : undefined;
+  }
+
+  /** Starts background work, whose calls are not those of the function that has caused it. */
+  outside(start: () => void): void {
+    if (this.enclosing === undefined) start();
+    else this.#context!.run(undefined, start);
+  }
+
+  /** Runs code of the application, whose calls then have `turn` as their enclosing one. */
+  follow<T>(turn: Turn, run: () => MaybePromise<T>): MaybePromise<T> {
+    this.#context ??= new (process.getBuiltinModule('node:async_hooks').AsyncLocalStorage)();
+    const leave = (): void => {
+      turn.runs--;
+      if (--this.#running === 0) this.#context!.disable();
+    };
+    turn.runs++;
+    this.#running++;
+    let isPending = false;
+    try {
+      const result = this.#context.run(turn, run);
+      isPending = typeof propertyOf(result, 'then') === 'function';
+      return isPending ? Promise.resolve(result).finally(leave) : result;
+    } finally {
+      if (!isPending) leave();
+    }
+  }
+
+  /** Runs the function of an update. */
+  callOut<T>(turn: Turn, run: () => MaybePromise<T>): MaybePromise<T> {
+    turn.hasFunction = true;
+    const result = this.follow(turn, run);
+    return result instanceof Promise ? this.awaitFunction(turn, result, PATIENCE_MS) : result;
+  }
+
+  /** @param closeMs For how long `close` waits for the function. */
+  async awaitFunction<T>(turn: Turn, result: Promise<T>, closeMs: number): Promise<T> {
+    this.#inFunction.set(turn, closeMs);
+    if (turn.isUrged) this.#suspect(turn);
+    try {
+      return await result;
+    } finally {
+      this.#inFunction.delete(turn);
+    }
+  }
+
+  /**
+   * Waits for the key locks of other transactions.
+   * @param mayPass The wait also ends when the call is hurried. Otherwise an urged update gives way.
+   */
+  async awaitLocks(turn: Turn, locks: Promise<unknown>, mayPass: boolean): Promise<void> {
+    if (mayPass && turn.isHurried) return;
+    const endWait = this.beginWait(turn);
+    const passed = new Promise<void>((resolve) => (turn.passLocks = mayPass ? resolve : undefined));
+    this.#atLocks.add(turn);
+    if (turn.isUrged) this.#suspect(turn);
+    await Promise.race([locks, passed]);
+    this.#atLocks.delete(turn);
+    turn.passLocks = undefined;
+    endWait();
+  }
+
+  /** Notes that a call waits for others, until the returned function is called. */
+  beginWait(turn: Turn, timeoutMs?: number): () => void {
+    turn.releaseLock?.();
+    for (const ancestor of turn.ancestors()) {
+      ancestor.releaseLock?.();
+      this.#suspect(ancestor);
+    }
+    // The other half is for the call's own work.
+    const timer =
+      timeoutMs === undefined ? undefined : this.#timers.after(timeoutMs / 2, () => this.#hurry(turn));
+    if (turn.isHurried) this.#hurry(turn);
+    this.#waits++;
+    this.#sampler ??= this.#nextSample();
+    return () => {
+      timer?.cancel();
+      if (--this.#waits > 0) return;
+      this.#sampler?.cancel();
+      this.#sampler = undefined;
+    };
+  }
+
+  /** Like `beginWait`, for `close`. A function may be waiting for that, too. */
+  beginClose(closing: Turn): () => void {
+    this.#isClosing = true;
+    return this.beginWait(closing);
+  }
+
+  #nextSample(): TimerHandle {
+    // This ends a deadlock between calls, so it must run under fake timers too.
+    const { afterRealTime } = this.#timers;
+    return afterRealTime?.(STEP_MS, this.#sample) ?? this.#timers.after(STEP_MS, this.#sample);
+  }
+
+  readonly #sample = (): void => {
+    this.#sampler = this.#nextSample();
+    const waiting = new Set(this.#atLocks);
+    for (const [turn, closeMs] of this.#inFunction) {
+      for (const one of turn.later ?? NONE) waiting.add(one);
+      if (!this.#isClosing) continue;
+      this.#inFunction.set(turn, closeMs - STEP_MS);
+      if (closeMs <= STEP_MS) this.#owner.endCall(turn);
+    }
+    for (const turn of waiting) {
+      for (const one of turn.later ?? NONE) waiting.add(one);
+      turn.waitedMs += STEP_MS;
+      if (!turn.hasEnded && turn.waitedMs + STEP_MS > PATIENCE_MS) this.#hurry(turn);
+    }
+    this.#review();
+  };
+
+  #hurry(first: Turn): void {
+    const turns = [first];
+    for (const turn of turns) {
+      turn.isHurried = true;
+      turn.passLocks?.();
+      for (const one of turn.earlier ?? NONE) {
+        if (one.isUrged) continue;
+        one.isUrged = true;
+        this.#suspect(one);
+        turns.push(one);
+      }
+    }
+  }
+
+  /** The delay spares a function that does not wait for I/O, or does not await the call that it has made. */
+  #suspect(turn: Turn): void {
+    if (this.#suspects.size === 0) this.#timers.afterIo(this.#review);
+    this.#suspects.add(turn);
+  }
+
+  readonly #review = (): void => {
+    for (const turn of this.#suspects) {
+      this.#suspects.delete(turn);
+      // A call without a function keeps its turn, because it might overwrite a later write otherwise.
+      const isSlow = this.#inFunction.has(turn) || (turn.hasFunction && this.#atLocks.has(turn));
+      if (turn.later === undefined || !isSlow) continue;
+      if (turn.isUrged)
+        warnings.warnOnce(
+          'hold',
+          "an update's function or a schema has held up a later write of the same key for too long, " +
+            'so that write goes first: do slow work and other writes outside the function',
+        );
+      if (turn.isUrged || waitsForItself(turn)) this.#owner.endTurn(turn);
+    }
+  };
+}
+
+/** Assumes that a running function awaits the calls that it has made. */
+function waitsForItself(turn: Turn): boolean {
+  const waiters = new Set(turn.later);
+  for (const { later, enclosing } of waiters) {
+    for (const one of later ?? NONE) waiters.add(one);
+    if (enclosing?.runs) waiters.add(enclosing);
+    if (waiters.has(turn)) return true;
+  }
+  return false;
+}

@@ -1,0 +1,65 @@
+/**
+ * A call's place in the order of one store's writes (write_order.ts), and its edges in the graph of waits.
+ *
+ * For `update('a', f); put('a', 1); put('b', 2)`, the first put waits for the update because of their key,
+ * and the second put for the first because both are plain writes. Calls that `f` makes have the update as
+ * their `enclosing` turn.
+ */
+import type { KvError } from '../../foundation/errors.ts';
+import type { Scope } from './write_scope.ts';
+
+export class Turn {
+  readonly scope: Scope;
+  /** Grows with the order of the calls. */
+  readonly sequence: number;
+  /** The call whose function has made this call. */
+  enclosing: Turn | undefined;
+  hasStarted = false;
+  /** Later calls no longer wait for it. The call itself may still be running. */
+  hasEnded = false;
+  /** `close` waits for the call. */
+  isPending = false;
+  /** The turns directly before it, which stay listed until they and all before them have ended. */
+  earlier: Set<Turn> | undefined;
+  later: Turn[] | undefined;
+  /** How many of the earlier turns keep it from starting. */
+  blockers = 0;
+  /** Set while it waits for earlier turns. */
+  wake: (() => void) | undefined;
+  /** Set if it, or a turn directly before it, has found the store unreachable. */
+  outage: KvError | undefined;
+
+  /** The call runs a function of the application, so a retry may be slow. */
+  hasFunction = false;
+  /** How many runs of its function have not finished. */
+  runs = 0;
+  /** For how long it has waited for the functions of other calls. */
+  waitedMs = 0;
+  /** It, or a call behind it, waits no longer for functions. */
+  isHurried = false;
+  /** A call behind it is hurried, so its own function must not hold that call up. */
+  isUrged = false;
+  /** Set while it waits for key locks that it may pass. */
+  passLocks: (() => void) | undefined;
+  /** Set while it holds a key lock. */
+  releaseLock: (() => void) | undefined;
+  /** If set, collects the keys that the transactions of its function write. */
+  nestedWrites: Uint8Array[] | undefined;
+
+  constructor(scope: Scope, sequence: number, enclosing: Turn | undefined) {
+    this.scope = scope;
+    this.sequence = sequence;
+    this.enclosing = enclosing;
+  }
+
+  blocks({ scope: { group } }: Turn): boolean {
+    return !this.hasStarted || group === undefined || group !== this.scope.group;
+  }
+
+  /** Lists the calls from whose running functions this call stems, the innermost first. */
+  ancestors(): Turn[] {
+    const found: Turn[] = [];
+    for (let one = this.enclosing; one !== undefined && one.runs > 0; one = one.enclosing) found.push(one);
+    return found;
+  }
+}

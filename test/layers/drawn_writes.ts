@@ -1,0 +1,193 @@
+/**
+ * Draws overlapping writes on a few keys and records, and notes when each was called and what it returned.
+ *
+ * A value lists the calls that have made it: a put writes its own number, and a function appends its own.
+ */
+import { deleteKeys } from '../../src/layers/adapters/delete_keys.ts';
+import { type Collection, collection } from '../../src/layers/collections.ts';
+import { SeededRandom } from '../support/random.ts';
+import type { IdleClock } from './idle_clock_lab.ts';
+import type { JsonStore } from './write_order_lab.ts';
+
+const IDS = ['a', 'b', 'c'];
+export const KEYS = IDS.map((id) => `key/${id}`);
+export const RECORDS = IDS.map((id) => `record/${id}`);
+const SLEEPS_MS = [5, 50, 400, 900, 2_500];
+const CALLS = 24;
+
+export interface Call {
+  /** Grows with the order of the calls. */
+  readonly number: number;
+  readonly name: string;
+  readonly isPlain: boolean;
+  /** What it writes or compares, from `KEYS` and `RECORDS`. */
+  readonly keys: readonly string[];
+  readonly timeoutMs: number | undefined;
+  readonly calledAtMs: number;
+  /** When each run of its function began. */
+  readonly runsAtMs: number[];
+  /** Its function has made a call. */
+  nests: boolean;
+  endedAtMs?: number;
+  /** Of a plain write, even if it changed nothing. */
+  revision?: number;
+  error?: unknown;
+}
+
+type Value = number[];
+const appended = (old: unknown, { number }: Call): Value => [...((old as Value | undefined) ?? []), number];
+const idOf = (key: string): string => key.slice(-1);
+
+export class DrawnWrites {
+  readonly calls: Call[] = [];
+  /** How many functions, or pauses between calls, sleep now. */
+  sleepers = 0;
+  readonly #clock: IdleClock;
+  readonly #random: SeededRandom;
+  readonly #store: JsonStore;
+  readonly #keys;
+  readonly #records: Collection<Value>;
+  readonly #sleeps: boolean;
+  readonly #nests: boolean;
+  readonly #clears: boolean;
+  readonly #ended: Promise<unknown>[] = [];
+
+  constructor(clock: IdleClock, seed: number) {
+    this.#clock = clock;
+    this.#random = new SeededRandom(seed);
+    this.#store = clock.store.withPrefix([seed]);
+    this.#keys = this.#store.withPrefix(['key']).withTupleKeys();
+    this.#records = collection<Value>(this.#store, 'docs');
+    [this.#sleeps, this.#nests, this.#clears] = [seed % 2 === 0, seed % 3 !== 0, seed % 5 < 2];
+  }
+
+  /** Resolves when all calls have been made and have ended. */
+  async run(): Promise<void> {
+    const random = this.#random;
+    for (let left = CALLS; left > 0; left--) {
+      void this.#call(0);
+      if (random.chance(0.2)) await this.#clock.iteration();
+      else if (this.#sleeps && random.chance(0.15)) await this.#sleep(random.pick(SLEEPS_MS));
+    }
+    for (const ended of this.#ended) await ended;
+  }
+
+  async #sleep(ms: number): Promise<void> {
+    this.sleepers++;
+    await this.#clock.sleep(ms);
+    this.sleepers--;
+  }
+
+  /** Returns a function that calls `finish` at once, or after it has waited or made a call. */
+  #functionOf(call: Call, depth: number) {
+    const random = this.#random;
+    const sleepMs = this.#sleeps && random.chance(0.35) ? random.pick(SLEEPS_MS) : 0;
+    const iterations = random.below(3);
+    // A second run may hold a lock. A collection refuses one that writes what it has read.
+    const nestingRun = call.name.startsWith('record') ? 1 : 1 + random.below(2);
+    const nests = this.#nests && depth < 2 && random.chance(0.4);
+    const slowly = async (run: number): Promise<void> => {
+      for (let left = iterations; left > 0; left--) await this.#clock.iteration();
+      if (sleepMs > 0) await this.#sleep(sleepMs);
+      if (!nests || run !== nestingRun) return;
+      call.nests = true;
+      await this.#call(depth + 1);
+    };
+    return <T>(finish: () => T): T | Promise<T> => {
+      const run = call.runsAtMs.push(this.#clock.nowMs);
+      return sleepMs + iterations > 0 || nests ? slowly(run).then(finish) : finish();
+    };
+  }
+
+  #call(depth: number): Promise<unknown> {
+    const [random, keys, records] = [this.#random, this.#keys, this.#records];
+    const at = random.below(IDS.length);
+    const other = (at + 1 + random.below(IDS.length - 1)) % IDS.length;
+    const [key, key2, record, record2] = [KEYS[at]!, KEYS[other]!, RECORDS[at]!, RECORDS[other]!];
+    const [k, k2] = [[idOf(key)], [idOf(key2)]];
+    const isNoClear = !this.#clears || depth > 0;
+    type Options = { timeoutMs?: number };
+    type Row = [name: string, keys: string[], make: (call: Call, options: Options) => Promise<unknown>];
+    const put = (key: string[], { number }: Call) => ({ type: 'put', key, value: [number] }) as const;
+    const plain: Row[] = [
+      ['put', [key], ({ number }, options) => keys.put(k, [number], options)],
+      ['delete', [key], (_, options) => keys.delete(k, options)],
+      ['batch', [key, key2], (call, options) => keys.batch([put(k, call), put(k2, call)], options)],
+      [
+        'txn',
+        [key, key2],
+        (call, options) => keys.txn({ compare: [{ key: k2, exists: true }], then: [put(k, call)] }, options),
+      ],
+    ];
+    const update = (call: Call) => {
+      const change = this.#functionOf(call, depth);
+      return (old: unknown) => change(() => appended(old, call));
+    };
+    const others: Row[] = [
+      ['update', [key], (call) => keys.update(k, update(call))],
+      ['update', [key], (call) => keys.update(k, update(call))],
+      ['record update', [record], (call) => records.update(idOf(record), update(call))],
+      ['record put', [record], ({ number }, options) => records.put(idOf(record), [number], options)],
+      [
+        'record putMany',
+        [record, record2],
+        ({ number }, options) =>
+          records.putMany(
+            [record, record2].map((one) => ({ id: idOf(one), value: [number] })),
+            options,
+          ),
+      ],
+      [
+        'transaction',
+        [key, key2],
+        (call) => {
+          const work = this.#functionOf(call, depth);
+          return keys.transaction(async (tx) => {
+            const olds = await tx.getMany([k, k2]);
+            await work(() => undefined);
+            for (const [at, one] of [k, k2].entries()) tx.put(one, appended(olds[at], call));
+          });
+        },
+      ],
+      [
+        'record transaction',
+        [record, record2],
+        (call) => {
+          const work = this.#functionOf(call, depth);
+          return keys.transaction(async (tx) => {
+            await records.in(tx).update(idOf(record), (old) => appended(old, call));
+            await work(() => undefined);
+            await records.in(tx).update(idOf(record2), (old) => appended(old, call));
+          });
+        },
+      ],
+    ];
+    const clears: Row[] = [
+      ['clear', KEYS, () => deleteKeys(keys)],
+      ['clear', RECORDS, () => records.clear()],
+    ];
+    const row = random.pick([...plain, ...others, ...(isNoClear ? [] : clears)]);
+    const [name, own, make] = row;
+    const hasTimeout = !/update|transaction|clear/.test(name) && random.chance(0.2);
+    const timeoutMs = hasTimeout ? random.pick([40, 300]) : undefined;
+    const call: Call = {
+      number: this.calls.length,
+      name,
+      isPlain: plain.includes(row),
+      keys: own,
+      timeoutMs,
+      calledAtMs: this.#clock.nowMs,
+      runsAtMs: [],
+      nests: false,
+    };
+    this.calls.push(call);
+    const ended = make(call, timeoutMs === undefined ? {} : { timeoutMs })
+      .then(
+        (result) => Object.assign(call, call.isPlain && { revision: (result as Call).revision }),
+        (error: unknown) => (call.error = error),
+      )
+      .then(() => (call.endedAtMs = this.#clock.nowMs));
+    this.#ended.push(ended);
+    return ended;
+  }
+}

@@ -1,0 +1,219 @@
+/** Tests what the drawn writes do not reach: retries, leases, long lines, starvation, other clears. */
+import * as assert from 'uvu/assert';
+import { wrapChannel } from '../../src/client/channel_wrappers.ts';
+import { internalsOf } from '../../src/client/internals.ts';
+import { createStore } from '../../src/client/store.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { open } from '../../src/index.ts';
+import { KvorumKeyv } from '../../src/layers/adapters/keyv.ts';
+import { collection } from '../../src/layers/collections.ts';
+import { queue } from '../../src/layers/queue.ts';
+import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { codeOf } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { turns, until } from '../support/waiting.ts';
+import { IdleClock } from './idle_clock_lab.ts';
+import { everywhere, type JsonStore } from './write_order_lab.ts';
+
+const DAY_MS = 86_400_000;
+
+everywhere(
+  'keeps the place of a put with ifAbsent, whether its key is alive or has expired',
+  async (store) => {
+    await store.put('alive', 1, { ttlMs: DAY_MS });
+    const [outcome] = await Promise.all([
+      codeOf(store.put('alive', 2, { ifAbsent: true })),
+      store.delete('alive'),
+    ]);
+    assert.equal([outcome, await store.get('alive')], ['CONDITION_FAILED', undefined]);
+    // The leader's own check deletes the key at times.
+    for (let round = 0; round < 5; round++) {
+      await store.put(['expired', round], 1, { ttlMs: 1 });
+      const expiredAtMs = Date.now() + 10;
+      await until(() => Date.now() > expiredAtMs);
+      const [first, second] = await Promise.all([
+        store.put(['expired', round], 2, { ifAbsent: true }),
+        store.put('mark', round),
+      ]);
+      assert.ok(first.revision < second.revision);
+    }
+  },
+);
+
+test('keeps the place of an increment that falls back on compare-and-set', async () => {
+  await using real = await open({ memory: true });
+  const { channel, ports, limits } = internalsOf(real).core;
+  const write: typeof channel.write = async (bytes, options) => {
+    const command = decodeCommand(bytes);
+    if (command.type !== 'write' || command.operation.type !== 'increment')
+      return channel.write(bytes, options);
+    throw new KvError('UNSUPPORTED', 'the upgrade is not finished');
+  };
+  const store = createStore({
+    channel: wrapChannel(channel, { write }),
+    ports,
+    limits,
+    maxSessionResults: 1,
+  });
+  for (const key of ['first', 'second']) {
+    const [sum, { revision }] = await Promise.all([store.increment(key), store.put('mark', key)]);
+    assert.equal([sum, (await store.getEntry(key))!.modRevision], [1, revision - 1]);
+  }
+});
+
+everywhere('revokes a lease, releases a lock and adds a job after a put that waits', async (store) => {
+  const [{ id }, lock] = [await store.leases.grant({ ttlMs: DAY_MS }), await store.lock('lock')];
+  const jobs = queue(store, 'jobs');
+  for (const later of [() => store.leases.revoke(id), () => lock.release(), () => jobs.enqueue(1)]) {
+    const update = store.update('page', () => turns(20).then(() => 'draft'));
+    const put = store.put('page', 'final');
+    await later();
+    assert.is(await store.get('page'), 'final');
+    await Promise.all([update, put]);
+  }
+});
+
+everywhere('keeps the turn of a function that does not await the write that it makes', async (store) => {
+  let logged: Promise<unknown> | undefined;
+  const update = store.update('a', () => {
+    logged ??= store.put('log', 1);
+    return 'updated';
+  });
+  await Promise.all([update, store.delete('a')]);
+  await logged;
+  assert.is(await store.get('a'), undefined);
+});
+
+everywhere('commits each of 100 slow updates of one key, with three runs at most', async (real) => {
+  const clock = new IdleClock(real);
+  const runs = Array.from({ length: 100 }, () => 0);
+  const add = (at: number) =>
+    clock.store.update('n', async (n = 0) => {
+      runs[at]!++;
+      await clock.sleep(50);
+      return Number(n) + 1;
+    });
+  await clock.run(Promise.all(runs.map((_, at) => add(at))));
+  assert.equal([await real.get('n'), Math.max(...runs) <= 3], [100, true]);
+});
+
+for (const maxAttempts of [2, 64])
+  everywhere(
+    `commits a slow transaction beside steady writes within ${maxAttempts} attempts`,
+    async (real) => {
+      const clock = new IdleClock(real);
+      const docs = collection<number>(clock.store, 'docs');
+      let [runs, isRunning] = [0, true];
+      const others = (async () => {
+        for (; isRunning; await clock.sleep(100))
+          await Promise.all([docs.put('a', 0), docs.update('a', () => 1)]);
+      })();
+      const slow = clock.store.transaction(
+        (tx) => docs.in(tx).update('a', () => clock.sleep(3_000).then(() => ++runs + 1)),
+        { maxAttempts },
+      );
+      await clock.run(Promise.all([slow.finally(() => (isRunning = false)), others]));
+      assert.ok(runs <= 3, `${runs} runs`);
+    },
+  );
+
+everywhere('lets a put pass a slow schema after a second', async (real) => {
+  const clock = new IdleClock(real);
+  const validate = (value: unknown) => (value === 1 ? clock.sleep(4_000).then(() => ({ value })) : { value });
+  const docs = collection(clock.store, 'docs', {
+    schema: { '~standard': { version: 1, vendor: 'test', validate } },
+  });
+  const [, tookMs] = await clock.run(
+    Promise.all([docs.put('a', 1), docs.put('a', 2).then(() => clock.nowMs)]),
+  );
+  assert.ok(tookMs > 950 && tookMs <= 1_000, `${tookMs} ms`);
+});
+
+everywhere('finishes the updates that have given way when it closes', async (real) => {
+  const clock = new IdleClock(real);
+  const add = () => clock.store.update('n', (n = 0) => clock.sleep(400).then(() => Number(n) + 1));
+  const sums = await clock.run(Promise.all([add(), add(), add(), add(), add(), clock.store.close()]));
+  assert.equal(sums.slice(0, 5).sort(), [1, 2, 3, 4, 5]);
+});
+
+/** Runs `during` while the clear has not deleted a batch yet. */
+async function besideClear<T>(clock: IdleClock, clear: () => Promise<T>, during: () => Promise<unknown>) {
+  let openGate = (): void => undefined;
+  clock.listingGate = new Promise((resolve) => (openGate = resolve));
+  const cleared = clear();
+  await clock.run(during());
+  clock.listingGate = undefined;
+  openGate();
+  return clock.run(cleared);
+}
+
+everywhere('adds new jobs, and old ones again, while a queue is cleared', async (real) => {
+  const clock = new IdleClock(real);
+  const jobs = queue<string>(clock.store, 'jobs');
+  await jobs.enqueueMany(['a', 'b', 'c'].map((id) => ({ id, payload: 'old', delayMs: DAY_MS })));
+  const during = () =>
+    Promise.all([
+      jobs.enqueue('new', { delayMs: DAY_MS }),
+      jobs.enqueue('again', { id: 'a', delayMs: DAY_MS }),
+    ]);
+  assert.is(await besideClear(clock, () => jobs.clear(), during), 3);
+  const { entries } = await jobs.list({ state: 'delayed' });
+  assert.equal(entries.map(({ payload }) => payload).sort(), ['again', 'new']);
+});
+
+everywhere('sets keys while Keyv is cleared', async (real) => {
+  const clock = new IdleClock(real);
+  const keyv = new KvorumKeyv(clock.store);
+  keyv.namespace = 'cache';
+  await Promise.all(['a', 'b'].map((key) => keyv.set(key, 'old')));
+  await besideClear(
+    clock,
+    () => keyv.clear(),
+    () => Promise.all([keyv.set('a', 'again'), keyv.set('c', 'new')]),
+  );
+  assert.equal(await keyv.getMany(['a', 'b', 'c']), ['again', undefined, 'new']);
+});
+
+everywhere('takes a unique value whose record an earlier clear has yet to delete', async (store) => {
+  const users = collection(store, 'users', { indexes: { mail: { unique: true } } });
+  const user = (id: string) => ({ id, value: { mail: id.slice(-1) } });
+  await users.putMany(['old a', 'old b', 'old c'].map(user));
+  const calls = [users.clear(), users.put('new a', { mail: 'a' }), users.putMany([user('new b')])];
+  await Promise.all([...calls, users.update('new c', () => ({ mail: 'c' }))]);
+  assert.equal(
+    (await users.list()).entries.map(({ id }) => id),
+    ['new a', 'new b', 'new c'],
+  );
+});
+
+/** Returns a second store on the same channel, which calls `onWrite` before it sends its first write. */
+function withFirstWrite(store: JsonStore, onWrite: () => Promise<unknown>) {
+  const { channel, ports, limits } = internalsOf(store).core;
+  let before: Promise<unknown> | undefined;
+  const write: typeof channel.write = async (bytes, options) => {
+    before ??= onWrite();
+    await before;
+    return channel.write(bytes, options);
+  };
+  return createStore({ channel: wrapChannel(channel, { write }), ports, limits, maxSessionResults: 1 });
+}
+
+everywhere('leaves what another store creates during a clear', async (store) => {
+  const numbers = Array.from({ length: 600 }, (_, n) => 2 * n);
+  const docs = collection(store, 'docs');
+  await docs.putMany(numbers.map((id) => ({ id, value: 0 })));
+  const cleared = await collection(
+    withFirstWrite(store, () => docs.put(1_001, 1)),
+    'docs',
+  ).clear();
+  assert.equal([cleared, await docs.count()], [{ deleted: 600 }, 1]);
+
+  const jobs = queue(store, 'jobs');
+  await jobs.enqueue('old', { id: 'due', delayMs: DAY_MS });
+  await jobs.enqueueMany(numbers.slice(0, 300).map((payload) => ({ payload, delayMs: DAY_MS / 2 })));
+  const during = () => Promise.all([jobs.enqueue('new'), jobs.runNow('due')]);
+  assert.is(await queue(withFirstWrite(store, during), 'jobs').clear(), 301);
+  assert.equal([(await jobs.claim())?.payload, await jobs.claim()], ['new', undefined]);
+});
+
+test.run();
