@@ -1,9 +1,12 @@
-/** Tests which directories get a .gitignore. */
+/** Tests which directories get a .gitignore, and that npm still packs them. */
+import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded/open.ts';
 import { startServer } from '../../src/server/start_server.ts';
+import { unpackProgram } from '../releases/kept_program.ts';
+import { text } from '../support/bytes.ts';
 import {
   killAll,
   kvorum,
@@ -57,6 +60,7 @@ for (const [name, create] of Object.entries(CREATORS)) {
     const parent = join(temporaryDirectory(), 'parent');
     await create(join(parent, 'data'));
     assert.ok(ignoresAll(join(parent, 'data')));
+    assert.ok(fs.existsSync(join(parent, 'data', '.npmignore')));
     assert.equal(fs.readdirSync(parent), ['data']);
   });
 
@@ -65,6 +69,7 @@ for (const [name, create] of Object.entries(CREATORS)) {
     fs.writeFileSync(fileIn(path), 'mine');
     await create(path);
     assert.is(fs.readFileSync(fileIn(path), 'utf8'), 'mine');
+    assert.not.ok(fs.existsSync(join(path, '.npmignore')));
   });
 }
 
@@ -85,6 +90,45 @@ test('writes a .gitignore into an empty volume, and not again once it is deleted
   fs.rmSync(fileIn(path));
   await openAndClose(path);
   assert.not.ok(fs.existsSync(fileIn(path)));
+});
+
+test('lets npm pack a new store and one of 0.6.0, unless the user has excluded it', async () => {
+  const [root, unpacked] = [temporaryDirectory(), temporaryDirectory()];
+  const [packed, excluded] = [
+    ['new', 'dist/a/nested', 'dist/old'],
+    ['dist/edited', 'dist/private'],
+  ];
+  const { main } = unpackProgram('0.6.0');
+  for (const name of [...packed, ...excluded]) {
+    const path = join(root, name);
+    if (/old|edited/.test(name)) await kvorum(['put', 'old', 'v', '--data', path], { main });
+    if (name === 'dist/edited') fs.appendFileSync(fileIn(path), '# mine\n');
+    await openAndClose(path);
+    if (name === 'dist/private') fs.writeFileSync(join(path, '.npmignore'), '*\n');
+    await using store = await open({ path });
+    await store.put('name', name);
+    assert.ok(ignoresAll(path));
+  }
+  const manifest = { name: 'built', version: '1.0.0', files: ['new', 'dist'] };
+  fs.writeFileSync(join(root, 'package.json'), JSON.stringify(manifest));
+  const flags = ['--offline', '--silent', '--no-update-notifier', '--cache', temporaryDirectory()];
+  execFileSync('npm', ['pack', ...flags], { cwd: root });
+  execFileSync('tar', ['-xzf', join(root, 'built-1.0.0.tgz'), '-C', unpacked]);
+  for (const name of excluded) assert.not.ok(fs.existsSync(join(unpacked, 'package', name)), name);
+  for (const name of packed) {
+    await using store = await open({ path: join(unpacked, 'package', name) });
+    assert.is(text(await store.get('name')), name);
+  }
+});
+
+test('restores into a directory that keeps only the hidden files of an earlier store', async () => {
+  const path = temporaryDirectory();
+  await openAndClose(path);
+  for (const name of fs.readdirSync(path))
+    if (!name.startsWith('.')) fs.rmSync(join(path, name), { recursive: true });
+  fs.writeFileSync(join(path, '.npmignore'), 'mine');
+  await CREATORS['kvorum restore']!(path);
+  assert.is(fs.readFileSync(join(path, '.npmignore'), 'utf8'), 'mine');
 });
 
 test.after(killAll);

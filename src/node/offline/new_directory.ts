@@ -23,8 +23,8 @@ import { RESTORE_DIRECTORY } from '../directory/node_storage.ts';
 import { asStorageError } from '../stop_reason.ts';
 import { withLockedDirectory } from './locked_directory.ts';
 
-/** These also leave a directory empty. `rm -r data/*` keeps the .gitignore of the store before. */
-const GIT_ENTRY = /^\.(gitignore|gitkeep|keep)$/;
+/** These also leave a directory empty. `rm -r data/*` keeps the ignore files of the store before. */
+const GIT_ENTRY = /^\.(gitignore|npmignore|gitkeep|keep)$/;
 
 /** Runs `build` in a temporary directory, and moves its contents to `path` on success. */
 export async function buildDirectoryAtomically<T>(
@@ -74,8 +74,13 @@ async function fill<T>(disk: Disk, path: string, build: (tempPath: string) => Pr
     await clear(disk, path);
     const built = await build(tempPath);
     await moveEntries(disk, `${tempPath}/log`, `${path}/log`, () => true);
-    // A .gitignore of the temporary store must not replace the user's.
-    await moveEntries(disk, tempPath, path, (name) => !['log', 'node.json', '.gitignore'].includes(name));
+    // The ignore files of the temporary store must not replace the user's.
+    await moveEntries(
+      disk,
+      tempPath,
+      path,
+      (name) => !['log', 'node.json'].includes(name) && !GIT_ENTRY.test(name),
+    );
     await moveEntries(disk, tempPath, path, (name) => name === 'node.json');
     await disk.removeTree(tempPath);
     await disk.syncDirectory(`${path}/log`);

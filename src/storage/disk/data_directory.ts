@@ -2,9 +2,13 @@
  * Creates data directories with a .gitignore. It keeps the data out of commits, and out of tools that read
  * every file of a project: Tailwind's scan fails on the socket of a shared store.
  *
+ * npm obeys a .gitignore too, and would leave a store that a build has filled out of its package. An
+ * .npmignore without patterns takes precedence there.
+ *
  * Invariants:
  * - Only a directory that holds nothing of the user's gets the file, and an existing file is never changed.
- * - No store reads or needs the file, so it is not synced.
+ * - Only our own unchanged .gitignore gets the .npmignore, also one that an earlier release has written.
+ * - No store needs the files, so they are not synced.
  * - Disks in memory see no additional operation.
  */
 import { type Disk, DiskError, makeDurableDirectory } from './disk.ts';
@@ -15,6 +19,8 @@ export const SYSTEM_ENTRY =
   /^(lost\+found|\.(DS_Store|Trashes|Spotlight-V100|fseventsd|snapshots?|zfs)|System Volume Information|\$RECYCLE\.BIN|Thumbs\.db|desktop\.ini|LOCK(\.socket|\.[0-9a-f]{12})?)$/;
 
 const GITIGNORE = '# Kvorum created this file with its data directory.\n*\n';
+const NPMIGNORE =
+  '# Kvorum created this file so that npm packs this directory. Add the line * to leave it out.\n';
 
 /** Creates the directory if it is missing. @throws DiskError */
 export async function makeDataDirectory(disk: Disk, path: string): Promise<void> {
@@ -30,18 +36,29 @@ export async function addGitignore(
 ): Promise<void> {
   if (!(disk instanceof NodeDisk)) return;
   try {
-    if (!(await disk.list(path)).every((name) => SYSTEM_ENTRY.test(name) || isOwn?.(name))) return;
-    const file = await disk.open(`${path}/.gitignore`, 'create');
-    try {
-      await file.write([new TextEncoder().encode(GITIGNORE)], 0).finally(() => file.close());
-    } catch (error) {
-      // An empty file would pass for the user's at the next attempt.
-      await disk.remove(file.path);
-      throw error;
+    const names = await disk.list(path);
+    if (names.includes('.gitignore')) {
+      if (names.includes('.npmignore')) return;
+      if (new TextDecoder().decode(await disk.readFile(`${path}/.gitignore`)) !== GITIGNORE) return;
+    } else {
+      if (!names.every((name) => SYSTEM_ENTRY.test(name) || isOwn?.(name))) return;
+      await createFile(disk, path, '.gitignore', GITIGNORE);
     }
-    await disk.giveToOwner(path, /^\.gitignore$/);
+    await createFile(disk, path, '.npmignore', NPMIGNORE);
   } catch (error) {
     // Another opener was first, or the disk is full or read-only, which the store's own writes report.
     if (!(error instanceof DiskError)) throw error;
   }
+}
+
+async function createFile(disk: NodeDisk, path: string, name: string, text: string): Promise<void> {
+  const file = await disk.open(`${path}/${name}`, 'create');
+  try {
+    await file.write([new TextEncoder().encode(text)], 0).finally(() => file.close());
+  } catch (error) {
+    // An empty file would pass for the user's at the next attempt.
+    await disk.remove(file.path);
+    throw error;
+  }
+  await disk.giveToOwner(path, new RegExp(`^\\${name}$`));
 }
