@@ -9,6 +9,7 @@ import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { pending, sleep, until } from '../support/waiting.ts';
+import { warningsOf } from './options/words.ts';
 
 useVirtualTime();
 
@@ -130,6 +131,85 @@ scenario('adopts a lock when another store takes over its lease', async ({ store
   assert.is(adopted.fence, fence);
   await adopted.release();
   await waiter;
+});
+
+const TAKERS: Record<string, (store: Store, options: ContendOptions) => Promise<Held>> = {
+  lock: (store, options) => store.lock('a/l', options),
+  view: (store, options) => store.withPrefix('a/').lock('l', options),
+  election: (store, options) => store.election('a/l').campaign('me', options),
+};
+
+for (const [name, take] of Object.entries(TAKERS))
+  for (const order of ['closes first', 'closes first, and the new one tries', 'closes last'])
+    scenario(`lets a new keeper adopt by ${name} when the old keeper ${order}`, async (scene) => {
+      const { store, lease, other } = scene;
+      const old = await take(store, { lease });
+      const ofOldKeeper = take(store, { lease });
+      const stranger = other.lock('a/l');
+      const keeper = await store.leases.keepAlive(lease.id);
+      if (order !== 'closes last') lease.close();
+      const taking = take(store, { lease: keeper, timeoutMs: order.endsWith('tries') ? 0 : 5_000 });
+      if (order === 'closes last') assert.ok(await pending(taking));
+      lease.close();
+      const adopted = await taking;
+      assert.is(adopted.fence, old.fence);
+      await old[Symbol.asyncDispose]();
+      assert.ok(await holds(store, adopted), 'the old handle releases nothing');
+      assert.is(await outcomeOf(take(store, { lease: keeper, timeoutMs: 0 })), 'held');
+      assert.ok(await pending(Promise.race([ofOldKeeper, stranger])));
+      await adopted[Symbol.asyncDispose]();
+      await (await stranger).release();
+      assert.ok((await ofOldKeeper).fence > old.fence);
+    });
+
+scenario('lets one new keeper adopt a lock that a closed keeper still waited for', async (scene) => {
+  const { store, lease, other } = scene;
+  const holder = await other.lock('l');
+  const old = store.lock('l', { lease });
+  const keepers = [await store.leases.keepAlive(lease.id), await store.leases.keepAlive(lease.id)];
+  lease.close();
+  const [first, second] = keepers.map((keeper) => store.lock('l', { lease: keeper, timeoutMs: 5_000 }));
+  assert.ok(await pending(first!));
+  await holder.release();
+  assert.is((await first!).fence, (await old).fence);
+  assert.is(await outcomeOf(second!), 'held');
+});
+
+scenario('gives a new fence when the holder closes its keeper and releases at once', async (scene) => {
+  const { store, lease } = scene;
+  const old = await store.lock('l', { lease });
+  const waiting = store.lock('l', { lease: await store.leases.keepAlive(lease.id) });
+  lease.close();
+  await old.release();
+  assert.ok((await waiting).fence > old.fence);
+});
+
+scenario('warns after a second when a taker waits for a holder with its own lease', async (scene) => {
+  const { store, lease, other } = scene;
+  const again = { lease, timeoutMs: 1_100 };
+  await Promise.all([store.lock('own/l', { lease }), store.election('own/e').campaign('a', { lease })]);
+  await Promise.all([other.lock('foreign'), store.lock('separate')]);
+  const takeTurn = async (): Promise<void> => {
+    await using _ = await store.lock('busy', { lease });
+    await sleep(600);
+  };
+  const harmless = await warningsOf(() =>
+    Promise.all([
+      outcomeOf(store.lock('own/l', { lease, timeoutMs: 900 })),
+      outcomeOf(store.lock('separate', { timeoutMs: 1_100 })),
+      ...[1, 2].map(() => outcomeOf(store.lock('foreign', again))),
+      ...[1, 2, 3].map(takeTurn),
+    ]),
+  );
+  assert.equal(harmless, []);
+  const warnings = await warningsOf(async () => {
+    assert.is(await outcomeOf(store.lock('own/l', again)), 'held');
+    assert.is(await outcomeOf(store.election('own/e').campaign('b', again)), 'held');
+  });
+  assert.equal(
+    warnings.map((warning) => /"(.*)".*same lease/.exec(warning)?.[1]),
+    ['own/l', 'own/e'],
+  );
 });
 
 for (const timeoutMs of [0, 1])

@@ -12,6 +12,7 @@ import { VerifiedTokenCache } from '../../src/security/verified_token_cache.ts';
 import { TokenBuckets } from '../../src/service/limits/token_buckets.ts';
 import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
+import { testPorts } from '../support/virtual_time.ts';
 
 const LARGE = 10_000;
 const NAMES = Array.from({ length: LARGE }, (_, n) => `name ${n}`);
@@ -116,9 +117,10 @@ test('a full cache of verified tokens evicts without iterating', async () => {
 });
 
 test('a long line for a lock finds its next taker without iterating', async () => {
-  const turns = new LocalTurns();
+  const turns = new LocalTurns(testPorts.timers);
   const { signal } = new AbortController();
-  const takers = Array.from({ length: 500 }, () => turns.take(new Uint8Array(1), signal, signal));
+  const lease = { id: 1n, ttlMs: 1, signal, close() {}, [Symbol.dispose]() {} };
+  const takers = Array.from({ length: 500 }, () => turns.take(new Uint8Array(1), lease, signal, signal));
   const { iterations } = await countSlowCalls(async () => {
     for (const taker of takers) (await taker).end();
   });

@@ -47,7 +47,7 @@ export class LeaseKeeper implements KeptLease {
   readonly #storeClosed = (): void => this.#markLost(new KvError('CLOSED', 'the store was closed'));
   /** A derived signal, because many listeners on the store's signal would trigger Node's leak warning. */
   readonly #closed: AbortSignal;
-  #stopped = false;
+  readonly #stop = new AbortController();
   #renewedAt: Moment;
   /** Whether a renewal is in flight or waits for its retry. */
   #isRenewing = false;
@@ -67,12 +67,17 @@ export class LeaseKeeper implements KeptLease {
   }
 
   get signal(): AbortSignal {
-    if (!this.#stopped && this.#leftMs() <= 0) this.#markLost(this.#expiredError());
+    if (!this.stopped.aborted && this.#leftMs() <= 0) this.#markLost(this.#expiredError());
     return this.#controller.signal;
   }
 
+  /** Aborts when the keeper stops renewing, for any reason. */
+  get stopped(): AbortSignal {
+    return this.#stop.signal;
+  }
+
   close(): void {
-    this.#stopped = true;
+    this.#stop.abort();
     this.#retryTimer?.cancel();
     this.#checkTimer?.cancel();
     this.#closed.removeEventListener('abort', this.#storeClosed);
@@ -111,13 +116,13 @@ export class LeaseKeeper implements KeptLease {
     const timeoutMs = Math.max(1, Math.min(this.ttlMs / RENEWALS_PER_TTL, this.#leftMs()));
     renew({ timeoutMs }).then(
       ({ ttlMs }) => {
-        if (this.#stopped) return;
+        if (this.stopped.aborted) return;
         if (ttlMs === 0)
           this.#markLost(new KvError('LEASE_EXPIRED', `lease ${this.id} has expired or was revoked`));
         else this.#onRenewed(sentAt);
       },
       (error: unknown) => {
-        if (this.#stopped) return;
+        if (this.stopped.aborted) return;
         // Keep the error to report as the cause if the lease expires.
         this.#lastError = error;
         const pauseMs = Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, this.ttlMs / RETRIES_PER_TTL));
@@ -132,7 +137,7 @@ export class LeaseKeeper implements KeptLease {
   }
 
   #markLost(error: KvError): void {
-    if (this.#stopped) return;
+    if (this.stopped.aborted) return;
     this.close();
     this.#controller.abort(error);
   }

@@ -4,17 +4,26 @@
  *
  * Invariants:
  * - One taker at a time may use an entry's key, in the order of the calls.
+ * - Once the holder's keeper is closed, the first taker with an open keeper gets the turn, and so adopts the
+ *   entry. While both are open, they may belong to two tasks that must exclude each other.
  * - A taker learns of an entry that an earlier holder may have left, so that it does not adopt it.
  * - A deadline ends a wait only while the lock is known to be held.
  */
 
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { LinkedMap } from '../../foundation/linked_map.ts';
+import type { TimerHandle, Timers } from '../../foundation/ports.ts';
+import { Warnings } from '../../foundation/warnings.ts';
 import { checkSignal, type QueueEntry } from '../recipes/lock_queue.ts';
 import { onAbort } from '../requests/call_options.ts';
+import type { KeptLease } from '../types/lease_types.ts';
+import { LeaseKeeper } from './lease_keeper.ts';
 
 /** Most leftovers end with their lease, and no taker ever asks for them. The oldest are forgotten. */
 const MAX_LEFTOVERS = 4_096;
+/** A taker that waits this long for one holder may be that holder. */
+const WARN_AFTER_MS = 1_000;
+const warnings = new Warnings('KVORUM_LOCK_WAIT');
 
 /** The right to use an entry's key. Its methods have no effect after `end`. */
 export interface Turn {
@@ -23,16 +32,33 @@ export interface Turn {
   readonly leftover: QueueEntry | undefined;
   /** Reports whether the lock is known to be held, by this taker or by another client. */
   setHeld(isHeld: boolean): void;
+  /** Reports that this taker has the lock, until `setHeld(false)`. */
+  hold(): void;
+  /** Returns whether a new keeper has taken the turn, so that the entry is no longer this taker's. */
+  isAdopted(): boolean;
   end(leftover?: QueueEntry): void;
 }
 
+/** Aborts when the keeper is closed. Undefined for a lease that the application has implemented. */
+type Stopped = AbortSignal | undefined;
+
+interface Holder {
+  readonly stopped: Stopped;
+  /** Ends the turn, and leaves the entry in place. */
+  handOver(): void;
+}
+
 interface Waiter {
+  readonly stopped: Stopped;
   start(): void;
   giveUp(): void;
 }
 
 interface Line {
+  readonly name: string;
   isHeld: boolean;
+  holder?: Holder | undefined;
+  warning?: TimerHandle | undefined;
   readonly waiters: LinkedMap<Waiter, true>;
   /** The waiters whose deadline has passed. */
   readonly overdue: Set<Waiter>;
@@ -41,13 +67,23 @@ interface Line {
 export class LocalTurns {
   readonly #lines = new ChurnMap<string, Line>();
   readonly #leftovers = new LinkedMap<string, QueueEntry>(MAX_LEFTOVERS);
+  readonly #timers: Timers;
+
+  constructor(timers: Timers) {
+    this.#timers = timers;
+  }
 
   /** @throws KvError only if it has to wait: the reason of `signal` or `deadline`, or CANCELLED */
-  async take(key: Uint8Array, signal: AbortSignal, deadline: AbortSignal): Promise<Turn> {
+  async take(key: Uint8Array, lease: KeptLease, signal: AbortSignal, deadline: AbortSignal): Promise<Turn> {
     const name = Buffer.from(key).toString('latin1');
+    const stopped = lease instanceof LeaseKeeper ? lease.stopped : undefined;
     const line = this.#lines.get(name);
     if (line === undefined)
-      return this.#start(name, { isHeld: false, waiters: new LinkedMap(), overdue: new Set() }, false);
+      return this.#start(
+        { name, isHeld: false, waiters: new LinkedMap(), overdue: new Set() },
+        stopped,
+        false,
+      );
     checkSignal(signal);
     const turn = await new Promise<Turn | undefined>((resolve) => {
       const leave = (result: Turn | undefined): void => {
@@ -55,9 +91,14 @@ export class LocalTurns {
         line.overdue.delete(waiter);
         ignoreSignal();
         ignoreDeadline();
+        this.#review(line);
         resolve(result);
       };
-      const waiter = { start: () => leave(this.#start(name, line, true)), giveUp: () => leave(undefined) };
+      const waiter = {
+        stopped,
+        start: () => leave(this.#start(line, stopped, true)),
+        giveUp: () => leave(undefined),
+      };
       const onDeadline = (): void => {
         if (line.isHeld) waiter.giveUp();
         else line.overdue.add(waiter);
@@ -65,34 +106,84 @@ export class LocalTurns {
       const ignoreSignal = onAbort(signal, waiter.giveUp);
       const ignoreDeadline = onAbort(deadline, onDeadline);
       line.waiters.set(waiter, true);
-      if (deadline.aborted) onDeadline();
+      this.#review(line);
+      if (deadline.aborted && line.waiters.has(waiter)) onDeadline();
     });
     if (turn !== undefined) return turn;
     checkSignal(signal);
     throw deadline.reason;
   }
 
-  #start(name: string, line: Line, hasWaited: boolean): Turn {
+  /** Lets a new keeper adopt the lock, or times the wait for its holder. Call it after each change. */
+  #review(line: Line): void {
+    const { holder, waiters } = line;
+    if (holder === undefined || waiters.size === 0) {
+      line.warning?.cancel();
+      line.warning = undefined;
+      return;
+    }
+    line.warning ??= this.#timers.after(WARN_AFTER_MS, () => warnOfWait(line.name));
+    if (!holder.stopped?.aborted) return;
+    for (const waiter of waiters.keys()) {
+      if (waiter.stopped?.aborted !== false) continue;
+      holder.handOver();
+      return waiter.start();
+    }
+  }
+
+  #start(line: Line, stopped: Stopped, hasWaited: boolean): Turn {
+    const { name } = line;
     this.#lines.set(name, line);
     let hasEnded = false;
+    let hasHandedOver = false;
+    let ignoreKeeper: (() => void) | undefined;
+    const setHeld = (isHeld: boolean): void => {
+      if (hasEnded) return;
+      line.isHeld = isHeld;
+      if (isHeld) for (const waiter of line.overdue) waiter.giveUp();
+      else {
+        ignoreKeeper?.();
+        line.holder = undefined;
+        this.#review(line);
+      }
+    };
+    const handOver = (): void => {
+      setHeld(false);
+      hasEnded = hasHandedOver = true;
+    };
     return {
       hasWaited,
       leftover: this.#leftovers.get(name),
-      setHeld: (isHeld) => {
-        if (hasEnded) return;
-        line.isHeld = isHeld;
-        if (isHeld) for (const waiter of line.overdue) waiter.giveUp();
+      setHeld,
+      hold: () => {
+        line.holder = { stopped, handOver };
+        // A keeper also stops when it loses the lease, or just before a release. Those come first.
+        ignoreKeeper = stopped && onAbort(stopped, () => queueMicrotask(() => this.#review(line)));
+        this.#review(line);
+        setHeld(true);
       },
+      isAdopted: () => hasHandedOver && this.#lines.has(name),
       end: (leftover) => {
         if (hasEnded) return;
+        setHeld(false);
         hasEnded = true;
         if (leftover === undefined) this.#leftovers.delete(name);
         else this.#leftovers.setNewest(name, leftover);
-        line.isHeld = false;
         const next = line.waiters.oldest?.key;
         if (next === undefined) this.#lines.delete(name);
         else next.start();
       },
     };
   }
+}
+
+/** @param entryName The entry's stored key: a key space, the lock's name, a slash and the lease. */
+function warnOfWait(entryName: string): void {
+  const name = JSON.stringify(
+    Buffer.from(entryName.slice(1, entryName.lastIndexOf('/')), 'latin1').toString(),
+  );
+  warnings.warnOnce(
+    name,
+    `a lock or campaign waits for ${name}, which this store holds with the same lease: a holder that asks again waits for itself, so release first, use proclaim, or close the old keeper`,
+  );
 }

@@ -4,7 +4,7 @@
  * Invariants:
  * - A failed attempt removes its queue entry, or leaves one that expires with a lease that is no longer
  *   renewed. With the caller's lease, the removal is retried until the store is reachable.
- * - No two holders of one store have the same entry, even if they share a lease.
+ * - No two holders of one store have the same entry, unless a new keeper has adopted it (local_turns.ts).
  * - The holder is notified of a loss before the store can grant the lock to another client, unless this
  *   process is paused. The fencing token covers that case.
  */
@@ -166,7 +166,7 @@ const CLEANUP: CallOptions = { timeoutMs: 2_000 };
 const localTurns = new WeakMap<StoreCore, LocalTurns>();
 
 function turnsOf(core: StoreCore): LocalTurns {
-  const turns = localTurns.get(core) ?? new LocalTurns();
+  const turns = localTurns.get(core) ?? new LocalTurns(core.ports.timers);
   localTurns.set(core, turns);
   return turns;
 }
@@ -199,7 +199,7 @@ async function contend(
       answers.signal,
     ]);
     // A lease of its own needs a turn too: the holder may pass `lock.lease` on to other takers.
-    const turn = await turnsOf(core).take(queueEntryKey(queue, lease.id), signal, deadline.signal);
+    const turn = await turnsOf(core).take(queueEntryKey(queue, lease.id), lease, signal, deadline.signal);
     answers.restart();
     const contention = new AcquireAttempt(queue, lease.id);
     const releaser = new EntryReleaser(core, contention, turn, lease, options.lease === undefined);
@@ -211,7 +211,7 @@ async function contend(
     try {
       if (turn.leftover !== undefined) await dequeue(store, turn.leftover);
       const { place, revision } = await contention.acquire(store, value, signal);
-      turn.setHeld(true);
+      turn.hold();
       return new HeldEntry(core, releaser, place, lease, revision);
     } catch (error) {
       answers.end();
@@ -255,6 +255,7 @@ class EntryReleaser {
   }
 
   async run(entry: QueueEntry, options: CallOptions): Promise<void> {
+    if (this.#turn.isAdopted()) return;
     this.#turn.setHeld(false);
     try {
       if (this.#ownsLease) await this.#revoke(options);
