@@ -111,7 +111,7 @@ function itemOf(change: KeyChange, { store, mode, clock }: PrefixRestoreOptions)
   const operation = undoOperation(change, clock.wallMs());
   const undo =
     operation.type === 'put'
-      ? { value: past!.value, ttlMs: operation.ttlMs, lease: operation.lease }
+      ? { value: past!.value, ttlMs: operation.ttlMs, lease: past!.lease }
       : { value: undefined };
   return { place, key, accepts, isUndone, ...undo };
 }

@@ -4,10 +4,9 @@ import { KvError } from '../foundation/errors.ts';
 import { type Moment, momentOf } from '../foundation/moment.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import { userKey } from '../kv/model/keyspace.ts';
-import { checkLeaseId } from '../wire/commands/lease_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { LeaseKeeper } from './locks/lease_keeper.ts';
-import { checkedLease, checkTtl, unexpectedResult } from './requests/operations.ts';
+import { checkedLease, checkTtl, leaseIdOf, unexpectedResult } from './requests/operations.ts';
 import type { StoreCore } from './store_core.ts';
 import type { CallByName } from './types/channel.ts';
 import type { GrantOptions, KeptLease, Lease, LeaseTimes, StoreLeases } from './types/lease_types.ts';
@@ -37,14 +36,14 @@ export class LeaseClient implements StoreLeases {
     return this.#keeper(await this.grant(options), sentAt);
   }
 
-  async revoke(id: bigint, options: CallOptions = NO_OPTIONS): Promise<void> {
-    checkLeaseId(id);
+  async revoke(lease: bigint | Lease, options: CallOptions = NO_OPTIONS): Promise<void> {
+    const id = leaseIdOf(lease);
     const result = await this.#run({ type: 'leaseRevoke', id: NO_WRITE_ID, lease: id }, options);
     if (result.type !== 'done') throw unexpectedResult(result);
   }
 
-  async keepAlive(id: bigint, options: CallOptions = NO_OPTIONS): Promise<KeptLease> {
-    checkLeaseId(id);
+  async keepAlive(lease: bigint | Lease, options: CallOptions = NO_OPTIONS): Promise<KeptLease> {
+    const id = leaseIdOf(lease);
     const sentAt = momentOf(this.#core.ports.clock);
     const { ttlMs } = await this.#call('leases.keepAlive', [id], options);
     if (ttlMs === 0) throw new KvError('LEASE_NOT_FOUND', `there is no lease ${id}`);
@@ -52,10 +51,10 @@ export class LeaseClient implements StoreLeases {
   }
 
   async timeToLive(
-    id: bigint,
+    lease: bigint | Lease,
     options: { readonly keys?: boolean | undefined } & CallOptions = NO_OPTIONS,
   ): Promise<LeaseTimes | undefined> {
-    checkLeaseId(id);
+    const id = leaseIdOf(lease);
     const found = await this.#call('leases.timeToLive', [id, options.keys ?? false], options);
     this.#core.observeRevision(found.revision);
     const { ttlMs, remainingMs, keys } = found;

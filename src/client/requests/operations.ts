@@ -11,6 +11,7 @@ import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import type { CommandResult, DeleteOp, IncrementOp, PutOp, TouchOp } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
+import type { Lease } from '../types/lease_types.ts';
 import type {
   AnyKey,
   BatchOperation,
@@ -226,13 +227,18 @@ export function incrementOperation(
 }
 
 /**
- * Validates a lease id. Returns 0n for undefined, meaning no lease or an id that the store chooses.
+ * Like `leaseIdOf`, but returns 0n for undefined, meaning no lease or an id that the store chooses.
  * @throws KvError INVALID_ARGUMENT
  */
-export function checkedLease(id: bigint | undefined): bigint {
-  if (id === undefined) return 0n;
+export function checkedLease(lease: bigint | Lease | undefined): bigint {
+  return lease === undefined ? 0n : leaseIdOf(lease);
+}
+
+/** Validates a lease or its id, and returns the id. @throws KvError INVALID_ARGUMENT */
+export function leaseIdOf(lease: bigint | Lease): bigint {
+  const id = typeof lease === 'object' ? lease?.id : lease;
   if (typeof id !== 'bigint')
-    throw new KvError('INVALID_ARGUMENT', `a lease id must be a bigint, not ${typeof id}`);
+    throw new KvError('INVALID_ARGUMENT', `a lease id must be a bigint or a lease, not ${typeof lease}`);
   checkLeaseId(id);
   return id;
 }

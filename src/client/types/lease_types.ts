@@ -6,6 +6,7 @@
  */
 import type { CallOptions } from './call_types.ts';
 
+/** A call that takes a lease's id takes the lease too. */
 export interface Lease {
   readonly id: bigint;
   /** The granted TTL. The store may raise the requested value to its minimum. */
@@ -34,7 +35,7 @@ export interface LeaseTimes extends Lease {
 export interface GrantOptions extends CallOptions {
   readonly ttlMs: number;
   /** The lease id to use. If omitted, the store chooses one. */
-  readonly id?: bigint | undefined;
+  readonly id?: bigint | Lease | undefined;
 }
 
 export interface StoreLeases {
@@ -44,15 +45,15 @@ export interface StoreLeases {
    * Revokes a lease and deletes its keys in a single revision.
    * @throws KvError LEASE_NOT_FOUND
    */
-  revoke(id: bigint, options?: CallOptions): Promise<void>;
+  revoke(lease: bigint | Lease, options?: CallOptions): Promise<void>;
   /**
    * Renews the lease to its full TTL now, and then periodically until the returned handle is closed.
    * @throws KvError LEASE_NOT_FOUND
    */
-  keepAlive(id: bigint, options?: CallOptions): Promise<KeptLease>;
+  keepAlive(lease: bigint | Lease, options?: CallOptions): Promise<KeptLease>;
   /** Returns a lease's granted and remaining TTL, or undefined if the lease does not exist. */
   timeToLive(
-    id: bigint,
+    lease: bigint | Lease,
     options?: { readonly keys?: boolean | undefined } & CallOptions,
   ): Promise<LeaseTimes | undefined>;
   /** Returns all lease ids in the order they were granted. */
@@ -67,7 +68,8 @@ export interface ContendOptions {
   readonly ttlMs?: number | undefined;
   /**
    * Uses this lease instead of granting a new one. Several locks may share it, and it outlives them. Takers
-   * of one name through one store wait for each other. Another store with this lease adopts its locks.
+   * of one name through one store wait for each other. A new keeper of the lease adopts its locks: at once in
+   * another store, and in this one when the holder's keeper is closed.
    */
   readonly lease?: KeptLease | undefined;
   /**

@@ -9,7 +9,7 @@ import type { KeyPart, Tuple } from '../../foundation/key_types.ts';
 import type { ReadLevel } from '../../wire/messages/messages.ts';
 import type { StoreAuth } from './auth_types.ts';
 import type { CallOptions } from './call_types.ts';
-import type { ContendOptions, Election, Lock, StoreLeases } from './lease_types.ts';
+import type { ContendOptions, Election, Lease, Lock, StoreLeases } from './lease_types.ts';
 import type { StoreMaintenance, StoreSnapshot } from './maintenance_types.ts';
 
 export type { CallOptions, KeyPart, Tuple };
@@ -51,7 +51,7 @@ export interface PutOptions extends DeleteOptions {
   /** Appends the write's revision to the key as 16 decimal digits, so that keys sort in write order. */
   readonly appendRevision?: boolean | undefined;
   /** The key is deleted when this lease ends. */
-  readonly lease?: bigint | undefined;
+  readonly lease?: bigint | Lease | undefined;
 }
 /** The bounds of a key range. All specified bounds apply together. No bounds means all keys. */
 export interface KeyBounds {
@@ -218,7 +218,7 @@ export type BatchOperation<V = Value> =
       readonly ttlMs?: number | undefined;
       readonly keepTtl?: boolean | undefined;
       readonly appendRevision?: boolean | undefined;
-      readonly lease?: bigint | undefined;
+      readonly lease?: bigint | Lease | undefined;
     }
   | { readonly type: 'delete'; readonly key: AnyKey };
 /**
@@ -234,7 +234,7 @@ interface TxnPut {
   /** As in `PutOptions`. */
   readonly appendRevision?: boolean | undefined;
   /** The key is deleted when this lease ends. Cannot be combined with `ignoreLease`. */
-  readonly lease?: bigint | undefined;
+  readonly lease?: bigint | Lease | undefined;
   /** Keep the lease that the key is attached to. */
   readonly ignoreLease?: boolean | undefined;
   /** Includes the replaced entry in the result. */
@@ -272,7 +272,7 @@ interface Targets<V> {
   readonly modRevision: number;
   readonly createRevision: number;
   /** 0n matches a key without a lease. */
-  readonly lease: bigint;
+  readonly lease: bigint | Lease;
   /** For a range, tests whether it contains any key. */
   readonly exists: boolean;
   /** Holds if the same keys exist as at this revision, and none was written since. */
