@@ -5,15 +5,14 @@
  * other flag the last value counts, so that a user can override an alias, a unit file or an npm script.
  *
  * Invariants:
- * - Lists of servers are never joined. They may name different clusters, and while the last is down nothing
- *   shows whether they do.
+ * - Lists of servers are never joined here, because they may name different clusters. The earlier values of
+ *   `--endpoints` are kept apart, and earlier_endpoints.ts asks their nodes.
  * - The warning about an overridden flag shows no value, because values may be passwords.
  */
 import { type Command, InvalidArgumentError, type Option } from 'commander';
 import { note } from './terminal/output.ts';
 
 const NAME_LISTS: readonly string[] = ['--action <names>', '--host <list>', '--json-columns <names>'];
-const SERVER_LISTS: readonly string[] = ['endpoints', 'nats'];
 const MEMBER_IDS = /(?<=^|,)\s*\d+(?==)/g;
 
 /** The parser of a flag that may be repeated. */
@@ -35,9 +34,7 @@ function isOneList(option: Option, joined: string): boolean {
 }
 
 function lastCounts(option: Option): string {
-  const remedy = SERVER_LISTS.includes(option.name())
-    ? ': separate the servers of one cluster with commas'
-    : '';
+  const remedy = option.name() === 'nats' ? ': separate the servers of one cluster with commas' : '';
   return `only the last ${option.long} is used${remedy}`;
 }
 
@@ -46,6 +43,15 @@ interface GivenFlag {
   option: Option;
   readonly values: Set<string>;
   warning?: string;
+}
+
+/** The warnings of `warnOfFlag` that wait for the command to succeed. */
+const delayed: string[] = [];
+
+/** Warns of a flag that turns out to be overridden only while the command runs. */
+export function warnOfFlag(warning: string, json: boolean): void {
+  if (json) delayed.push(warning);
+  else note(`kvorum: warning: ${warning}`);
 }
 
 /** Call it once `program` has all its commands. */
@@ -58,7 +64,9 @@ export function handleRepeatedFlags(program: Command): void {
     if (flag.option !== option) flag.warning = `${option.long} overrides ${flag.option.long}`;
     else if (flag.values.add(value).size > 1) {
       const list = [...flag.values].join();
-      if (isOneList(option, list))
+      if (name === 'endpoints')
+        command.setOptionValue('earlierEndpoints', [...flag.values].filter((one) => one !== value).join());
+      else if (isOneList(option, list))
         command.setOptionValueWithSource(name, option.parseArg?.(list, undefined) ?? list, 'cli');
       else flag.warning = lastCounts(option);
     }
@@ -81,8 +89,12 @@ export function handleRepeatedFlags(program: Command): void {
     command.commands.forEach(watch);
   };
   watch(program);
+  // An earlier line of the shell may have failed.
+  program.hook('preAction', () => void delayed.splice(0));
   // With --json, the error output of a failed command must be a single document.
   program.hook('postAction', (_program, command) => {
-    if (!process.exitCode) warn(command);
+    if (process.exitCode) return;
+    warn(command);
+    for (const warning of delayed.splice(0)) warnOfFlag(warning, false);
   });
 }

@@ -76,6 +76,8 @@ test('accumulates a list, and takes the last value of any other flag with a warn
       warnings = '',
     } = parsed(path, option, [option.long!, first!, `${option.long}=${second}`]);
     if (error !== undefined) refused.push(option.long);
+    // Its warning depends on what the nodes answer.
+    else if (option.long === '--endpoints') assert.equal([value, warnings], [second, '']);
     else if (value === second) {
       assert.match(warnings, `only the last ${option.long} `, path);
       assert.not.match(warnings, /7[12]/, 'a value may be a secret');
@@ -133,7 +135,7 @@ test('takes the last value of a global flag on either side of the command, and w
         const flags = ['71', '72', '71'].map((value) => `${option.long}=${value}`);
         const { value, warnings = '' } = parsed(path, option, flags.slice(split), flags.slice(0, split));
         assert.is(value, '71', `${path} ${option.long}`);
-        assert.match(warnings, /^kvorum: warning: .*\n$/);
+        if (option.long !== '--endpoints') assert.match(warnings, /^kvorum: warning: .*\n$/);
       }
 });
 
