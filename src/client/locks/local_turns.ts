@@ -158,7 +158,7 @@ export class LocalTurns {
       hold: () => {
         line.holder = { stopped, handOver };
         // A keeper also stops when it loses the lease, or just before a release. Those come first.
-        ignoreKeeper = stopped && onAbort(stopped, () => queueMicrotask(() => this.#review(line)));
+        ignoreKeeper = stopped && onAbort(stopped, () => this.#timers.afterIo(() => this.#review(line)));
         this.#review(line);
         setHeld(true);
       },
