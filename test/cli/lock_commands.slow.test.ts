@@ -152,7 +152,8 @@ test('on a signal, kvorum lock forwards it and releases the lock, or leaves the 
   assert.match(late.stderr, /TIMEOUT/);
   const waiter = start(['lock', 'job', '--', 'true']);
   await waitForKeyCount('job/', 2);
-  assert.is((await waiter.stop('SIGTERM')).status, 143);
+  await waiter.stop('SIGTERM');
+  assert.is(waiter.child.signalCode, 'SIGTERM');
   await waitForKeyCount('job/', 1);
   const ended = await holder.stop('SIGTERM');
   assert.is(ended.status, 3, ended.stderr);

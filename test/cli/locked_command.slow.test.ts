@@ -67,9 +67,9 @@ class Job {
     return until(hasStarted, 'all steps run', WAIT_MS);
   }
 
-  async start(): Promise<{ command: Command; status: Promise<number> }> {
+  async start(): Promise<{ command: Command; status: Promise<number | string> }> {
     const command = new Command(this.args);
-    const status = once(command.child, 'exit').then(([code]) => code);
+    const status = once(command.child, 'exit').then(([code, died]) => code ?? died);
     await this.started();
     return { command, status };
   }
@@ -96,16 +96,19 @@ class Job {
   }
 }
 
-const HIDDEN = process.platform === 'linux' ? '(setsid ./step &); (env -i ./step &);' : '';
+const HIDDEN = process.platform === 'linux' ? '(timeout 100 ./step &); (env -i ./step &);' : '';
 const FAMILY = `${HIDDEN} (./step &); ./step & sh -c 'env -i ./step; :' | ./step; touch next`;
+/** Only the loss of the lock ends a daemon. */
+const familyFor = (event: string): string =>
+  event === 'loss' && process.platform === 'linux' ? `(setsid ./step &); ${FAMILY}` : FAMILY;
 
 for (const [event, expected] of [
   ['loss', 1],
-  ['SIGTERM', 143],
-  ['SIGHUP', 129],
+  ['SIGTERM', 'SIGTERM'],
+  ['SIGHUP', 'SIGHUP'],
 ] as const)
   test(`ends grandchildren, pipelines and orphans on ${event}, and no other command`, async () => {
-    const [job, bystander] = [new Job(FAMILY), new Job('(./step &)')];
+    const [job, bystander] = [new Job(familyFor(event)), new Job('(./step &)')];
     const [{ command, status }] = await Promise.all([job.start(), bystander.start()]);
     if (event === 'loss') await job.loseLock();
     else command.child.kill(event);
@@ -128,7 +131,7 @@ test('kills work that ignores SIGTERM, but lets a command that has the lock shut
   assert.equal(lost.running(), []);
   assert.is(await store.count(`${slow.name}/`), 1);
   writeFileSync(`${slow.directory}/done`, '');
-  assert.equal(await Promise.all(runs.map(({ status }) => status)), [5, 143, 1]);
+  assert.equal(await Promise.all(runs.map(({ status }) => status)), [5, 'SIGTERM', 1]);
 });
 
 test('leaves a daemon when the script exits, and ends it when the script is killed', async () => {
@@ -189,7 +192,7 @@ test('lets the command prompt and handle Ctrl-C at a terminal', async () => {
 for (const event of ['Ctrl-C', 'loss'])
   test(`ends all work on ${event} at a terminal, and nothing else of its process group`, async () => {
     if (skipUnlessLinux('script')) return;
-    const [job, bystander] = [new Job(FAMILY), new Job('(./step &)')];
+    const [job, bystander] = [new Job(familyFor(event)), new Job('(./step &)')];
     const terminal = job.atTerminal(`sh ${bystander.directory}/script`);
     await Promise.all([job.started(), bystander.started()]);
     if (event === 'loss') await job.loseLock();

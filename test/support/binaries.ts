@@ -23,6 +23,7 @@ import { skip } from './skip.ts';
 const PACKAGES = {
   'chromium-headless-shell': 'chromium-headless-shell',
   curl: 'curl',
+  flock: 'util-linux',
   jq: 'jq',
   mmdebstrap: 'mmdebstrap',
   ip: 'iproute2',

@@ -4,7 +4,7 @@ import type { Command } from 'commander';
 import { deletePrefix } from '../../layers/delete_prefix.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { note, print, printJson, table } from '../terminal/output.ts';
-import { runInterruptible } from './lock_command.ts';
+import { onSignals, signalExitStatus } from '../terminal/signals.ts';
 
 const PREFIX = 'kvorum-bench/';
 
@@ -105,4 +105,24 @@ async function measure(
     p95Us: percentileUs(0.95),
     p99Us: percentileUs(0.99),
   };
+}
+
+/**
+ * Calls `run` and aborts it on a termination signal. In that case, sets the exit status for the signal and
+ * returns undefined.
+ */
+async function runInterruptible<T>(run: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
+  const stop = new AbortController();
+  const removeHandlers = onSignals((signal) => {
+    process.exitCode = signalExitStatus(signal);
+    stop.abort();
+  });
+  try {
+    return await run(stop.signal);
+  } catch (error) {
+    if (stop.signal.aborted) return undefined;
+    throw error;
+  } finally {
+    removeHandlers();
+  }
 }

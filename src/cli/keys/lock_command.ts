@@ -5,19 +5,22 @@
  * - As long as this process is running, the child command runs only while the lock is held.
  * - The lock is released when the command exits for any reason.
  * - The exit status is that of the command, 128 + N if signal N killed it, or 1 if the lock was lost.
+ *   lock_signals.ts says when this process dies of a signal instead.
  */
 
 import type { Command } from 'commander';
 import { isLockHeldError } from '../../client/recipes/waiting.ts';
-import type { ContendOptions, Lock } from '../../client/types/lease_types.ts';
+import type { ContendOptions, Held, Lock } from '../../client/types/lease_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { displayBytes, displayKey, EXIT_FAILED, fail, note, print, printJson } from '../terminal/output.ts';
-import { onSignals, signalExitStatus } from '../terminal/signals.ts';
+import { shell } from '../terminal/shell_line.ts';
+import { exitCleanlyAfterHangup, onSignals } from '../terminal/signals.ts';
 import { waitForSignal } from './lease_commands.ts';
+import { LockSignals } from './lock_signals.ts';
 import { runWithLock } from './locked_run.ts';
 
 /** EX_TEMPFAIL of sysexits.h, which few commands use themselves. */
@@ -58,14 +61,14 @@ Examples:
     .action((name: string, command: string[], flags: AcquireFlags) =>
       withStore(globals(), async (store) => {
         if (command[0] === '') throw new KvError('INVALID_ARGUMENT', 'the command is empty');
-        const lock = await acquire(flags, globals().json === true, (options) => store.lock(name, options));
-        if (lock === undefined) return;
-        try {
-          if (command.length === 0) await holdLock(lock, globals().json === true);
-          else process.exitCode = await runWithLock(lock, command);
-        } finally {
-          await releaseOrWarn(() => lock.release());
-        }
+        const json = globals().json === true;
+        await whileHolding(
+          flags,
+          json,
+          (options) => store.lock(name, options),
+          (lock, signals) =>
+            command.length === 0 ? holdLock(lock, json, signals) : runWithLock(lock, command, signals),
+        );
       }),
     );
 
@@ -103,18 +106,38 @@ Examples:
     });
 }
 
-/** Sets the exit status and returns undefined if the lock stays held, or a signal ends the wait. */
+/** Takes a lock or leadership, calls `use` unless a signal has come, and releases it. */
+async function whileHolding<T extends Held>(
+  flags: AcquireFlags,
+  json: boolean,
+  take: (options: ContendOptions) => Promise<T>,
+  use: (held: T, signals: LockSignals) => Promise<void>,
+): Promise<void> {
+  if (shell.line === undefined) exitCleanlyAfterHangup();
+  const signals = new LockSignals();
+  let held: T | undefined;
+  try {
+    held = await acquire(flags, json, signals.interrupted, take);
+    if (held !== undefined && !signals.interrupted.aborted) await use(held, signals);
+  } finally {
+    await releaseOrWarn(async () => held?.[Symbol.asyncDispose]()).finally(() => signals.close());
+  }
+}
+
+/** Returns undefined if `signal` ends the wait. If the lock stays held, it also sets the exit status. */
 async function acquire<T>(
   { ttl, wait, heldStatus }: AcquireFlags,
   json: boolean,
+  signal: AbortSignal,
   take: (options: ContendOptions) => Promise<T>,
 ): Promise<T | undefined> {
   const ttlMs = ttl === undefined ? undefined : parseDurationMs('--ttl', ttl);
   const timeoutMs = wait === undefined ? undefined : parseDurationMs('--wait', wait, 0);
   const status = parseHeldStatus(heldStatus, timeoutMs);
   try {
-    return await runInterruptible((signal) => take({ ttlMs, timeoutMs, signal }));
+    return await take({ ttlMs, timeoutMs, signal });
   } catch (error) {
+    if (signal.aborted) return undefined;
     if (!isLockHeldError(error)) throw error;
     if (status !== 0) fail(error, json);
     process.exitCode = status;
@@ -145,31 +168,12 @@ async function releaseOrWarn(release: () => Promise<void>): Promise<void> {
 }
 
 /**
- * Calls `run` and aborts it on a termination signal. In that case, sets the exit status for the signal and
- * returns undefined.
- */
-export async function runInterruptible<T>(run: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
-  const stop = new AbortController();
-  const removeHandlers = onSignals((signal) => {
-    process.exitCode = signalExitStatus(signal);
-    stop.abort();
-  });
-  try {
-    return await run(stop.signal);
-  } catch (error) {
-    if (stop.signal.aborted) return undefined;
-    throw error;
-  } finally {
-    removeHandlers();
-  }
-}
-
-/**
  * Holds the lock until a termination signal arrives.
  * @throws KvError if the lock is lost.
  */
-async function holdLock(lock: Lock, json: boolean): Promise<void> {
+async function holdLock(lock: Lock, json: boolean, signals: LockSignals): Promise<void> {
   const key = displayBytes(lock.key);
+  signals.close();
   await waitForSignal(lock.signal, () => {
     if (json) printJson({ key, fence: lock.fence, lease: leaseText(lock.lease) });
     else print(displayKey(lock.key));
@@ -183,17 +187,15 @@ async function campaignAndHold(
   flags: AcquireFlags,
   json: boolean,
 ): Promise<void> {
-  const leadership = await acquire(flags, json, (options) => store.election(name).campaign(value, options));
-  if (leadership === undefined) return;
-  try {
+  const campaign = (options: ContendOptions) => store.election(name).campaign(value, options);
+  await whileHolding(flags, json, campaign, async (leadership, signals) => {
     const key = displayBytes(leadership.key);
+    signals.close();
     await waitForSignal(leadership.signal, () => {
       if (json) printJson({ key, value, fence: leadership.fence, lease: leaseText(leadership.lease) });
       else print(`${displayKey(leadership.key)}\n${value}`);
     });
-  } finally {
-    await releaseOrWarn(() => leadership.resign());
-  }
+  });
 }
 
 async function listen(store: Store, name: string, json: boolean): Promise<void> {

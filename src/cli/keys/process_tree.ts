@@ -16,11 +16,16 @@ import { messageOf } from '../../foundation/errors.ts';
 import { note } from '../terminal/output.ts';
 import { ifAccessible, listProcesses, MARK_FD, MARK_VARIABLE, type ProcessRow } from './process_table.ts';
 
-export type Member = Omit<ProcessRow, 'hasMark'>;
+export interface Member extends Pick<ProcessRow, 'pid' | 'parent' | 'identity' | 'isStopped'> {
+  /** Whether a signal to this process's group reaches it. */
+  readonly isInGroup: boolean;
+  /** Whether it has left the command's session. */
+  readonly isDaemon: boolean;
+}
 
 export class ProcessTree {
   readonly child: ChildProcess;
-  readonly #mark = randomUUID();
+  readonly #mark: string;
   readonly #list: () => ProcessRow[];
   #known = new Set<string>();
   #hasWarned = false;
@@ -30,7 +35,9 @@ export class ProcessTree {
     stdin: 'ignore' | 'inherit',
     env: NodeJS.ProcessEnv,
     list = listProcesses,
+    mark: string = randomUUID(),
   ) {
+    this.#mark = mark;
     this.#list = list;
     const file = openMarkFile(this.#mark);
     const more = file === undefined ? [] : [...Array<'ignore'>(MARK_FD - 3).fill('ignore'), file];
@@ -44,20 +51,37 @@ export class ProcessTree {
     }
   }
 
+  /** The command's pid, until it has exited. */
+  get root(): number | undefined {
+    const { exitCode, signalCode, pid } = this.child;
+    return exitCode === null && signalCode === null ? pid : undefined;
+  }
+
   /** Returns the running processes, parents first: a shell must not live to start its next step. */
   members(): Member[] {
-    const { child } = this;
-    const root = child.exitCode === null && child.signalCode === null ? child.pid : undefined;
+    const { root } = this;
     const rows = this.#rows();
+    const own = rows.find(({ pid }) => pid === process.pid);
+    const sessions = [own?.session, String(this.child.pid)];
+    const memberOf = (row: ProcessRow): Member => ({
+      ...row,
+      isInGroup: row.group === own?.group,
+      isDaemon: !sessions.includes(row.session),
+    });
     const found = new Map<number, Member>();
-    // The table may hide the command, if it runs as another user.
-    if (root !== undefined) found.set(root, { pid: root, parent: process.pid, identity: 'command' });
+    if (root !== undefined) {
+      // The table may hide the command, if it runs as another user. It then counts as obeying the terminal.
+      const row = rows.find(({ pid }) => pid === root);
+      const state = row === undefined ? { isInGroup: true, isStopped: true } : memberOf(row);
+      found.set(root, { ...state, pid: root, parent: process.pid, identity: 'command', isDaemon: false });
+    }
     const children = new Map<number, Member[]>();
     for (const row of rows) {
       if (!children.has(row.parent)) children.set(row.parent, []);
-      children.get(row.parent)!.push(row);
+      const member = memberOf(row);
+      children.get(row.parent)!.push(member);
       if (row.pid !== root && (this.#known.has(row.identity) || row.hasMark(this.#mark)))
-        found.set(row.pid, row);
+        found.set(row.pid, member);
     }
     for (const pid of found.keys()) for (const row of children.get(pid) ?? []) found.set(row.pid, row);
     const members = [...found.values()].filter(({ parent }) => !found.has(parent));
