@@ -37,8 +37,10 @@ export class LeaseClient implements StoreLeases {
   }
 
   async revoke(lease: bigint | Lease, options: CallOptions = NO_OPTIONS): Promise<void> {
-    const id = leaseIdOf(lease);
-    const result = await this.#run({ type: 'leaseRevoke', id: NO_WRITE_ID, lease: id }, options);
+    const result = await this.#run(
+      { type: 'leaseRevoke', id: NO_WRITE_ID, lease: leaseIdOf(lease) },
+      options,
+    );
     if (result.type !== 'done') throw unexpectedResult(result);
   }
 
@@ -88,8 +90,7 @@ export class LeaseClient implements StoreLeases {
     return new LeaseKeeper({
       renew: (options) => call('leases.keepAlive', [id], options),
       ports,
-      // Derive a signal, because many leases listening to the store's would trigger Node's leak warning.
-      closed: AbortSignal.any([closeController.signal]),
+      closed: closeController.signal,
       id,
       ttlMs,
       sentAt,

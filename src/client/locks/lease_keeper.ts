@@ -44,10 +44,10 @@ export class LeaseKeeper implements KeptLease {
   readonly ttlMs: number;
   readonly #options: LeaseKeeperOptions;
   readonly #controller = new AbortController();
-  readonly #storeClosed = (): void => this.#markLost(new KvError('CLOSED', 'the store was closed'));
   /** A derived signal, because many listeners on the store's signal would trigger Node's leak warning. */
   readonly #closed: AbortSignal;
   readonly #stop = new AbortController();
+  #stopped = false;
   #renewedAt: Moment;
   /** Whether a renewal is in flight or waits for its retry. */
   #isRenewing = false;
@@ -61,13 +61,14 @@ export class LeaseKeeper implements KeptLease {
     this.ttlMs = options.ttlMs;
     this.#renewedAt = options.sentAt;
     this.#closed = AbortSignal.any([options.closed]);
-    this.#closed.addEventListener('abort', this.#storeClosed, { once: true });
-    if (this.#closed.aborted) this.#storeClosed();
+    const onClosed = (): void => this.#markLost(new KvError('CLOSED', 'the store was closed'));
+    this.#closed.addEventListener('abort', onClosed, { signal: this.stopped });
+    if (this.#closed.aborted) onClosed();
     else this.#check();
   }
 
   get signal(): AbortSignal {
-    if (!this.stopped.aborted && this.#leftMs() <= 0) this.#markLost(this.#expiredError());
+    if (!this.#stopped && this.#leftMs() <= 0) this.#markLost(this.#expiredError());
     return this.#controller.signal;
   }
 
@@ -77,10 +78,10 @@ export class LeaseKeeper implements KeptLease {
   }
 
   close(): void {
+    this.#stopped = true;
     this.#stop.abort();
     this.#retryTimer?.cancel();
     this.#checkTimer?.cancel();
-    this.#closed.removeEventListener('abort', this.#storeClosed);
   }
 
   [Symbol.dispose](): void {
@@ -116,13 +117,13 @@ export class LeaseKeeper implements KeptLease {
     const timeoutMs = Math.max(1, Math.min(this.ttlMs / RENEWALS_PER_TTL, this.#leftMs()));
     renew({ timeoutMs }).then(
       ({ ttlMs }) => {
-        if (this.stopped.aborted) return;
+        if (this.#stopped) return;
         if (ttlMs === 0)
           this.#markLost(new KvError('LEASE_EXPIRED', `lease ${this.id} has expired or was revoked`));
         else this.#onRenewed(sentAt);
       },
       (error: unknown) => {
-        if (this.stopped.aborted) return;
+        if (this.#stopped) return;
         // Keep the error to report as the cause if the lease expires.
         this.#lastError = error;
         const pauseMs = Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, this.ttlMs / RETRIES_PER_TTL));
@@ -137,7 +138,7 @@ export class LeaseKeeper implements KeptLease {
   }
 
   #markLost(error: KvError): void {
-    if (this.stopped.aborted) return;
+    if (this.#stopped) return;
     this.close();
     this.#controller.abort(error);
   }

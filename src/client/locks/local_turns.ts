@@ -107,7 +107,7 @@ export class LocalTurns {
       const ignoreDeadline = onAbort(deadline, onDeadline);
       line.waiters.set(waiter, true);
       this.#review(line);
-      if (deadline.aborted && line.waiters.has(waiter)) onDeadline();
+      if (deadline.aborted) onDeadline();
     });
     if (turn !== undefined) return turn;
     checkSignal(signal);
@@ -117,18 +117,16 @@ export class LocalTurns {
   /** Lets a new keeper adopt the lock, or times the wait for its holder. Call it after each change. */
   #review(line: Line): void {
     const { holder, waiters } = line;
-    if (holder === undefined || waiters.size === 0) {
+    if (!holder || waiters.size === 0) {
       line.warning?.cancel();
       line.warning = undefined;
       return;
     }
     line.warning ??= this.#timers.after(WARN_AFTER_MS, () => warnOfWait(line.name));
-    if (!holder.stopped?.aborted) return;
-    for (const waiter of waiters.keys()) {
-      if (waiter.stopped?.aborted !== false) continue;
-      holder.handOver();
-      return waiter.start();
-    }
+    const heir = holder.stopped?.aborted && waiters.keys().find((one) => one.stopped?.aborted === false);
+    if (!heir) return;
+    holder.handOver();
+    heir.start();
   }
 
   #start(line: Line, stopped: Stopped, hasWaited: boolean): Turn {
@@ -147,16 +145,18 @@ export class LocalTurns {
         this.#review(line);
       }
     };
-    const handOver = (): void => {
-      setHeld(false);
-      hasEnded = hasHandedOver = true;
-    };
     return {
       hasWaited,
       leftover: this.#leftovers.get(name),
       setHeld,
       hold: () => {
-        line.holder = { stopped, handOver };
+        line.holder = {
+          stopped,
+          handOver() {
+            setHeld(false);
+            hasEnded = hasHandedOver = true;
+          },
+        };
         // A keeper also stops when it loses the lease, or just before a release. Those come first.
         ignoreKeeper = stopped && onAbort(stopped, () => this.#timers.afterIo(() => this.#review(line)));
         this.#review(line);
@@ -184,6 +184,6 @@ function warnOfWait(entryName: string): void {
   );
   warnings.warnOnce(
     name,
-    `a lock or campaign waits for ${name}, which this store holds with the same lease: a holder that asks again waits for itself, so release first, use proclaim, or close the old keeper`,
+    `waiting for ${name}, held by this store with the same lease: release it, proclaim, or close the old keeper`,
   );
 }
