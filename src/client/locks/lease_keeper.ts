@@ -44,9 +44,9 @@ export class LeaseKeeper implements KeptLease {
   readonly ttlMs: number;
   readonly #options: LeaseKeeperOptions;
   readonly #controller = new AbortController();
-  readonly #storeClosed = (): void => this.#markLost(new KvError('CLOSED', 'the store was closed'));
   /** A derived signal, because many listeners on the store's signal would trigger Node's leak warning. */
   readonly #closed: AbortSignal;
+  readonly #stop = new AbortController();
   #stopped = false;
   #renewedAt: Moment;
   /** Whether a renewal is in flight or waits for its retry. */
@@ -61,8 +61,9 @@ export class LeaseKeeper implements KeptLease {
     this.ttlMs = options.ttlMs;
     this.#renewedAt = options.sentAt;
     this.#closed = AbortSignal.any([options.closed]);
-    this.#closed.addEventListener('abort', this.#storeClosed, { once: true });
-    if (this.#closed.aborted) this.#storeClosed();
+    const onClosed = (): void => this.#markLost(new KvError('CLOSED', 'the store was closed'));
+    this.#closed.addEventListener('abort', onClosed, { signal: this.stopped });
+    if (this.#closed.aborted) onClosed();
     else this.#check();
   }
 
@@ -71,11 +72,16 @@ export class LeaseKeeper implements KeptLease {
     return this.#controller.signal;
   }
 
+  /** Aborts when the keeper stops renewing, for any reason. */
+  get stopped(): AbortSignal {
+    return this.#stop.signal;
+  }
+
   close(): void {
     this.#stopped = true;
+    this.#stop.abort();
     this.#retryTimer?.cancel();
     this.#checkTimer?.cancel();
-    this.#closed.removeEventListener('abort', this.#storeClosed);
   }
 
   [Symbol.dispose](): void {
