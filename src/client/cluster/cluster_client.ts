@@ -96,42 +96,44 @@ export class ClusterClient implements CallOwner {
   readonly stalledWatches: StalledWatches = new StalledWatches();
   /** Called with every sweep, after the connections have been checked. */
   onSweep: ((nowMs: number) => void) | undefined;
-  private readonly credentials: ClientCredentials | undefined;
-  private readonly sweeper: TimerHandle;
+  readonly #credentials: ClientCredentials | undefined;
+  readonly #sweeper: TimerHandle;
   /** Calls waiting for a connection, for capacity or for their backoff. */
-  private waiting: PendingCall[] = [];
-  private waitingBytes = 0;
-  private inFlightBytes = 0;
-  private lastSequence = 0;
-  private readonly writes = new WriteLine();
-  private readonly streamWaiters = new Set<() => void>();
-  private refreshing = false;
-  private refreshWanted = true;
-  private lastRefreshMs = Number.NEGATIVE_INFINITY;
+  #waiting: PendingCall[] = [];
+  #waitingBytes = 0;
+  #inFlightBytes = 0;
+  #lastSequence = 0;
+  readonly #writes = new WriteLine();
+  readonly #streamWaiters = new Set<() => void>();
+  #refreshing = false;
+  #refreshWanted = true;
+  #lastRefreshMs = Number.NEGATIVE_INFINITY;
   /** When the first membership refresh since the last response was attempted. */
-  private unansweredSinceMs: number | undefined;
-  private draining = false;
+  #unansweredSinceMs: number | undefined;
+  #draining = false;
   /** True while a queued call cannot be sent. New calls queue behind it. */
-  private blocked = false;
-  private closed = false;
+  #blocked = false;
+  #closed = false;
   /** The number of unsettled calls and open streams. */
-  private pending = 0;
-  private readonly keepsAlive: boolean;
-  private readonly onClose: (() => void) | undefined;
-  private keepAlive: TimerHandle | undefined;
+  #pending = 0;
+  readonly #keepsAlive: boolean;
+  readonly #onClose: (() => void) | undefined;
+  #keepAlive: TimerHandle | undefined;
 
   /** @throws KvError INVALID_ARGUMENT for malformed endpoints */
   constructor(options: ClusterClientOptions) {
     this.ports = options.ports;
     const background = options.background ?? options.ports;
-    this.keepsAlive = background !== options.ports;
-    this.onClose = options.onClose;
+    this.#keepsAlive = background !== options.ports;
+    this.#onClose = options.onClose;
     this.timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
     this.watchWindowBytes = options.watchWindowBytes ?? WATCH_WINDOW_BYTES;
     const connectTimeoutMs = this.timeoutMs;
-    this.credentials = ClientCredentials.of(options, connectTimeoutMs, this.ports.clock, () => this.drain());
+    this.#credentials = ClientCredentials.of(options, connectTimeoutMs, this.ports.clock, () =>
+      this.#drain(),
+    );
     this.endpoints = new Endpoints({
-      credentials: this.credentials,
+      credentials: this.#credentials,
       addresses: options.endpoints,
       addressOf: options.addressOf,
       ports: background,
@@ -139,16 +141,16 @@ export class ClusterClient implements CallOwner {
       connectTimeoutMs,
       name: options.name ?? 'kvorum-js',
       history: options.history,
-      changed: () => this.drain(),
-      onStaleMembers: () => this.refreshSoon(),
+      changed: () => this.#drain(),
+      onStaleMembers: () => this.#refreshSoon(),
     });
-    this.sweeper = background.timers.every(SWEEP_MS, () => this.sweep());
+    this.#sweeper = background.timers.every(SWEEP_MS, () => this.#sweep());
   }
 
   /** Sends a request and returns the decoded response. */
   call<T>(request: CallRequest<T>, options: ChannelOptions, route?: Route): Promise<T> {
     return new Promise((resolve, reject) => {
-      if (this.closed) {
+      if (this.#closed) {
         reject(new KvError('CLOSED', 'the client was closed'));
         return;
       }
@@ -159,16 +161,16 @@ export class ClusterClient implements CallOwner {
       const nowMs = this.ports.clock.monotonicMs();
       const deadlineMs = nowMs + (options.timeoutMs ?? this.timeoutMs);
       const call = new Call(request, this, resolve, reject, deadlineMs, options.trace);
-      call.sequence = ++this.lastSequence;
+      call.sequence = ++this.#lastSequence;
       call.route = route;
       if (route !== undefined) route.call = call;
       this.begin();
       if (options.signal !== undefined) call.watchSignal(options.signal);
-      if (!this.isHeld(call)) {
-        if (!this.blocked && this.trySend(call, nowMs)) return;
-        this.blocked = true;
+      if (!this.#isHeld(call)) {
+        if (!this.#blocked && this.#trySend(call, nowMs)) return;
+        this.#blocked = true;
       }
-      this.enqueue(call);
+      this.#enqueue(call);
     });
   }
 
@@ -191,13 +193,13 @@ export class ClusterClient implements CallOwner {
     preferLeader = false,
   ): Promise<TcpConnection> {
     for (;;) {
-      if (this.closed) throw new KvError('CLOSED', 'the client was closed');
+      if (this.#closed) throw new KvError('CLOSED', 'the client was closed');
       if (signal?.aborted) throw cancelled(false);
-      const connection = this.pick(preferLeader, retry);
+      const connection = this.#pick(preferLeader, retry);
       if (connection !== undefined) return connection;
       if (this.ports.clock.monotonicMs() >= deadlineMs || this.endpoints.failedPermanently)
-        throw this.unreachableError();
-      await new Promise<void>((resolve) => this.streamWaiters.add(resolve));
+        throw this.#unreachableError();
+      await new Promise<void>((resolve) => this.#streamWaiters.add(resolve));
     }
   }
 
@@ -209,13 +211,13 @@ export class ClusterClient implements CallOwner {
     this.begin();
     try {
       for (;;) {
-        if (this.closed) throw new KvError('CLOSED', 'the client was closed');
+        if (this.#closed) throw new KvError('CLOSED', 'the client was closed');
         const connection = this.endpoints.usable[0];
         if (connection !== undefined) return connection.welcome;
         const timedOut = this.ports.clock.monotonicMs() >= deadlineMs;
         const permanent = this.endpoints.failedPermanently;
-        if (timedOut || permanent) throw this.unreachableError();
-        await new Promise<void>((resolve) => this.streamWaiters.add(resolve));
+        if (timedOut || permanent) throw this.#unreachableError();
+        await new Promise<void>((resolve) => this.#streamWaiters.add(resolve));
       }
     } finally {
       this.end();
@@ -223,27 +225,27 @@ export class ClusterClient implements CallOwner {
   }
 
   get isClosed(): boolean {
-    return this.closed;
+    return this.#closed;
   }
 
   close(): void {
-    if (this.closed) return;
-    this.closed = true;
-    this.sweeper.cancel();
-    const { waiting } = this;
-    this.waiting = [];
-    this.waitingBytes = 0;
+    if (this.#closed) return;
+    this.#closed = true;
+    this.#sweeper.cancel();
+    const waiting = this.#waiting;
+    this.#waiting = [];
+    this.#waitingBytes = 0;
     for (const call of waiting) call.fail(new KvError('CLOSED', 'the client was closed'));
     this.endpoints.close();
-    this.wakeStreams();
+    this.#wakeStreams();
     // An abandoned stream never calls `end`, so cancel the timer here.
-    this.keepAlive?.cancel();
-    this.onClose?.();
+    this.#keepAlive?.cancel();
+    this.#onClose?.();
   }
 
   /** Retries or fails a call after a failed attempt. */
   attemptFailed(call: PendingCall, error: KvError, connection: TcpConnection): void {
-    this.endAttempt(call);
+    this.#endAttempt(call);
     if (error.maybeApplied) call.outcomeUnknown = true;
     const leaderless = error.code === 'NOT_LEADER' || error.code === 'NO_LEADER';
     if (leaderless) {
@@ -252,14 +254,14 @@ export class ClusterClient implements CallOwner {
       const isNews = !mayBeCutOff || connection === this.endpoints.leader;
       if (error.code === 'NO_LEADER' && isNews) this.endpoints.forgetLeader();
       this.endpoints.applyLeaderHint(error.details);
-      this.refreshSoon();
+      this.#refreshSoon();
     }
     const nowMs = this.ports.clock.monotonicMs();
     if (error.code === 'TIMEOUT' || error.code === 'UNAVAILABLE') this.endpoints.survey(nowMs);
     const kind = call.request.retryWhenBehind ? 'revision' : 'call';
     const byDefault = this.shouldRetry(error, connection, call, kind);
     const shouldRetry = call.route?.retries(call, error, byDefault) ?? byDefault;
-    if (this.closed || !shouldRetry || (call.outcomeUnknown && !call.request.repeatable)) {
+    if (this.#closed || !shouldRetry || (call.outcomeUnknown && !call.request.repeatable)) {
       call.fail(error);
       return;
     }
@@ -274,14 +276,14 @@ export class ClusterClient implements CallOwner {
       return;
     }
     call.lastError = error;
-    if (isWrite(call)) this.writes.retries(error.code === 'TIMEOUT');
+    if (isWrite(call)) this.#writes.retries(error.code === 'TIMEOUT');
     // Skip the backoff after a leader redirect, or if the first attempt lost its connection.
     const redirected = leaderless && this.endpoints.leaderKnown && call.attempts <= MAX_REDIRECTS;
     const immediate = redirected || (connection.ended && call.attempts === 1);
     const pauseMs = immediate ? 0 : retryPauseMs(error, call.attempts, () => this.ports.random.next());
     call.notBeforeMs = nowMs + pauseMs + (error.code === 'TIMEOUT' ? SURVEY_WAIT_MS : 0);
     if (redirected) call.avoid = undefined;
-    this.enqueue(call);
+    this.#enqueue(call);
   }
 
   /**
@@ -294,7 +296,7 @@ export class ClusterClient implements CallOwner {
     retry.reauthentication = undefined;
     if (isRetryableElsewhere(error, kind)) return true;
     if (retry.unauthenticatedAttempts >= MAX_REAUTH_ATTEMPTS) return false;
-    retry.reauthentication = this.credentials?.reauthenticate(error, connection);
+    retry.reauthentication = this.#credentials?.reauthenticate(error, connection);
     if (retry.reauthentication === undefined) return false;
     retry.unauthenticatedAttempts++;
     return true;
@@ -310,118 +312,118 @@ export class ClusterClient implements CallOwner {
 
   /** Registers a pending call or stream, which keeps the process alive until `end`. */
   begin(): void {
-    if (this.pending++ === 0 && this.keepsAlive && !this.closed)
-      this.keepAlive = this.ports.timers.every(MAX_TIMER_MS, () => undefined);
+    if (this.#pending++ === 0 && this.#keepsAlive && !this.#closed)
+      this.#keepAlive = this.ports.timers.every(MAX_TIMER_MS, () => undefined);
   }
 
   end(): void {
-    if (--this.pending === 0) this.keepAlive?.cancel();
+    if (--this.#pending === 0) this.#keepAlive?.cancel();
   }
 
   answered(call: PendingCall): void {
-    this.endAttempt(call);
-    if (isWrite(call)) this.writes.answered();
+    this.#endAttempt(call);
+    if (isWrite(call)) this.#writes.answered();
   }
 
   /** Called when the caller cancels a call that is in flight. */
   abandoned(call: PendingCall, connection: TcpConnection, requestId: number): void {
-    this.endAttempt(call);
+    this.#endAttempt(call);
     connection.forget(requestId);
   }
 
-  private endAttempt(call: PendingCall): void {
-    this.inFlightBytes -= call.request.sizeBytes;
-    if (isWrite(call)) this.writes.ended();
+  #endAttempt(call: PendingCall): void {
+    this.#inFlightBytes -= call.request.sizeBytes;
+    if (isWrite(call)) this.#writes.ended();
   }
 
   /** Whether the call could overtake an earlier write if it were sent now. */
-  private isHeld(call: PendingCall): boolean {
-    return isWrite(call) && this.writes.isHeld(this.endpoints.leader);
+  #isHeld(call: PendingCall): boolean {
+    return isWrite(call) && this.#writes.isHeld(this.endpoints.leader);
   }
 
-  private enqueue(call: PendingCall): void {
+  #enqueue(call: PendingCall): void {
     const { sizeBytes } = call.request;
-    if (this.waiting.length >= MAX_WAITING || this.waitingBytes + sizeBytes > MAX_WAITING_BYTES) {
+    if (this.#waiting.length >= MAX_WAITING || this.#waitingBytes + sizeBytes > MAX_WAITING_BYTES) {
       call.fail(
         new KvError(
           'OVERLOADED',
-          `client queue is full: ${this.waiting.length} calls are waiting to be sent`,
+          `client queue is full: ${this.#waiting.length} calls are waiting to be sent`,
         ),
       );
       return;
     }
-    this.waiting.push(call);
-    this.waitingBytes += sizeBytes;
-    this.writes.hasWaiting ||= isWrite(call);
+    this.#waiting.push(call);
+    this.#waitingBytes += sizeBytes;
+    this.#writes.hasWaiting ||= isWrite(call);
   }
 
   /** Returns a connection for the next attempt, or undefined if none is available yet. */
-  private pick(preferLeader: boolean, { avoid, reauthentication }: RetryState): TcpConnection | undefined {
+  #pick(preferLeader: boolean, { avoid, reauthentication }: RetryState): TcpConnection | undefined {
     if (!isBinding(reauthentication)) return this.endpoints.pick(preferLeader, avoid);
     const { connection, state } = reauthentication;
     return state === 'named' && connection.hasSpace ? connection : undefined;
   }
 
   /** Returns false if the call cannot be sent yet. */
-  private trySend(call: PendingCall, nowMs: number): boolean {
+  #trySend(call: PendingCall, nowMs: number): boolean {
     const { sizeBytes, preferLeader } = call.request;
-    if (this.inFlightBytes > 0 && this.inFlightBytes + sizeBytes > MAX_IN_FLIGHT_BYTES) return false;
+    if (this.#inFlightBytes > 0 && this.#inFlightBytes + sizeBytes > MAX_IN_FLIGHT_BYTES) return false;
     const route = isBinding(call.reauthentication) ? undefined : call.route;
-    const taken = isWrite(call) ? this.writes.connection : undefined;
+    const taken = isWrite(call) ? this.#writes.connection : undefined;
     if (taken?.hasSpace === false) return false;
     const connection =
-      taken ?? (route === undefined ? this.pick(preferLeader, call) : route.pick(call, nowMs));
+      taken ?? (route === undefined ? this.#pick(preferLeader, call) : route.pick(call, nowMs));
     if (connection === undefined) return call.settled;
-    this.inFlightBytes += sizeBytes;
-    if (isWrite(call)) this.writes.sent(connection);
+    this.#inFlightBytes += sizeBytes;
+    if (isWrite(call)) this.#writes.sent(connection);
     call.sendOn(connection, nowMs);
     return true;
   }
 
   /** Sends the queued calls that are ready and fails those past their deadline. */
-  private drain(): void {
-    if (this.streamWaiters.size > 0) this.wakeStreams();
-    if (this.draining) return;
-    if (this.waiting.length === 0) {
-      this.blocked = false;
+  #drain(): void {
+    if (this.#streamWaiters.size > 0) this.#wakeStreams();
+    if (this.#draining) return;
+    if (this.#waiting.length === 0) {
+      this.#blocked = false;
       return;
     }
-    this.draining = true;
+    this.#draining = true;
     const nowMs = this.ports.clock.monotonicMs();
-    const { waiting } = this;
-    this.waiting = [];
-    this.waitingBytes = 0;
-    this.writes.hasWaiting = false;
+    const waiting = this.#waiting;
+    this.#waiting = [];
+    this.#waitingBytes = 0;
+    this.#writes.hasWaiting = false;
     // A failed attempt has queued its call behind those that were made meanwhile.
     waiting.sort((a, b) => a.sequence - b.sequence);
     let blocked = false;
     const { isDifferentCluster } = this.endpoints;
     for (const call of waiting) {
       if (call.settled) continue;
-      if (isDifferentCluster) call.fail(this.unreachableError());
-      else if (nowMs >= call.deadlineMs) call.fail(this.deadlineError(call));
-      else if (blocked || mustWait(call, nowMs) || this.isHeld(call)) this.enqueue(call);
-      else if (!this.trySend(call, nowMs)) {
+      if (isDifferentCluster) call.fail(this.#unreachableError());
+      else if (nowMs >= call.deadlineMs) call.fail(this.#deadlineError(call));
+      else if (blocked || mustWait(call, nowMs) || this.#isHeld(call)) this.#enqueue(call);
+      else if (!this.#trySend(call, nowMs)) {
         // Hold back later calls so that they do not overtake this one. The next response drains again.
         blocked = true;
-        this.enqueue(call);
+        this.#enqueue(call);
       }
     }
-    this.blocked = blocked;
-    this.draining = false;
+    this.#blocked = blocked;
+    this.#draining = false;
   }
 
-  private deadlineError(call: PendingCall): KvError {
+  #deadlineError(call: PendingCall): KvError {
     const { lastError } = call;
-    if (lastError === undefined) return this.unreachableError();
+    if (lastError === undefined) return this.#unreachableError();
     const message = `request timed out; the last attempt failed with ${lastError.code}: ${lastError.message}`;
     return new KvError('TIMEOUT', message, { cause: lastError });
   }
 
-  private unreachableError(): KvError {
+  #unreachableError(): KvError {
     const code = this.endpoints.usable.length === 0 ? this.endpoints.failureCode : 'TIMEOUT';
-    if (code === 'AUTH_FAILED' && this.credentials?.rejection !== undefined)
-      return this.credentials.rejection;
+    if (code === 'AUTH_FAILED' && this.#credentials?.rejection !== undefined)
+      return this.#credentials.rejection;
     // The nodes are reachable and all reject the client with the same code.
     if (code === 'AUTH_FAILED' || code === 'UNSUPPORTED') return this.endpoints.errorOf(code);
     const problem =
@@ -429,69 +431,69 @@ export class ClusterClient implements CallOwner {
     return new KvError(code, `${problem} (${this.endpoints.explain()})`);
   }
 
-  private sweep(): void {
+  #sweep(): void {
     const nowMs = this.ports.clock.monotonicMs();
-    const { unansweredSinceMs } = this;
+    const unansweredSinceMs = this.#unansweredSinceMs;
     this.endpoints.sweep(
       nowMs,
       unansweredSinceMs !== undefined && nowMs - unansweredSinceMs >= TRY_FORMER_MEMBERS_MS,
     );
-    this.credentials?.renew(this.endpoints.usable, nowMs);
+    this.#credentials?.renew(this.endpoints.usable, nowMs);
     this.onSweep?.(nowMs);
     this.stalledWatches.sweep(nowMs, this.endpoints.leader);
-    this.writes.sweep(this.endpoints.leader, nowMs);
-    this.drain();
-    this.wakeStreams();
-    const sinceMs = nowMs - this.lastRefreshMs;
-    const wanted = this.refreshWanted || !this.endpoints.leaderKnown || sinceMs >= REFRESH_MS;
-    if (wanted && sinceMs >= MIN_REFRESH_MS) this.refresh(nowMs);
+    this.#writes.sweep(this.endpoints.leader, nowMs);
+    this.#drain();
+    this.#wakeStreams();
+    const sinceMs = nowMs - this.#lastRefreshMs;
+    const wanted = this.#refreshWanted || !this.endpoints.leaderKnown || sinceMs >= REFRESH_MS;
+    if (wanted && sinceMs >= MIN_REFRESH_MS) this.#refresh(nowMs);
   }
 
-  private refreshSoon(): void {
-    this.refreshWanted = true;
+  #refreshSoon(): void {
+    this.#refreshWanted = true;
     const nowMs = this.ports.clock.monotonicMs();
-    if (nowMs - this.lastRefreshMs >= MIN_REFRESH_MS) this.refresh(nowMs);
+    if (nowMs - this.#lastRefreshMs >= MIN_REFRESH_MS) this.#refresh(nowMs);
   }
 
   /** Fetches the members and the leader, one request at a time. A failure only schedules a retry. */
-  private refresh(nowMs: number): void {
-    if (this.refreshing || this.closed) return;
-    this.unansweredSinceMs ??= nowMs;
+  #refresh(nowMs: number): void {
+    if (this.#refreshing || this.#closed) return;
+    this.#unansweredSinceMs ??= nowMs;
     const connection = this.endpoints.pick(false, undefined);
     if (connection === undefined) return;
-    const isFirst = this.lastRefreshMs === Number.NEGATIVE_INFINITY;
+    const isFirst = this.#lastRefreshMs === Number.NEGATIVE_INFINITY;
     const waitMs =
       isFirst && this.endpoints.isLeaderless(connection) ? FIRST_LEADERLESS_WAIT_MS : REFRESH_WAIT_MS;
-    this.refreshing = true;
-    this.refreshWanted = false;
-    this.lastRefreshMs = nowMs;
+    this.#refreshing = true;
+    this.#refreshWanted = false;
+    this.#lastRefreshMs = nowMs;
     connection.send({
       opcode: OPCODE.MEMBERS,
       changes: false,
       attemptDeadlineMs: nowMs + REFRESH_TIMEOUT_MS,
       write: (writer) => writer.varint(waitMs),
       answered: (reader) => {
-        this.refreshing = false;
+        this.#refreshing = false;
         const members = readMembers(reader);
         const lineage = reader.remaining > 0 ? readLineage(reader) : undefined;
         // A cluster that has just been bootstrapped has no identity until its first entry is applied.
-        if (lineage?.terms.length === 0) this.refreshWanted = true;
+        if (lineage?.terms.length === 0) this.#refreshWanted = true;
         if (lineage !== undefined && !this.endpoints.updateLineage(connection, lineage)) return;
         this.endpoints.updateMembers(members);
-        this.unansweredSinceMs = undefined;
+        this.#unansweredSinceMs = undefined;
       },
       failed: (error) => {
-        this.refreshing = false;
-        this.refreshWanted = true;
+        this.#refreshing = false;
+        this.#refreshWanted = true;
         this.endpoints.applyMemberHints(error.details);
         this.endpoints.applyLeaderHint(error.details);
       },
     });
   }
 
-  private wakeStreams(): void {
-    const waiters = [...this.streamWaiters];
-    this.streamWaiters.clear();
+  #wakeStreams(): void {
+    const waiters = [...this.#streamWaiters];
+    this.#streamWaiters.clear();
     for (const wake of waiters) wake();
   }
 }

@@ -81,33 +81,33 @@ export interface EndpointsOptions {
 }
 
 export class Endpoints {
-  private readonly options: EndpointsOptions;
-  private readonly addressOf: AddressOf;
-  private readonly endpoints = new Map<string, Endpoint>();
+  readonly #options: EndpointsOptions;
+  readonly #addressOf: AddressOf;
+  readonly #endpoints = new Map<string, Endpoint>();
   /** Connections that accept no new calls but still have responses pending. */
-  private readonly draining = new Set<TcpConnection>();
+  readonly #draining = new Set<TcpConnection>();
   /** Connections that have completed the handshake and are authenticating. */
-  private readonly authenticating = new Set<TcpConnection>();
+  readonly #authenticating = new Set<TcpConnection>();
   /** The nodes that report no leader, because they are cut off or their disks hang. */
-  private readonly leaderless = new WeakSet<TcpConnection>();
-  private surveyedAtMs: number;
-  private leaderId = 0;
-  private leaderAddress: string | undefined;
+  readonly #leaderless = new WeakSet<TcpConnection>();
+  #surveyedAtMs: number;
+  #leaderId = 0;
+  #leaderAddress: string | undefined;
   /** Connections that wait for the choice of the cluster. */
-  private readonly undecided = new Map<Endpoint, TcpConnection>();
-  private voteDeadlineMs = Number.POSITIVE_INFINITY;
-  private cluster: KnownCluster | undefined;
+  readonly #undecided = new Map<Endpoint, TcpConnection>();
+  #voteDeadlineMs = Number.POSITIVE_INFINITY;
+  #cluster: KnownCluster | undefined;
   /** True if the endpoints disagree, and no majority supports this client's cluster. Permanent. */
-  private isDisputed = false;
+  #isDisputed = false;
   /** How many of `endpoints` the caller configured. */
-  private given = 0;
-  private nextIndex = 0;
-  private closed = false;
+  #given = 0;
+  #nextIndex = 0;
+  #closed = false;
 
   constructor(options: EndpointsOptions) {
-    this.options = options;
-    this.surveyedAtMs = options.ports.clock.monotonicMs();
-    this.addressOf = options.addressOf ?? ((member) => member.clientAddress);
+    this.#options = options;
+    this.#surveyedAtMs = options.ports.clock.monotonicMs();
+    this.#addressOf = options.addressOf ?? ((member) => member.clientAddress);
     if (options.addresses.length > MAX_CONFIGURED)
       throw new KvError(
         'INVALID_ARGUMENT',
@@ -117,16 +117,16 @@ export class Endpoints {
       if (options.addressOf === undefined && !HOST_PORT.test(address)) {
         throw new KvError('INVALID_ARGUMENT', `the endpoint ${address} is not HOST:PORT`);
       }
-      this.add(address, true);
+      this.#add(address, true);
     }
-    if (this.endpoints.size === 0)
+    if (this.#endpoints.size === 0)
       throw new KvError('INVALID_ARGUMENT', 'connect needs at least one endpoint');
   }
 
   /** The connections that accept calls. */
   get usable(): TcpConnection[] {
     const usable: TcpConnection[] = [];
-    for (const { connection } of this.endpoints.values()) {
+    for (const { connection } of this.#endpoints.values()) {
       if (connection?.usable) usable.push(connection);
     }
     return usable;
@@ -138,13 +138,13 @@ export class Endpoints {
 
   /** The connection to the leader, or undefined if there is no usable one. */
   get leader(): TcpConnection | undefined {
-    if (this.leaderId === 0) return undefined;
-    if (this.leaderAddress !== undefined) {
-      const connection = this.endpoints.get(this.leaderAddress)?.connection;
+    if (this.#leaderId === 0) return undefined;
+    if (this.#leaderAddress !== undefined) {
+      const connection = this.#endpoints.get(this.#leaderAddress)?.connection;
       if (connection?.usable) return connection;
     }
-    for (const { connection } of this.endpoints.values()) {
-      if (connection?.usable && connection.welcome.nodeId === this.leaderId) return connection;
+    for (const { connection } of this.#endpoints.values()) {
+      if (connection?.usable && connection.welcome.nodeId === this.#leaderId) return connection;
     }
     return undefined;
   }
@@ -166,41 +166,41 @@ export class Endpoints {
     );
     let fallback: TcpConnection | undefined;
     for (let i = 0; i < usable.length; i++) {
-      const connection = usable[(this.nextIndex + i) % usable.length]!;
+      const connection = usable[(this.#nextIndex + i) % usable.length]!;
       if (!connection.hasSpace) continue;
       if (connection === avoid || (anyHasLeader && this.isLeaderless(connection))) {
         if (fallback === undefined || connection === avoid) fallback = connection;
         continue;
       }
-      this.nextIndex = (this.nextIndex + i + 1) % usable.length;
+      this.#nextIndex = (this.#nextIndex + i + 1) % usable.length;
       return connection;
     }
     return fallback;
   }
 
   isLeaderless(connection: TcpConnection): boolean {
-    return this.leaderless.has(connection);
+    return this.#leaderless.has(connection);
   }
 
   /** Asks all nodes for their leader. They answer at once, whereas a call waits on a node that is cut off. */
   survey(nowMs: number): void {
-    if (nowMs - this.surveyedAtMs < MIN_SURVEY_MS) return;
-    this.surveyedAtMs = nowMs;
+    if (nowMs - this.#surveyedAtMs < MIN_SURVEY_MS) return;
+    this.#surveyedAtMs = nowMs;
     const { usable } = this;
     if (usable.length > 1) for (const connection of usable) connection.askForLeader();
   }
 
-  private onLeaderReport(connection: TcpConnection, leader: number): void {
+  #onLeaderReport(connection: TcpConnection, leader: number): void {
     const leads = leader === connection.welcome.nodeId;
-    if (leads) this.setLeader(leader);
-    else if (connection.welcome.nodeId === this.leaderId) this.forgetLeader();
-    if (leader === 0) this.leaderless.add(connection);
-    else this.leaderless.delete(connection);
+    if (leads) this.#setLeader(leader);
+    else if (connection.welcome.nodeId === this.#leaderId) this.forgetLeader();
+    if (leader === 0) this.#leaderless.add(connection);
+    else this.#leaderless.delete(connection);
   }
 
   /** Describes each endpoint's state for an error message. */
   explain(): string {
-    const reasons = [...this.endpoints.values()].map(({ address, connection, lastError }) => {
+    const reasons = [...this.#endpoints.values()].map(({ address, connection, lastError }) => {
       if (connection?.usable) return `${address}: connected`;
       return `${address}: ${lastError === undefined ? 'connecting' : `${lastError.code} ${lastError.message}`}`;
     });
@@ -209,7 +209,7 @@ export class Endpoints {
 
   /** Joins the errors of the endpoints that failed with `code` into one, with the first one's details. */
   errorOf(code: ErrorCode): KvError {
-    const failures = [...this.endpoints.values()].flatMap(({ lastError }) =>
+    const failures = [...this.#endpoints.values()].flatMap(({ lastError }) =>
       lastError?.code === code ? lastError : [],
     );
     const message = [...new Set(failures.map((one) => one.message))].join('; ');
@@ -219,7 +219,7 @@ export class Endpoints {
   /** The permanent error code that all endpoints failed with, or UNAVAILABLE otherwise. */
   get failureCode(): ErrorCode {
     if (this.isDifferentCluster) return 'CLUSTER_MISMATCH';
-    const codes = new Set([...this.endpoints.values()].map(({ lastError }) => lastError?.code));
+    const codes = new Set([...this.#endpoints.values()].map(({ lastError }) => lastError?.code));
     // Ignore nodes that are down, because they had no chance to return the same error.
     if (codes.has('AUTH_FAILED') || codes.has('UNSUPPORTED')) codes.delete('UNAVAILABLE');
     const [code] = codes;
@@ -228,8 +228,8 @@ export class Endpoints {
 
   /** True if the endpoints disagree, or only another cluster responds at them, as after a restore. */
   get isDifferentCluster(): boolean {
-    if (this.isDisputed) return true;
-    const known = [...this.endpoints.values()];
+    if (this.#isDisputed) return true;
+    const known = [...this.#endpoints.values()];
     return (
       known.some(({ lastError }) => lastError?.code === 'CLUSTER_MISMATCH') &&
       known.every(({ connection, failures }) => connection === undefined && failures >= FAILURES_UNTIL_GONE)
@@ -246,57 +246,57 @@ export class Endpoints {
    * too.
    */
   sweep(nowMs: number, unanswered: boolean): void {
-    for (const connection of this.draining) {
+    for (const connection of this.#draining) {
       connection.sweep(nowMs);
-      if (connection.ended) this.draining.delete(connection);
+      if (connection.ended) this.#draining.delete(connection);
     }
-    for (const connection of this.authenticating) connection.sweep(nowMs);
-    this.chooseCluster();
+    for (const connection of this.#authenticating) connection.sweep(nowMs);
+    this.#chooseCluster();
     const { usable } = this;
     const isInDoubt = !this.leaderKnown || usable.some((one) => this.isLeaderless(one));
-    if (isInDoubt || nowMs - this.surveyedAtMs >= SURVEY_MS) this.survey(nowMs);
+    if (isInDoubt || nowMs - this.#surveyedAtMs >= SURVEY_MS) this.survey(nowMs);
     const lost = unanswered || usable.length === 0;
-    for (const endpoint of this.endpoints.values()) {
+    for (const endpoint of this.#endpoints.values()) {
       const { connection, connecting, former } = endpoint;
       connection?.sweep(nowMs);
       if (connection !== undefined || connecting || nowMs < endpoint.nextTryMs) continue;
-      if (lost || !former) this.connect(endpoint);
+      if (lost || !former) this.#connect(endpoint);
     }
   }
 
   /** Skips the backoff, for a caller who knows that a node is back. */
   redial(): void {
     if (this.failedPermanently) return;
-    for (const endpoint of this.endpoints.values())
-      if (endpoint.connection === undefined && !endpoint.connecting) this.connect(endpoint);
+    for (const endpoint of this.#endpoints.values())
+      if (endpoint.connection === undefined && !endpoint.connecting) this.#connect(endpoint);
   }
 
   /** Applies the leader hint from a non-leader's error response. */
   applyLeaderHint(details: KvError['details']): void {
     const { leader, leaderAddress } = details;
-    if (typeof leader === 'number') this.setLeader(leader);
+    if (typeof leader === 'number') this.#setLeader(leader);
     if (typeof leaderAddress !== 'string' || leaderAddress === '') return;
-    this.leaderAddress = this.addressOf({ id: this.leaderId, clientAddress: leaderAddress });
-    this.add(this.leaderAddress, false);
+    this.#leaderAddress = this.#addressOf({ id: this.#leaderId, clientAddress: leaderAddress });
+    this.#add(this.#leaderAddress, false);
   }
 
   /** Dials the members that a node without a leader knows. Its list may be stale, so it removes none. */
   applyMemberHints(details: KvError['details']): void {
-    for (const address of memberHintsOf(details).map(this.addressOf))
-      if (address !== '') this.add(address, false);
+    for (const address of memberHintsOf(details).map(this.#addressOf))
+      if (address !== '') this.#add(address, false);
   }
 
   forgetLeader(): void {
-    this.leaderId = 0;
-    this.leaderAddress = undefined;
+    this.#leaderId = 0;
+    this.#leaderAddress = undefined;
   }
 
   /** Applies a membership response: connects to new members and disconnects from former ones. */
   updateMembers(response: MembersResponse): void {
     if (response.members.length === 0) return;
     const ids = new Set(response.members.map((member) => member.id));
-    const current = new Set(response.members.map(this.addressOf));
-    for (const endpoint of this.endpoints.values()) {
+    const current = new Set(response.members.map(this.#addressOf));
+    for (const endpoint of this.#endpoints.values()) {
       const { address, given, connection } = endpoint;
       // A configured address may be an alias of a current member.
       const maybeAlias =
@@ -304,41 +304,41 @@ export class Endpoints {
       endpoint.former = !current.has(address) && !maybeAlias;
       if (endpoint.former) connection?.close();
     }
-    for (const address of current) if (address !== '') this.add(address, false);
-    this.setLeader(response.leader);
+    for (const address of current) if (address !== '') this.#add(address, false);
+    this.#setLeader(response.leader);
     const leader = response.members.find((member) => member.id === response.leader);
-    const address = leader === undefined ? '' : this.addressOf(leader);
-    if (address !== '') this.leaderAddress = address;
-    this.options.changed();
+    const address = leader === undefined ? '' : this.#addressOf(leader);
+    if (address !== '') this.#leaderAddress = address;
+    this.#options.changed();
   }
 
   /** Applies the lineage from a membership response. On a fork, closes the connection and returns false. */
   updateLineage(connection: TcpConnection, lineage: Lineage): boolean {
-    const isOwn = this.cluster?.learn({ ...connection.welcome, lineage }) === undefined;
+    const isOwn = this.#cluster?.learn({ ...connection.welcome, lineage }) === undefined;
     if (!isOwn) connection.close();
     return isOwn;
   }
 
   close(): void {
-    this.closed = true;
-    for (const { connection } of this.endpoints.values()) connection?.close();
-    for (const connection of this.draining) connection.close();
-    for (const connection of [...this.authenticating, ...this.undecided.values()]) connection.close();
-    this.undecided.clear();
-    this.draining.clear();
-    this.endpoints.clear();
+    this.#closed = true;
+    for (const { connection } of this.#endpoints.values()) connection?.close();
+    for (const connection of this.#draining) connection.close();
+    for (const connection of [...this.#authenticating, ...this.#undecided.values()]) connection.close();
+    this.#undecided.clear();
+    this.#draining.clear();
+    this.#endpoints.clear();
   }
 
-  private setLeader(leader: number): void {
-    if (leader === 0 || leader === this.leaderId) return;
-    this.leaderId = leader;
-    this.leaderAddress = undefined;
+  #setLeader(leader: number): void {
+    if (leader === 0 || leader === this.#leaderId) return;
+    this.#leaderId = leader;
+    this.#leaderAddress = undefined;
   }
 
-  private add(address: string, given: boolean): void {
-    if (this.closed || this.endpoints.has(address)) return;
-    if (given) this.given++;
-    else if (this.endpoints.size - this.given >= MAX_LEARNED && !this.evictFormerMember()) return;
+  #add(address: string, given: boolean): void {
+    if (this.#closed || this.#endpoints.has(address)) return;
+    if (given) this.#given++;
+    else if (this.#endpoints.size - this.#given >= MAX_LEARNED && !this.#evictFormerMember()) return;
     const endpoint: Endpoint = {
       address,
       given,
@@ -350,151 +350,151 @@ export class Endpoints {
       lastError: undefined,
       stranger: undefined,
     };
-    this.endpoints.set(address, endpoint);
-    this.connect(endpoint);
+    this.#endpoints.set(address, endpoint);
+    this.#connect(endpoint);
   }
 
   /** Evicts the oldest discovered endpoint that is a former member. Returns false if there is none. */
-  private evictFormerMember(): boolean {
-    for (const { address, given, former, connection } of this.endpoints.values()) {
+  #evictFormerMember(): boolean {
+    for (const { address, given, former, connection } of this.#endpoints.values()) {
       if (given || !former) continue;
-      this.endpoints.delete(address);
+      this.#endpoints.delete(address);
       connection?.close();
       return true;
     }
     return false;
   }
 
-  private connect(endpoint: Endpoint): void {
-    if (this.isDisputed) return;
+  #connect(endpoint: Endpoint): void {
+    if (this.#isDisputed) return;
     endpoint.connecting = true;
     openConnection(endpoint.address, {
-      ports: this.options.ports,
-      dial: this.options.dial,
-      timeoutMs: this.options.connectTimeoutMs,
-      name: this.options.name,
-      history: this.options.history,
-      closed: (connection, error) => this.lost(endpoint, connection, error),
+      ports: this.#options.ports,
+      dial: this.#options.dial,
+      timeoutMs: this.#options.connectTimeoutMs,
+      name: this.#options.name,
+      history: this.#options.history,
+      closed: (connection, error) => this.#lost(endpoint, connection, error),
       leader: (connection, leader, unsolicited) => {
-        const isNews = unsolicited || (leader !== 0 && leader !== this.leaderId);
-        if (endpoint.connection === connection) this.onLeaderReport(connection, leader);
-        if (isNews) this.options.onStaleMembers();
+        const isNews = unsolicited || (leader !== 0 && leader !== this.#leaderId);
+        if (endpoint.connection === connection) this.#onLeaderReport(connection, leader);
+        if (isNews) this.#options.onStaleMembers();
       },
-      progressed: () => this.options.changed(),
+      progressed: () => this.#options.changed(),
     }).then(
-      (connection) => this.onHandshake(endpoint, connection),
+      (connection) => this.#onHandshake(endpoint, connection),
       (error) => {
-        this.failed(endpoint, asKvError(error));
-        this.chooseCluster();
+        this.#failed(endpoint, asKvError(error));
+        this.#chooseCluster();
       },
     );
   }
 
-  private onHandshake(endpoint: Endpoint, connection: TcpConnection): void {
-    if (this.closed || this.isDisputed) {
+  #onHandshake(endpoint: Endpoint, connection: TcpConnection): void {
+    if (this.#closed || this.#isDisputed) {
       connection.close();
-    } else if (this.cluster === undefined) {
-      const { ports, connectTimeoutMs } = this.options;
+    } else if (this.#cluster === undefined) {
+      const { ports, connectTimeoutMs } = this.#options;
       const deadlineMs = ports.clock.monotonicMs() + Math.min(MAX_VOTE_MS, connectTimeoutMs / 2);
-      this.voteDeadlineMs = Math.min(this.voteDeadlineMs, deadlineMs);
-      this.undecided.set(endpoint, connection);
-      this.chooseCluster();
+      this.#voteDeadlineMs = Math.min(this.#voteDeadlineMs, deadlineMs);
+      this.#undecided.set(endpoint, connection);
+      this.#chooseCluster();
     } else {
       const { welcome } = connection;
-      this.admit(endpoint, connection, this.cluster.learn(welcome) ?? this.cluster.checkCaughtUp(welcome));
+      this.#admit(endpoint, connection, this.#cluster.learn(welcome) ?? this.#cluster.checkCaughtUp(welcome));
     }
   }
 
   /** Binds the client to a cluster as soon as the responses so far allow it. */
-  private chooseCluster(): void {
-    const responders = [...this.undecided];
+  #chooseCluster(): void {
+    const responders = [...this.#undecided];
     if (responders.length === 0) return;
     const claims = responders.map(([, connection]) => connection.welcome);
     const isComplete =
-      this.options.ports.clock.monotonicMs() >= this.voteDeadlineMs ||
-      [...this.endpoints.values()].every((one) => !one.connecting || this.undecided.has(one));
-    const chosen = majorityClaim(claims, isComplete ? claims.length : this.given);
+      this.#options.ports.clock.monotonicMs() >= this.#voteDeadlineMs ||
+      [...this.#endpoints.values()].every((one) => !one.connecting || this.#undecided.has(one));
+    const chosen = majorityClaim(claims, isComplete ? claims.length : this.#given);
     if (chosen === undefined && !isComplete) return;
-    this.undecided.clear();
-    if (chosen === undefined) this.isDisputed = true;
-    else this.cluster = new KnownCluster(chosen);
+    this.#undecided.clear();
+    if (chosen === undefined) this.#isDisputed = true;
+    else this.#cluster = new KnownCluster(chosen);
     // Count all nodes of the chosen cluster before a stranger is weighed against them.
-    const objections = claims.map((claim) => (this.cluster ? this.cluster.learn(claim) : disputeOf(claim)));
+    const objections = claims.map((claim) => (this.#cluster ? this.#cluster.learn(claim) : disputeOf(claim)));
     for (const [i, [endpoint, connection]] of responders.entries())
-      this.admit(endpoint, connection, objections[i]);
+      this.#admit(endpoint, connection, objections[i]);
   }
 
-  private admit(endpoint: Endpoint, connection: TcpConnection, objection: KvError | undefined): void {
+  #admit(endpoint: Endpoint, connection: TcpConnection, objection: KvError | undefined): void {
     endpoint.stranger = objection?.code === 'CLUSTER_MISMATCH' ? connection.welcome : undefined;
     if (objection === undefined) {
-      this.authenticate(endpoint, connection);
+      this.#authenticate(endpoint, connection);
       return;
     }
     connection.close();
-    const known = [...this.endpoints.values()];
-    if (this.cluster?.isOutvotedBy(known.flatMap(({ given, stranger }) => (given && stranger) || []))) {
-      this.isDisputed = true;
+    const known = [...this.#endpoints.values()];
+    if (this.#cluster?.isOutvotedBy(known.flatMap(({ given, stranger }) => (given && stranger) || []))) {
+      this.#isDisputed = true;
       for (const other of known) other.connection?.close();
     }
-    this.failed(endpoint, objection);
+    this.#failed(endpoint, objection);
   }
 
   /** Authenticates a connection before any call uses it. */
-  private authenticate(endpoint: Endpoint, connection: TcpConnection): void {
-    const { credentials } = this.options;
-    if (credentials === undefined || this.closed || !connection.usable) {
-      this.connected(endpoint, connection);
+  #authenticate(endpoint: Endpoint, connection: TcpConnection): void {
+    const { credentials } = this.#options;
+    if (credentials === undefined || this.#closed || !connection.usable) {
+      this.#connected(endpoint, connection);
       return;
     }
-    this.authenticating.add(connection);
+    this.#authenticating.add(connection);
     credentials.authenticate(connection).then(
       () => {
-        this.authenticating.delete(connection);
-        this.connected(endpoint, connection);
+        this.#authenticating.delete(connection);
+        this.#connected(endpoint, connection);
       },
       (error) => {
-        this.authenticating.delete(connection);
+        this.#authenticating.delete(connection);
         connection.close();
-        this.failed(endpoint, asKvError(error));
+        this.#failed(endpoint, asKvError(error));
       },
     );
   }
 
-  private connected(endpoint: Endpoint, connection: TcpConnection): void {
+  #connected(endpoint: Endpoint, connection: TcpConnection): void {
     endpoint.connecting = false;
-    if (this.closed || this.isDisputed || this.endpoints.get(endpoint.address) !== endpoint) {
+    if (this.#closed || this.#isDisputed || this.#endpoints.get(endpoint.address) !== endpoint) {
       connection.close();
       return;
     }
     // The connection closed in the same event loop turn as its handshake.
     if (!connection.usable) {
-      this.failed(endpoint, new KvError('UNAVAILABLE', 'the node closed the connection'));
+      this.#failed(endpoint, new KvError('UNAVAILABLE', 'the node closed the connection'));
       return;
     }
     endpoint.connection = connection;
     endpoint.failures = 0;
     endpoint.lastError = undefined;
-    if (connection.welcome.leader === 0) this.onLeaderReport(connection, 0);
-    else if (this.leaderId === 0) this.setLeader(connection.welcome.leader);
-    this.options.onStaleMembers();
-    this.options.changed();
+    if (connection.welcome.leader === 0) this.#onLeaderReport(connection, 0);
+    else if (this.#leaderId === 0) this.#setLeader(connection.welcome.leader);
+    this.#options.onStaleMembers();
+    this.#options.changed();
   }
 
-  private failed(endpoint: Endpoint, error: KvError): void {
+  #failed(endpoint: Endpoint, error: KvError): void {
     endpoint.connecting = false;
     endpoint.lastError = error;
     const pauseMs = backoffMs(FIRST_PAUSE_MS, MAX_PAUSE_MS, endpoint.failures++);
-    const { clock, random } = this.options.ports;
+    const { clock, random } = this.#options.ports;
     endpoint.nextTryMs = clock.monotonicMs() + withJitter(pauseMs, random);
-    if (!this.closed) this.options.changed();
+    if (!this.#closed) this.#options.changed();
   }
 
-  private lost(endpoint: Endpoint, connection: TcpConnection, error: KvError): void {
+  #lost(endpoint: Endpoint, connection: TcpConnection, error: KvError): void {
     if (endpoint.connection !== connection) return;
-    if (this.leader === connection || connection.welcome.nodeId === this.leaderId) this.forgetLeader();
+    if (this.leader === connection || connection.welcome.nodeId === this.#leaderId) this.forgetLeader();
     endpoint.connection = undefined;
-    if (!connection.ended) this.draining.add(connection);
-    this.failed(endpoint, error);
-    if (!this.closed) this.options.onStaleMembers();
+    if (!connection.ended) this.#draining.add(connection);
+    this.#failed(endpoint, error);
+    if (!this.#closed) this.#options.onStaleMembers();
   }
 }

@@ -103,42 +103,42 @@ export function openConnection(address: string, options: ConnectionOptions): Pro
 export class TcpConnection {
   readonly address: string;
   /** The calls in flight, by request id. */
-  private readonly calls = new PendingMap<number, ConnectionCall>();
-  private readonly streams = new Map<number, ConnectionStream>();
-  private readonly options: ConnectionOptions;
-  private readonly socket: ByteStream;
-  private readonly frames = new FrameReader(CLIENT_MAX_FRAME_BYTES);
-  private readonly reader = new ByteReader(new Uint8Array(0));
-  private readonly flushNow = () => this.flush();
+  readonly #calls = new PendingMap<number, ConnectionCall>();
+  readonly #streams = new Map<number, ConnectionStream>();
+  readonly #options: ConnectionOptions;
+  readonly #socket: ByteStream;
+  readonly #frames = new FrameReader(CLIENT_MAX_FRAME_BYTES);
+  readonly #reader = new ByteReader(new Uint8Array(0));
+  readonly #flushNow = () => this.#flush();
   /**
    * A TLS read often ends in the middle of a batch of responses. Waiting one turn for the rest keeps the next
    * requests in one batch, which needs one read barrier instead of two.
    */
-  private readonly flushAfterTurn = (): void => {
-    if (this.frames.unreadBytes > 0) this.options.ports.timers.afterIo(this.flushNow);
-    else this.flush();
+  readonly #flushAfterTurn = (): void => {
+    if (this.#frames.unreadBytes > 0) this.#options.ports.timers.afterIo(this.#flushNow);
+    else this.#flush();
   };
-  private readonly out = new SocketWriter();
-  private flushScheduled = false;
-  private greeting: Welcome | undefined;
-  private onReady: ((connection: TcpConnection) => void) | undefined;
-  private onRefused: ((error: KvError) => void) | undefined;
-  private lastId = 0;
-  private unsentRequests = 0;
+  readonly #out = new SocketWriter();
+  #flushScheduled = false;
+  #greeting: Welcome | undefined;
+  #onReady: ((connection: TcpConnection) => void) | undefined;
+  #onRefused: ((error: KvError) => void) | undefined;
+  #lastId = 0;
+  #unsentRequests = 0;
   /** The most calls in flight since the last sweep. */
-  private peakCalls = 0;
-  private isClosed = false;
-  private goAwayError: KvError | undefined;
-  private lastReceivedMs: number;
-  private pingSentMs: number | undefined;
+  #peakCalls = 0;
+  #isClosed = false;
+  #goAwayError: KvError | undefined;
+  #lastReceivedMs: number;
+  #pingSentMs: number | undefined;
   /** The number of unanswered pings. */
-  private pongsDue = 0;
-  private lastSweepMs: number;
+  #pongsDue = 0;
+  #lastSweepMs: number;
   /** When a large frame last made progress, either inbound or, as reported by the node, outbound. */
-  private lastProgressMs = Number.NEGATIVE_INFINITY;
-  private lastSentMs: number;
+  #lastProgressMs = Number.NEGATIVE_INFINITY;
+  #lastSentMs: number;
   /** How long the handshake took. */
-  private roundTripMs = 0;
+  #roundTripMs = 0;
 
   /** Use `openConnection`. */
   constructor(
@@ -148,60 +148,60 @@ export class TcpConnection {
     onRefused: (error: KvError) => void,
   ) {
     this.address = address;
-    this.options = options;
-    this.onReady = onReady;
-    this.onRefused = onRefused;
+    this.#options = options;
+    this.#onReady = onReady;
+    this.#onRefused = onRefused;
     const { clock, timers } = options.ports;
-    this.lastReceivedMs = this.lastSweepMs = this.lastSentMs = clock.monotonicMs();
+    this.#lastReceivedMs = this.#lastSweepMs = this.#lastSentMs = clock.monotonicMs();
     const socket = (options.dial ?? dialTcp)(address);
-    this.socket = socket;
+    this.#socket = socket;
     const timer = timers.after(options.timeoutMs, () => {
-      if (this.greeting === undefined) {
-        this.fail(new KvError('TIMEOUT', `handshake timed out after ${options.timeoutMs} ms`));
+      if (this.#greeting === undefined) {
+        this.#fail(new KvError('TIMEOUT', `handshake timed out after ${options.timeoutMs} ms`));
       }
     });
-    socket.on('data', (chunk) => this.received(chunk));
-    socket.on('error', (cause) => this.fail(connectionError(cause)));
-    socket.on('end', () => this.fail(closedError(this.greeting !== undefined)));
+    socket.on('data', (chunk) => this.#received(chunk));
+    socket.on('error', (cause) => this.#fail(connectionError(cause)));
+    socket.on('end', () => this.#fail(closedError(this.#greeting !== undefined)));
     socket.on('close', () => {
       timer.cancel();
-      this.fail(new KvError('UNAVAILABLE', 'the connection was lost'));
+      this.#fail(new KvError('UNAVAILABLE', 'the connection was lost'));
     });
-    const start = beginFrame(this.out, OPCODE.HELLO, 0);
-    writeHello(this.out, {
+    const start = beginFrame(this.#out, OPCODE.HELLO, 0);
+    writeHello(this.#out, {
       minVersion: PROTOCOL_VERSION,
       maxVersion: PROTOCOL_VERSION,
       maxFrameBytes: CLIENT_MAX_FRAME_BYTES,
       name: options.name,
       history: options.history,
     });
-    endFrame(this.out, start);
-    this.flush();
+    endFrame(this.#out, start);
+    this.#flush();
   }
 
   /** The node's welcome message. Throws until the handshake is complete. */
   get welcome(): Welcome {
-    if (this.greeting === undefined) throw new KvError('INTERNAL', 'the handshake has not completed');
-    return this.greeting;
+    if (this.#greeting === undefined) throw new KvError('INTERNAL', 'the handshake has not completed');
+    return this.#greeting;
   }
 
   /** True while the connection accepts new calls and streams. */
   get usable(): boolean {
-    return !this.isClosed && this.goAwayError === undefined;
+    return !this.#isClosed && this.#goAwayError === undefined;
   }
 
   /** True once the connection is lost or closed and all calls and streams have been notified. */
   get ended(): boolean {
-    return this.isClosed;
+    return this.#isClosed;
   }
 
   /** True if the connection is usable and below the node's limit on concurrent requests. */
   get hasSpace(): boolean {
-    return this.usable && this.calls.size < this.welcome.limits.maxRequests;
+    return this.usable && this.#calls.size < this.welcome.limits.maxRequests;
   }
 
   get pendingCalls(): number {
-    return this.calls.size;
+    return this.#calls.size;
   }
 
   /**
@@ -209,212 +209,212 @@ export class TcpConnection {
    * @throws KvError REQUEST_TOO_LARGE if the request exceeds the node's limit. Nothing is sent.
    */
   send(call: ConnectionCall): number {
-    const requestId = this.nextId();
-    this.writeRequest(call, requestId);
-    this.calls.set(requestId, call);
-    this.peakCalls = Math.max(this.peakCalls, this.calls.size);
+    const requestId = this.#nextId();
+    this.#writeRequest(call, requestId);
+    this.#calls.set(requestId, call);
+    this.#peakCalls = Math.max(this.#peakCalls, this.#calls.size);
     return requestId;
   }
 
   /** Opens a stream and returns its request id for `grant` and `cancel`. The connection must be usable. */
   open(stream: ConnectionStream): number {
-    const requestId = this.nextId();
-    this.writeRequest(stream, requestId);
-    this.streams.set(requestId, stream);
+    const requestId = this.#nextId();
+    this.#writeRequest(stream, requestId);
+    this.#streams.set(requestId, stream);
     return requestId;
   }
 
   /** Stops tracking a call. Its response will be ignored. */
   forget(requestId: number): void {
-    this.calls.delete(requestId);
-    this.closeIfDrained();
+    this.#calls.delete(requestId);
+    this.#closeIfDrained();
   }
 
   /** Ends the attempts of all writes, so that they can be sent again elsewhere. */
   abandonWrites(reason: string): void {
-    const writes = [...this.calls].filter(([, { opcode }]) => opcode === OPCODE.WRITE);
-    for (const [requestId] of writes) this.calls.delete(requestId);
+    const writes = [...this.#calls].filter(([, { opcode }]) => opcode === OPCODE.WRITE);
+    for (const [requestId] of writes) this.#calls.delete(requestId);
     const error = new KvError('UNAVAILABLE', `${this.address} ${reason}`, { maybeApplied: true });
     for (const [, call] of writes) call.failed(error, this);
-    this.closeIfDrained();
+    this.#closeIfDrained();
   }
 
   /** Grants a stream more flow-control credit. */
   grant(requestId: number, creditBytes: number): void {
-    if (this.isClosed || !this.streams.has(requestId)) return;
-    const start = beginFrame(this.out, OPCODE.CREDIT, requestId);
-    this.out.varint(creditBytes);
-    endFrame(this.out, start);
-    this.flushLater();
+    if (this.#isClosed || !this.#streams.has(requestId)) return;
+    const start = beginFrame(this.#out, OPCODE.CREDIT, requestId);
+    this.#out.varint(creditBytes);
+    endFrame(this.#out, start);
+    this.#flushLater();
   }
 
   /** Cancels a stream, which then receives no further callbacks. */
   cancel(requestId: number): void {
-    if (this.isClosed || !this.streams.delete(requestId)) return;
-    this.writeEmpty(OPCODE.CANCEL, requestId);
+    if (this.#isClosed || !this.#streams.delete(requestId)) return;
+    this.#writeEmpty(OPCODE.CANCEL, requestId);
   }
 
   /** Has the node report its leader. Unlike the pings of `sweep`, this one may go unanswered. */
   askForLeader(): void {
-    if (this.pongsDue > 0) return;
-    this.pongsDue++;
-    this.writeEmpty(OPCODE.PING, 0);
+    if (this.#pongsDue > 0) return;
+    this.#pongsDue++;
+    this.#writeEmpty(OPCODE.PING, 0);
   }
 
   /** Times out overdue calls and sends pings to detect a dead connection. */
   sweep(nowMs: number): void {
-    if (this.isClosed || this.greeting === undefined) return;
+    if (this.#isClosed || this.#greeting === undefined) return;
     // If this process was paused, responses may be waiting unread. Skip this sweep so that they are read.
-    const wasPaused = nowMs - this.lastSweepMs > PING_AFTER_MS;
-    this.lastSweepMs = nowMs;
-    this.peakCalls = this.calls.size;
+    const wasPaused = nowMs - this.#lastSweepMs > PING_AFTER_MS;
+    this.#lastSweepMs = nowMs;
+    this.#peakCalls = this.#calls.size;
     if (wasPaused) {
-      this.lastReceivedMs = nowMs;
-      if (this.pingSentMs !== undefined) this.pingSentMs = nowMs;
+      this.#lastReceivedMs = nowMs;
+      if (this.#pingSentMs !== undefined) this.#pingSentMs = nowMs;
       return;
     }
-    const inTransit = nowMs - this.lastProgressMs < TRANSFER_GRACE_MS;
-    for (const [requestId, call] of this.calls) {
+    const inTransit = nowMs - this.#lastProgressMs < TRANSFER_GRACE_MS;
+    for (const [requestId, call] of this.#calls) {
       if (call.attemptDeadlineMs > nowMs) continue;
       if (inTransit && call.deadlineMs !== undefined && call.deadlineMs > nowMs) continue;
-      this.calls.delete(requestId);
+      this.#calls.delete(requestId);
       const maybeApplied = call.changes;
       call.failed(new KvError('TIMEOUT', `request to ${this.address} timed out`, { maybeApplied }), this);
     }
-    this.closeIfDrained();
-    const idlePingMs = Math.min(PING_IDLE_AFTER_MS, this.greeting.limits.idleTimeoutMs / 3);
+    this.#closeIfDrained();
+    const idlePingMs = Math.min(PING_IDLE_AFTER_MS, this.#greeting.limits.idleTimeoutMs / 3);
     // The node's PING may be queued behind a large response, so send an unsolicited PONG.
-    if (inTransit && nowMs - this.lastSentMs >= idlePingMs) this.writeEmpty(OPCODE.PONG, 0);
-    const silentMs = nowMs - this.lastReceivedMs;
-    if (this.pingSentMs !== undefined) {
-      if (nowMs - this.pingSentMs >= Math.max(PING_TIMEOUT_MS, 2 * this.roundTripMs)) {
-        this.fail(
+    if (inTransit && nowMs - this.#lastSentMs >= idlePingMs) this.#writeEmpty(OPCODE.PONG, 0);
+    const silentMs = nowMs - this.#lastReceivedMs;
+    if (this.#pingSentMs !== undefined) {
+      if (nowMs - this.#pingSentMs >= Math.max(PING_TIMEOUT_MS, 2 * this.#roundTripMs)) {
+        this.#fail(
           new KvError('UNAVAILABLE', `no data received from the node for ${Math.round(silentMs)} ms`),
         );
       }
       return;
     }
     const pingAfterMs =
-      this.calls.size > 0 ? PING_AFTER_MS : this.streams.size > 0 ? PING_STREAMS_AFTER_MS : idlePingMs;
+      this.#calls.size > 0 ? PING_AFTER_MS : this.#streams.size > 0 ? PING_STREAMS_AFTER_MS : idlePingMs;
     if (silentMs < Math.min(pingAfterMs, idlePingMs)) return;
-    this.pingSentMs = nowMs;
-    this.pongsDue++;
-    this.writeEmpty(OPCODE.PING, 0);
+    this.#pingSentMs = nowMs;
+    this.#pongsDue++;
+    this.#writeEmpty(OPCODE.PING, 0);
   }
 
   close(): void {
-    this.fail(new KvError('CLOSED', 'the client was closed'));
+    this.#fail(new KvError('CLOSED', 'the client was closed'));
   }
 
-  private nextId(): number {
+  #nextId(): number {
     do {
-      this.lastId = this.lastId === 0xffff_ffff ? 1 : this.lastId + 1;
-    } while (this.streams.has(this.lastId) || this.calls.has(this.lastId));
-    return this.lastId;
+      this.#lastId = this.#lastId === 0xffff_ffff ? 1 : this.#lastId + 1;
+    } while (this.#streams.has(this.#lastId) || this.#calls.has(this.#lastId));
+    return this.#lastId;
   }
 
-  private writeRequest(request: OutgoingRequest, requestId: number): void {
-    writeRequest(this.out, request, requestId, this.welcome);
+  #writeRequest(request: OutgoingRequest, requestId: number): void {
+    writeRequest(this.#out, request, requestId, this.welcome);
     // The node works on one half of the calls while the client works on the other. Smaller batches would
     // merge again over TLS, where Node.js completes only one write per turn.
-    const batchRequests = Math.max(MIN_EAGER_FLUSH_REQUESTS, this.peakCalls / 2);
-    if (++this.unsentRequests >= batchRequests || this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.flush();
-    else this.flushLater();
+    const batchRequests = Math.max(MIN_EAGER_FLUSH_REQUESTS, this.#peakCalls / 2);
+    if (++this.#unsentRequests >= batchRequests || this.#out.sizeBytes >= EAGER_FLUSH_BYTES) this.#flush();
+    else this.#flushLater();
   }
 
-  private writeEmpty(opcode: number, requestId: number): void {
-    endFrame(this.out, beginFrame(this.out, opcode, requestId));
-    this.flushLater();
+  #writeEmpty(opcode: number, requestId: number): void {
+    endFrame(this.#out, beginFrame(this.#out, opcode, requestId));
+    this.#flushLater();
   }
 
-  private flushLater(): void {
-    if (this.flushScheduled) return;
-    this.flushScheduled = true;
-    this.options.ports.timers.afterIo(this.flushAfterTurn);
+  #flushLater(): void {
+    if (this.#flushScheduled) return;
+    this.#flushScheduled = true;
+    this.#options.ports.timers.afterIo(this.#flushAfterTurn);
   }
 
-  private flush(): void {
-    this.flushScheduled = false;
-    this.unsentRequests = 0;
-    if (this.out.sizeBytes === 0 || this.isClosed) return;
-    this.lastSentMs = this.options.ports.clock.monotonicMs();
-    this.out.sendTo(this.socket);
+  #flush(): void {
+    this.#flushScheduled = false;
+    this.#unsentRequests = 0;
+    if (this.#out.sizeBytes === 0 || this.#isClosed) return;
+    this.#lastSentMs = this.#options.ports.clock.monotonicMs();
+    this.#out.sendTo(this.#socket);
   }
 
-  private received(chunk: Uint8Array): void {
-    if (this.isClosed) return;
-    this.lastReceivedMs = this.options.ports.clock.monotonicMs();
-    if (this.greeting === undefined) this.roundTripMs = this.lastReceivedMs - this.lastSentMs;
-    this.pingSentMs = undefined;
-    this.frames.push(chunk);
+  #received(chunk: Uint8Array): void {
+    if (this.#isClosed) return;
+    this.#lastReceivedMs = this.#options.ports.clock.monotonicMs();
+    if (this.#greeting === undefined) this.#roundTripMs = this.#lastReceivedMs - this.#lastSentMs;
+    this.#pingSentMs = undefined;
+    this.#frames.push(chunk);
     try {
-      while (!this.isClosed && this.frames.next())
-        this.handleFrame(this.frames.opcode, this.frames.requestId);
+      while (!this.#isClosed && this.#frames.next())
+        this.#handleFrame(this.#frames.opcode, this.#frames.requestId);
     } catch (error) {
-      this.fail(unreadableError(error, this.greeting === undefined ? chunk : undefined));
+      this.#fail(unreadableError(error, this.#greeting === undefined ? chunk : undefined));
     }
-    this.frames.forget(this.reader);
-    if (this.isClosed) return;
-    if (this.frames.unreadBytes >= LARGE_FRAME_BYTES) this.lastProgressMs = this.lastReceivedMs;
-    if (this.greeting !== undefined) this.options.progressed(this);
-    this.closeIfDrained();
+    this.#frames.forget(this.#reader);
+    if (this.#isClosed) return;
+    if (this.#frames.unreadBytes >= LARGE_FRAME_BYTES) this.#lastProgressMs = this.#lastReceivedMs;
+    if (this.#greeting !== undefined) this.#options.progressed(this);
+    this.#closeIfDrained();
   }
 
-  private handleFrame(opcode: number, requestId: number): void {
-    const reader = this.frames.payload(this.reader);
-    if (this.greeting === undefined) {
-      this.handleWelcome(opcode, reader);
+  #handleFrame(opcode: number, requestId: number): void {
+    const reader = this.#frames.payload(this.#reader);
+    if (this.#greeting === undefined) {
+      this.#handleWelcome(opcode, reader);
       return;
     }
     switch (opcode) {
       case OPCODE.RESULT: {
-        const call = this.calls.get(requestId);
+        const call = this.#calls.get(requestId);
         if (call === undefined) return;
         // Decode before removing the call, so that it is notified if a decode error closes the connection.
         call.answered(reader);
-        this.calls.delete(requestId);
+        this.#calls.delete(requestId);
         return;
       }
       case OPCODE.ERROR:
-        this.readError(requestId, decodeError(reader));
+        this.#readError(requestId, decodeError(reader));
         return;
       case OPCODE.STREAM_DATA:
-        this.streams.get(requestId)?.data(reader, reader.remaining);
+        this.#streams.get(requestId)?.data(reader, reader.remaining);
         return;
       case OPCODE.STREAM_END: {
-        const stream = this.streams.get(requestId);
+        const stream = this.#streams.get(requestId);
         const error = reader.remaining === 0 ? undefined : decodeError(reader);
-        this.streams.delete(requestId);
+        this.#streams.delete(requestId);
         stream?.ended(error);
         return;
       }
       case OPCODE.PING:
         // The node also sends PING to report progress while it receives a large request.
-        this.lastProgressMs = this.lastReceivedMs;
-        this.writeEmpty(OPCODE.PONG, requestId);
+        this.#lastProgressMs = this.#lastReceivedMs;
+        this.#writeEmpty(OPCODE.PONG, requestId);
         return;
       case OPCODE.PONG:
-        if (reader.remaining > 0) this.options.leader(this, reader.varint(), this.pongsDue === 0);
-        this.pongsDue = Math.max(0, this.pongsDue - 1);
+        if (reader.remaining > 0) this.#options.leader(this, reader.varint(), this.#pongsDue === 0);
+        this.#pongsDue = Math.max(0, this.#pongsDue - 1);
         return;
       case OPCODE.GOAWAY:
-        this.goAwayError = decodeError(reader);
-        this.options.closed(this, this.goAwayError);
+        this.#goAwayError = decodeError(reader);
+        this.#options.closed(this, this.#goAwayError);
         return;
       default:
         throw new KvError('PROTOCOL', `unknown frame 0x${opcode.toString(16)}`);
     }
   }
 
-  private handleWelcome(opcode: number, reader: ByteReader): void {
+  #handleWelcome(opcode: number, reader: ByteReader): void {
     if (opcode === OPCODE.ERROR) {
-      this.fail(decodeError(reader));
+      this.#fail(decodeError(reader));
       return;
     }
     if (opcode !== OPCODE.WELCOME) throw new KvError('PROTOCOL', 'handshake failed: expected WELCOME');
     const welcome = readWelcome(reader);
     if (welcome.version !== PROTOCOL_VERSION) {
-      this.fail(
+      this.#fail(
         new KvError('UNSUPPORTED_VERSION', `the node uses unsupported protocol version ${welcome.version}`),
       );
       return;
@@ -427,54 +427,54 @@ export class TcpConnection {
         `the node announced unusable limits: frames of ${maxFrameBytes} bytes, ${maxRequests} concurrent requests`,
       );
     }
-    this.greeting = welcome;
-    this.lastSweepMs = this.lastReceivedMs;
-    const onReady = this.onReady;
-    this.onReady = this.onRefused = undefined;
+    this.#greeting = welcome;
+    this.#lastSweepMs = this.#lastReceivedMs;
+    const onReady = this.#onReady;
+    this.#onReady = this.#onRefused = undefined;
     onReady?.(this);
   }
 
-  private readError(requestId: number, error: KvError): void {
-    const call = this.calls.get(requestId);
+  #readError(requestId: number, error: KvError): void {
+    const call = this.#calls.get(requestId);
     if (call !== undefined) {
-      this.calls.delete(requestId);
+      this.#calls.delete(requestId);
       call.failed(error, this);
       return;
     }
-    const stream = this.streams.get(requestId);
+    const stream = this.#streams.get(requestId);
     if (stream !== undefined) {
-      this.streams.delete(requestId);
+      this.#streams.delete(requestId);
       stream.ended(error);
     } else if (requestId === 0) {
-      this.fail(
+      this.#fail(
         new KvError('UNAVAILABLE', `the node closed the connection: ${error.message}`, { cause: error }),
       );
     }
   }
 
   /** After GOAWAY, closes the connection once the node has answered all calls in flight. */
-  private closeIfDrained(): void {
-    if (this.goAwayError !== undefined && !this.isClosed && this.calls.size === 0)
-      this.fail(this.goAwayError);
+  #closeIfDrained(): void {
+    if (this.#goAwayError !== undefined && !this.#isClosed && this.#calls.size === 0)
+      this.#fail(this.#goAwayError);
   }
 
-  private fail(error: KvError): void {
-    if (this.isClosed) return;
-    this.isClosed = true;
-    this.socket.destroy();
-    const { onRefused } = this;
-    this.onReady = this.onRefused = undefined;
+  #fail(error: KvError): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#socket.destroy();
+    const onRefused = this.#onRefused;
+    this.#onReady = this.#onRefused = undefined;
     onRefused?.(error);
-    if (this.greeting !== undefined && this.goAwayError === undefined) this.options.closed(this, error);
-    const calls = [...this.calls.values()];
-    const streams = [...this.streams.values()];
-    this.calls.clear();
-    this.streams.clear();
+    if (this.#greeting !== undefined && this.#goAwayError === undefined) this.#options.closed(this, error);
+    const calls = [...this.#calls.values()];
+    const streams = [...this.#streams.values()];
+    this.#calls.clear();
+    this.#streams.clear();
     const ambiguous = new KvError(error.code, error.message, { maybeApplied: true, cause: error });
     for (const call of calls) call.failed(call.changes ? ambiguous : error, this);
     for (const stream of streams) stream.ended(error);
     // Let the owner retry the failed calls on another node.
-    if (this.greeting !== undefined) this.options.progressed(this);
+    if (this.#greeting !== undefined) this.#options.progressed(this);
   }
 }
 
