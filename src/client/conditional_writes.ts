@@ -1,4 +1,5 @@
 /** Runs a put or a delete that has `ifAbsent` or `ifRevision`, as a transaction with one comparison. */
+
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import type { DeleteOp, PutOp, TxnResult } from '../kv/model/command.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
@@ -8,6 +9,7 @@ import { checkRevision } from './requests/operations.ts';
 import { readOptionsOf } from './requests/ranges.ts';
 import { revisionCompare } from './requests/txn_form.ts';
 import type { StoreCore } from './store_core.ts';
+import type { AnyLease } from './types/lease_types.ts';
 import type { PutOptions } from './types/store_types.ts';
 
 /**
@@ -17,7 +19,7 @@ import type { PutOptions } from './types/store_types.ts';
 export async function writeIf(
   core: StoreCore,
   operation: PutOp | DeleteOp,
-  options: PutOptions,
+  options: PutOptions<AnyLease>,
 ): Promise<TxnResult> {
   const { key } = operation;
   const expected = expectedRevision(options);
@@ -50,7 +52,7 @@ export async function writeIf(
   }
 }
 
-function expectedRevision({ ifAbsent, ifRevision, appendRevision }: PutOptions): number {
+function expectedRevision({ ifAbsent, ifRevision, appendRevision }: PutOptions<AnyLease>): number {
   if (appendRevision) throw invalidArgument('appendRevision creates a new key, so it takes no condition');
   if (ifAbsent && ifRevision !== undefined)
     throw invalidArgument('a put takes ifAbsent or ifRevision, not both');

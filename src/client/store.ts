@@ -42,7 +42,7 @@ import { watchEventOf, watchEvents, watchRevisions } from './store_streams.ts';
 import { runAfterEarlierWrites, runUpdate } from './transactions/transaction.ts';
 import { nameOf } from './transactions/write_buffer.ts';
 import type { StoreAuth } from './types/auth_types.ts';
-import type { ContendOptions, Election, Lock, StoreLeases } from './types/lease_types.ts';
+import type { AnyLease, ContendOptions, Election, Lock, StoreLeases } from './types/lease_types.ts';
 import type { StoreMaintenance, StoreSnapshot } from './types/maintenance_types.ts';
 import type {
   AnyKey,
@@ -132,7 +132,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
   put(
     key: AnyKey,
     value: In,
-    input: PutOptions = NO_OPTIONS,
+    input: PutOptions<AnyLease> = NO_OPTIONS,
     extra?: unknown,
   ): Promise<{ readonly revision: number }> {
     const { core } = this;
@@ -162,7 +162,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
   private async putCommand(
     key: AnyKey,
     value: In,
-    options: PutOptions,
+    options: PutOptions<AnyLease>,
     isConditional: boolean,
   ): Promise<{ readonly revision: number }> {
     const operation = putOperation({ key, value, ...options }, this.form, this.limits);
@@ -224,7 +224,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
   }
 
   async batch(
-    operations: readonly BatchOperation<In>[],
+    operations: readonly BatchOperation<In, AnyLease>[],
     input = NO_OPTIONS,
     extra?: unknown,
   ): Promise<{ readonly revision: number }> {
@@ -239,7 +239,11 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     return { revision: result.revision };
   }
 
-  async txn(request: TxnRequest<In>, input = NO_OPTIONS, extra?: unknown): Promise<TxnResponse<Out, K>> {
+  async txn(
+    request: TxnRequest<In, AnyLease>,
+    input = NO_OPTIONS,
+    extra?: unknown,
+  ): Promise<TxnResponse<Out, K>> {
     const { core, form } = this;
     const hasPut = input !== NO_OPTIONS && (hasLastingPut(request?.then) || hasLastingPut(request?.else));
     const options = this.core.checked(hasPut ? OPTIONS.txnOfPuts : OPTIONS.txn, input, extra);

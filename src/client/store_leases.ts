@@ -9,7 +9,14 @@ import { LeaseKeeper } from './locks/lease_keeper.ts';
 import { checkedLease, checkTtl, leaseIdOf, unexpectedResult } from './requests/operations.ts';
 import type { StoreCore } from './store_core.ts';
 import type { CallByName } from './types/channel.ts';
-import type { GrantOptions, KeptLease, Lease, LeaseTimes, StoreLeases } from './types/lease_types.ts';
+import type {
+  AnyLease,
+  GrantOptions,
+  KeptLease,
+  Lease,
+  LeaseTimes,
+  StoreLeases,
+} from './types/lease_types.ts';
 import type { CallOptions } from './types/store_types.ts';
 
 const NO_OPTIONS: CallOptions = {};
@@ -21,7 +28,7 @@ export class LeaseClient implements StoreLeases {
     this.#core = core;
   }
 
-  async grant(options: GrantOptions): Promise<Lease> {
+  async grant(options: GrantOptions<AnyLease>): Promise<Lease> {
     const lease = checkedLease(options.id);
     const ttlMs = checkTtl(options.ttlMs);
     if (ttlMs === 0) throw new KvError('INVALID_ARGUMENT', 'ttlMs is missing or 0, allowed: at least 1');
@@ -31,12 +38,12 @@ export class LeaseClient implements StoreLeases {
   }
 
   /** Grants a lease and immediately starts keeping it alive. */
-  async grantAndKeepAlive(options: GrantOptions): Promise<KeptLease> {
+  async grantAndKeepAlive(options: GrantOptions<AnyLease>): Promise<KeptLease> {
     const sentAt = momentOf(this.#core.ports.clock);
     return this.#keeper(await this.grant(options), sentAt);
   }
 
-  async revoke(lease: bigint | Lease, options: CallOptions = NO_OPTIONS): Promise<void> {
+  async revoke(lease: AnyLease, options: CallOptions = NO_OPTIONS): Promise<void> {
     const result = await this.#run(
       { type: 'leaseRevoke', id: NO_WRITE_ID, lease: leaseIdOf(lease) },
       options,
@@ -44,7 +51,7 @@ export class LeaseClient implements StoreLeases {
     if (result.type !== 'done') throw unexpectedResult(result);
   }
 
-  async keepAlive(lease: bigint | Lease, options: CallOptions = NO_OPTIONS): Promise<KeptLease> {
+  async keepAlive(lease: AnyLease, options: CallOptions = NO_OPTIONS): Promise<KeptLease> {
     const id = leaseIdOf(lease);
     const sentAt = momentOf(this.#core.ports.clock);
     const { ttlMs } = await this.#call('leases.keepAlive', [id], options);
@@ -53,7 +60,7 @@ export class LeaseClient implements StoreLeases {
   }
 
   async timeToLive(
-    lease: bigint | Lease,
+    lease: AnyLease,
     options: { readonly keys?: boolean | undefined } & CallOptions = NO_OPTIONS,
   ): Promise<LeaseTimes | undefined> {
     const id = leaseIdOf(lease);

@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import type { Lease } from '../../src/client/types/lease_types.ts';
-import type { Store } from '../../src/client/types/store_types.ts';
+import type { BatchOperation, PutOptions, Store, TxnCompare } from '../../src/client/types/store_types.ts';
 import { open } from '../../src/embedded/open.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
@@ -66,10 +66,18 @@ test('has a bare lease id in no public type but those of results', () => {
       .split('\n')
       .flatMap((line) => {
         owner = /^(?:interface|type|(?:declare )?(?:class|function)) (\w+)/.exec(line)?.[1] ?? owner;
-        return /\b(id|lease\w*)\??: bigint(?! \| Lease\b)/i.test(line) ? owner : [];
+        return /\b(id|lease\w*)\??: bigint/i.test(line) ? owner : [];
       });
   });
   assert.equal(owners.sort(), ['ElectionLeader', 'Held', 'KeyEntry', 'Lease']);
+});
+
+test('keeps the type of lease in the named types, from which programs read it', () => {
+  const options: PutOptions = { lease: 1n };
+  const put: BatchOperation = { ...PUT, ...options };
+  const compare: TxnCompare = { key: 'k', lease: 1n };
+  const ids: (bigint | undefined)[] = [options.lease, put.lease, compare.lease];
+  assert.equal(ids, [1n, 1n, 1n]);
 });
 
 test.run();

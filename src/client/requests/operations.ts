@@ -11,7 +11,7 @@ import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import type { CommandResult, DeleteOp, IncrementOp, PutOp, TouchOp } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
-import type { Lease } from '../types/lease_types.ts';
+import type { AnyLease } from '../types/lease_types.ts';
 import type {
   AnyKey,
   BatchOperation,
@@ -99,7 +99,7 @@ export function checkRevision(revision: number | undefined, what: string): numbe
  * error
  */
 export function batchOperations<In>(
-  operations: readonly BatchOperation<In>[],
+  operations: readonly BatchOperation<In, AnyLease>[],
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): (PutOp | DeleteOp)[] {
@@ -175,7 +175,7 @@ export function checkCount(count: number, limits: StoreLimits): void {
 }
 
 function batchOperation<In>(
-  input: BatchOperation<In>,
+  input: BatchOperation<In, AnyLease>,
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp | DeleteOp {
@@ -190,7 +190,7 @@ function batchOperation<In>(
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, VALUE_TOO_LARGE */
 export function putOperation<In>(
   input: { readonly key: AnyKey; readonly value: In } & Pick<
-    PutOptions,
+    PutOptions<AnyLease>,
     'ttlMs' | 'keepTtl' | 'appendRevision' | 'lease'
   >,
   form: EntryCodec<In, unknown, unknown>,
@@ -230,12 +230,12 @@ export function incrementOperation(
  * Like `leaseIdOf`, but returns 0n for undefined, meaning no lease or an id that the store chooses.
  * @throws KvError INVALID_ARGUMENT
  */
-export function checkedLease(lease: bigint | Lease | undefined): bigint {
+export function checkedLease(lease: AnyLease | undefined): bigint {
   return lease === undefined ? 0n : leaseIdOf(lease);
 }
 
 /** Validates a lease or its id, and returns the id. @throws KvError INVALID_ARGUMENT */
-export function leaseIdOf(lease: bigint | Lease): bigint {
+export function leaseIdOf(lease: AnyLease): bigint {
   const id = typeof lease === 'object' ? lease?.id : lease;
   if (typeof id !== 'bigint')
     throw new KvError('INVALID_ARGUMENT', `a lease id must be a bigint or a lease, not ${typeof lease}`);

@@ -5,6 +5,7 @@
  * - All input is validated before encoding, and a KvError describes any problem.
  * - Results are decoded against the request's operations. A mismatch throws PROTOCOL.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import type {
   Compare,
@@ -16,6 +17,7 @@ import type {
 } from '../../kv/model/command.ts';
 import { checkDepth } from '../../wire/commands/operation_codec.ts';
 import { PLAIN_SELECTION } from '../../wire/commands/selection_codec.ts';
+import type { AnyLease } from '../types/lease_types.ts';
 import type {
   TxnCompare,
   TxnOperation,
@@ -45,7 +47,7 @@ const NO_BYTES = new Uint8Array(0);
 
 /** @throws KvError INVALID_ARGUMENT, TOO_MANY_OPERATIONS, TXN_TOO_DEEP, or a key or value validation error */
 export function txnBody<In>(
-  request: TxnRequest<In>,
+  request: TxnRequest<In, AnyLease>,
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
   depth = 0,
@@ -57,7 +59,7 @@ export function txnBody<In>(
       throw new KvError('INVALID_ARGUMENT', 'compare, then and else of a transaction must be arrays');
     checkCount(list.length, limits);
   }
-  const convert = (one: TxnOperation<In>): Operation => txnOperation(one, form, limits, depth);
+  const convert = (one: TxnOperation<In, AnyLease>): Operation => txnOperation(one, form, limits, depth);
   return {
     compares: compare.map((one) => txnCompare(COMPARE.check(one, limits.strict), form, limits)),
     success: then.map(convert),
@@ -66,7 +68,7 @@ export function txnBody<In>(
 }
 
 function txnOperation<In>(
-  input: TxnOperation<In>,
+  input: TxnOperation<In, AnyLease>,
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
   depth: number,
@@ -105,7 +107,7 @@ function txnOperation<In>(
 }
 
 function txnPut<In>(
-  operation: TxnOperation<In> & { readonly type: 'put' },
+  operation: TxnOperation<In, AnyLease> & { readonly type: 'put' },
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): PutOp {
@@ -141,7 +143,7 @@ function txnPut<In>(
 }
 
 function txnCompare<In>(
-  compare: TxnCompare<In>,
+  compare: TxnCompare<In, AnyLease>,
   form: EntryCodec<In, unknown, unknown>,
   limits: StoreLimits,
 ): Compare {
@@ -207,7 +209,7 @@ const COMPARE_TARGETS: ReadonlySet<string> = new Set([
 const RELATIONS: ReadonlySet<string> = new Set(['=', '!=', '>', '<']);
 
 function comparedKeys(
-  { key, end, prefix }: TxnCompare<unknown>,
+  { key, end, prefix }: TxnCompare<unknown, AnyLease>,
   limits: StoreLimits,
 ): Pick<Compare, 'key' | 'end'> {
   if (prefix === undefined && key !== undefined && end === undefined)
@@ -227,7 +229,7 @@ function comparedKeys(
  * @throws KvError with `maybeApplied`: PROTOCOL if the result does not match `request`, or a decoding error
  */
 export function txnResponse<Out, K>(
-  request: TxnRequest<unknown>,
+  request: TxnRequest<unknown, AnyLease>,
   result: TxnResult,
   form: EntryCodec<never, Out, K>,
 ): TxnResponse<Out, K> {
@@ -246,7 +248,7 @@ export function txnResponse<Out, K>(
 }
 
 function txnResults<Out, K>(
-  request: TxnRequest<unknown>,
+  request: TxnRequest<unknown, AnyLease>,
   { succeeded, results }: TxnResult,
   form: EntryCodec<never, Out, K>,
 ): TxnOperationResult<Out, K>[] {
@@ -256,7 +258,7 @@ function txnResults<Out, K>(
 }
 
 function resultOf<Out, K>(
-  operation: TxnOperation<unknown>,
+  operation: TxnOperation<unknown, AnyLease>,
   result: OperationResult,
   form: EntryCodec<never, Out, K>,
 ): TxnOperationResult<Out, K> {

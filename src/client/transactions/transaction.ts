@@ -1,4 +1,5 @@
 /** `store.transaction`: gives a function the `Transaction` API over each of its attempts. */
+
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type { PutOp } from '../../kv/model/command.ts';
@@ -26,6 +27,7 @@ import {
 import { BUFFERED_OPTIONS } from '../requests/option_names.ts';
 import { NO_OPTIONS } from '../store_core.ts';
 import { type ReadArguments, StoreReads } from '../store_reads.ts';
+import type { AnyLease } from '../types/lease_types.ts';
 import type {
   AnyKey,
   BatchOperation,
@@ -179,7 +181,7 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
     return this.#attempt.pending(super.count(...args));
   }
 
-  put(key: AnyKey, value: In, input: PutOptions = NO_OPTIONS, extra?: unknown): void {
+  put(key: AnyKey, value: In, input: PutOptions<AnyLease> = NO_OPTIONS, extra?: unknown): void {
     const options = this.#attempt.checked(BUFFERED_OPTIONS.put, input, extra);
     this.#buffer([putOperation({ key, value, ...options }, this.form, this.limits)]);
   }
@@ -199,7 +201,7 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
     this.#attempt.writes.deleteRange(range);
   }
 
-  batch(operations: readonly BatchOperation<In>[], input = NO_OPTIONS, extra?: unknown): void {
+  batch(operations: readonly BatchOperation<In, AnyLease>[], input = NO_OPTIONS, extra?: unknown): void {
     this.#attempt.checked(BUFFERED_OPTIONS.batch, input, extra);
     this.#buffer(batchOperations(operations, this.form, this.limits));
   }

@@ -6,7 +6,9 @@
  */
 import type { CallOptions } from './call_types.ts';
 
-/** A call that takes a lease's id takes the lease too. */
+/** A lease, or its id. */
+export type AnyLease = bigint | Lease;
+
 export interface Lease {
   readonly id: bigint;
   /** The granted TTL. The store may raise the requested value to its minimum. */
@@ -32,28 +34,28 @@ export interface LeaseTimes extends Lease {
   readonly keys: readonly Uint8Array[];
 }
 
-export interface GrantOptions extends CallOptions {
+export interface GrantOptions<L = bigint> extends CallOptions {
   readonly ttlMs: number;
   /** The lease id to use. If omitted, the store chooses one. */
-  readonly id?: bigint | Lease | undefined;
+  readonly id?: L | undefined;
 }
 
 export interface StoreLeases {
   /** @throws KvError LEASE_EXISTS, LEASE_TTL_TOO_LARGE, OVERLOADED (too many leases) */
-  grant(options: GrantOptions): Promise<Lease>;
+  grant(options: GrantOptions<AnyLease>): Promise<Lease>;
   /**
    * Revokes a lease and deletes its keys in a single revision.
    * @throws KvError LEASE_NOT_FOUND
    */
-  revoke(lease: bigint | Lease, options?: CallOptions): Promise<void>;
+  revoke(lease: AnyLease, options?: CallOptions): Promise<void>;
   /**
    * Renews the lease to its full TTL now, and then periodically until the returned handle is closed.
    * @throws KvError LEASE_NOT_FOUND
    */
-  keepAlive(lease: bigint | Lease, options?: CallOptions): Promise<KeptLease>;
+  keepAlive(lease: AnyLease, options?: CallOptions): Promise<KeptLease>;
   /** Returns a lease's granted and remaining TTL, or undefined if the lease does not exist. */
   timeToLive(
-    lease: bigint | Lease,
+    lease: AnyLease,
     options?: { readonly keys?: boolean | undefined } & CallOptions,
   ): Promise<LeaseTimes | undefined>;
   /** Returns all lease ids in the order they were granted. */

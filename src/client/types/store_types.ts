@@ -9,7 +9,7 @@ import type { KeyPart, Tuple } from '../../foundation/key_types.ts';
 import type { ReadLevel } from '../../wire/messages/messages.ts';
 import type { StoreAuth } from './auth_types.ts';
 import type { CallOptions } from './call_types.ts';
-import type { ContendOptions, Election, Lease, Lock, StoreLeases } from './lease_types.ts';
+import type { AnyLease, ContendOptions, Election, Lock, StoreLeases } from './lease_types.ts';
 import type { StoreMaintenance, StoreSnapshot } from './maintenance_types.ts';
 
 export type { CallOptions, KeyPart, Tuple };
@@ -41,7 +41,8 @@ export interface DeleteOptions extends CallOptions {
   /** Writes only if the key's `modRevision` is this one. 0 stands for a missing key. */
   readonly ifRevision?: number | undefined;
 }
-export interface PutOptions extends DeleteOptions {
+/** `L` is the type of `lease`, here and in operations and comparisons. Calls take `AnyLease`. */
+export interface PutOptions<L = bigint> extends DeleteOptions {
   /** Writes only if the key does not exist. */
   readonly ifAbsent?: boolean | undefined;
   /** The key expires this many milliseconds after the write. */
@@ -51,7 +52,7 @@ export interface PutOptions extends DeleteOptions {
   /** Appends the write's revision to the key as 16 decimal digits, so that keys sort in write order. */
   readonly appendRevision?: boolean | undefined;
   /** The key is deleted when this lease ends. */
-  readonly lease?: bigint | Lease | undefined;
+  readonly lease?: L | undefined;
 }
 /** The bounds of a key range. All specified bounds apply together. No bounds means all keys. */
 export interface KeyBounds {
@@ -210,7 +211,7 @@ export interface WatchEvent<V = Uint8Array, K = Uint8Array> {
   readonly previous: KeyEntry<V, K> | undefined;
 }
 
-export type BatchOperation<V = Value> =
+export type BatchOperation<V = Value, L = bigint> =
   | {
       readonly type: 'put';
       readonly key: AnyKey;
@@ -218,14 +219,14 @@ export type BatchOperation<V = Value> =
       readonly ttlMs?: number | undefined;
       readonly keepTtl?: boolean | undefined;
       readonly appendRevision?: boolean | undefined;
-      readonly lease?: bigint | Lease | undefined;
+      readonly lease?: L | undefined;
     }
   | { readonly type: 'delete'; readonly key: AnyKey };
 /**
  * A put within a transaction. With `ignoreValue` or `ignoreLease` it updates the key partially, and fails
  * with KEY_NOT_FOUND if the key is missing.
  */
-interface TxnPut {
+interface TxnPut<L> {
   readonly type: 'put';
   readonly key: AnyKey;
   readonly ttlMs?: number | undefined;
@@ -234,16 +235,16 @@ interface TxnPut {
   /** As in `PutOptions`. */
   readonly appendRevision?: boolean | undefined;
   /** The key is deleted when this lease ends. Cannot be combined with `ignoreLease`. */
-  readonly lease?: bigint | Lease | undefined;
+  readonly lease?: L | undefined;
   /** Keep the lease that the key is attached to. */
   readonly ignoreLease?: boolean | undefined;
   /** Includes the replaced entry in the result. */
   readonly prevKv?: boolean | undefined;
 }
-export type TxnOperation<V = Value> =
-  | (TxnPut & { readonly value: V; readonly ignoreValue?: false | undefined })
+export type TxnOperation<V = Value, L = bigint> =
+  | (TxnPut<L> & { readonly value: V; readonly ignoreValue?: false | undefined })
   /** A put that keeps the existing value. */
-  | (TxnPut & { readonly ignoreValue: true; readonly value?: undefined })
+  | (TxnPut<L> & { readonly ignoreValue: true; readonly value?: undefined })
   | { readonly type: 'delete'; readonly key: AnyKey; readonly prevKv?: boolean | undefined }
   | { readonly type: 'get'; readonly key: AnyKey; readonly revision?: number | undefined }
   | { readonly type: 'touch'; readonly key: AnyKey; readonly ttlMs: number }
@@ -251,7 +252,7 @@ export type TxnOperation<V = Value> =
   /** Requires a key or a bound. Use `prefix: ''` to delete all keys. */
   | ({ readonly type: 'deleteRange'; readonly prevKv?: boolean | undefined } & DeletedKeys)
   | ({ readonly type: 'range'; readonly revision?: number | undefined } & KeySelection & RangeView)
-  | ({ readonly type: 'txn' } & TxnRequest<V>);
+  | ({ readonly type: 'txn' } & TxnRequest<V, L>);
 type Relation = '=' | '!=' | '>' | '<';
 /**
  * The keys to compare: one key, the range [key, end), or a prefix. Every key must satisfy the comparison. A
@@ -266,44 +267,44 @@ interface Operator {
   /** @deprecated Use `op`. */
   readonly is?: Relation | undefined;
 }
-interface Targets<V> {
+interface Targets<V, L> {
   readonly value: V;
   readonly version: number;
   readonly modRevision: number;
   readonly createRevision: number;
   /** 0n matches a key without a lease. */
-  readonly lease: bigint | Lease;
+  readonly lease: L;
   /** For a range, tests whether it contains any key. */
   readonly exists: boolean;
   /** Holds if the same keys exist as at this revision, and none was written since. */
   readonly unchangedSince: number;
 }
-type Target<V, Name extends keyof Targets<V>> = Pick<Targets<V>, Name> &
-  Without<Exclude<keyof Targets<V>, Name>>;
+type Target<V, L, Name extends keyof Targets<V, L>> = Pick<Targets<V, L>, Name> &
+  Without<Exclude<keyof Targets<V, L>, Name>>;
 /**
  * A transaction condition. A missing key has version, revisions and lease 0, and fails every value
  * comparison.
  */
-export type TxnCompare<V = Value> = Compared &
+export type TxnCompare<V = Value, L = bigint> = Compared &
   (
-    | (Target<V, 'value'> & Operator)
-    | (Target<V, 'version'> & Operator)
-    | (Target<V, 'modRevision'> & Operator)
-    | (Target<V, 'createRevision'> & Operator)
-    | (Target<V, 'lease'> & Operator)
-    | ((Target<V, 'exists'> | Target<V, 'unchangedSince'>) & {
+    | (Target<V, L, 'value'> & Operator)
+    | (Target<V, L, 'version'> & Operator)
+    | (Target<V, L, 'modRevision'> & Operator)
+    | (Target<V, L, 'createRevision'> & Operator)
+    | (Target<V, L, 'lease'> & Operator)
+    | ((Target<V, L, 'exists'> | Target<V, L, 'unchangedSince'>) & {
         readonly op?: '=' | undefined;
         readonly is?: '=' | undefined;
       })
   );
-export interface TxnRequest<V = Value> {
+export interface TxnRequest<V = Value, L = bigint> {
   /**
    * All conditions must hold, and an empty list is true. Nested conditions also see the state before the
    * outermost transaction.
    */
-  readonly compare?: readonly TxnCompare<V>[] | undefined;
-  readonly then: readonly TxnOperation<V>[];
-  readonly else?: readonly TxnOperation<V>[] | undefined;
+  readonly compare?: readonly TxnCompare<V, L>[] | undefined;
+  readonly then: readonly TxnOperation<V, L>[];
+  readonly else?: readonly TxnOperation<V, L>[] | undefined;
 }
 export type TxnOperationResult<V = Uint8Array, K = Uint8Array> =
   /** `previous` is set if `prevKv` was requested and the key existed. */
@@ -377,7 +378,7 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    * const { revision } = await store.put('session/7', 'ann', { ttlMs: 30_000 });
    * console.log(revision);
    */
-  put(key: AnyKey, value: In, options?: PutOptions): Promise<{ readonly revision: number }>;
+  put(key: AnyKey, value: In, options?: PutOptions<AnyLease>): Promise<{ readonly revision: number }>;
   /**
    * Deletes a key. `deleted` is false if it did not exist.
    * @example
@@ -465,7 +466,7 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    * ]);
    */
   batch(
-    operations: readonly BatchOperation<In>[],
+    operations: readonly BatchOperation<In, AnyLease>[],
     options?: CallOptions,
   ): Promise<{ readonly revision: number }>;
   /**
@@ -477,7 +478,7 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
    * });
    * console.log(succeeded ? 'registered' : 'taken');
    */
-  txn(request: TxnRequest<In>, options?: CallOptions): Promise<TxnResponse<Out, K>>;
+  txn(request: TxnRequest<In, AnyLease>, options?: CallOptions): Promise<TxnResponse<Out, K>>;
   /**
    * Runs `work` as a serializable transaction, and returns its result. Its writes are committed together and
    * at most once. After a conflict `work` runs again, so it must have no other effects.
@@ -630,11 +631,11 @@ export interface Transaction<In = Value, Out = Uint8Array, K = Uint8Array>
   put(
     key: AnyKey,
     value: In,
-    options?: Pick<PutOptions, 'ttlMs' | 'keepTtl' | 'appendRevision' | 'lease'>,
+    options?: Pick<PutOptions<AnyLease>, 'ttlMs' | 'keepTtl' | 'appendRevision' | 'lease'>,
   ): void;
   delete(key: AnyKey): void;
   deleteRange(range: DeletedKeys): void;
-  batch(operations: readonly BatchOperation<In>[]): void;
+  batch(operations: readonly BatchOperation<In, AnyLease>[]): void;
   touch(key: AnyKey, options: { readonly ttlMs: number }): Promise<boolean>;
   increment(key: AnyKey, options?: IncrementFields): Promise<number>;
   update<V extends In | undefined>(
