@@ -6,6 +6,8 @@
  */
 import { digestOf, isContainer, isList, keyOf, partsOf, positionsBy } from './record_parts.ts';
 
+/** For each item of an output, its position in the input, or undefined where that cannot be told. */
+export type Origins = readonly (number | undefined)[];
 /** A part's place within its item, and its value. */
 type Leaf = readonly [place: string, digest: string];
 
@@ -19,31 +21,24 @@ function leavesOf(value: unknown, place = '', levels = MAX_LEVELS): Leaf[] {
   );
 }
 
-/** Describes each item by its leaves, without those that the other list has in no item. */
-function marksOf(own: readonly Leaf[][], other: readonly Leaf[][]): string[][] {
-  const places = new Set(other.flat().map(([place]) => place));
-  return own.map((leaves) =>
-    leaves
+/** Lists the values within each item of `own`, with their places. Places that `other` lacks are left out. */
+export function marksOf(own: readonly unknown[], other: readonly unknown[]): string[][] {
+  const places = new Set(other.flatMap((item) => leavesOf(item)).map(([place]) => place));
+  return own.map((item) =>
+    leavesOf(item)
       .filter(([place]) => places.has(place))
       .map((leaf) => leaf.join('='))
       .sort(),
   );
 }
 
-/**
- * Returns the position in `inputs` of each of `outputs`, or undefined where that cannot be told.
- * @param isReordered The schema is known to move items, so that a position proves nothing.
- */
+/** @param isReordered The schema is known to move items, so that a position proves nothing. */
 export function originsOf(
   outputs: readonly unknown[],
   inputs: readonly unknown[],
   isReordered = false,
-): (number | undefined)[] {
-  const [outputLeaves, inputLeaves] = [
-    outputs.map((one) => leavesOf(one)),
-    inputs.map((one) => leavesOf(one)),
-  ];
-  const [made, given] = [marksOf(outputLeaves, inputLeaves), marksOf(inputLeaves, outputLeaves)];
+): Origins {
+  const [made, given] = [marksOf(outputs, inputs), marksOf(inputs, outputs)];
   const isEqual = (at: number): boolean => made[at]?.join() === given[at]?.join();
   const displaced = new Set(given.flatMap((marks, at) => (isEqual(at) ? [] : marks.join())));
   const hasMoves =

@@ -44,6 +44,7 @@ export const pathsTo = (path: Path): Path[] => [[], ...path.map((_, at) => path.
 
 export const isList = (value: unknown): value is Iterable<unknown> =>
   Array.isArray(value) || typeName(value) === 'Set';
+export const itemsOf = (list: unknown): unknown[] => (isList(list) ? [...list] : []);
 /** Whether two values are containers of one kind. */
 export const isAlike = (a: unknown, b: unknown): a is Container =>
   isContainer(a) && isContainer(b) && typeName(a) === typeName(b);
@@ -70,6 +71,31 @@ export function withParts(
     parts.set(name, withParts(parts.get(name), below, depth + 1));
   return containerOf(value, [...parts]);
 }
+
+/** Returns a value in which `change` has replaced each object that holds some of `fields`. */
+export function withObjects<Field extends { readonly path: Path }>(
+  value: unknown,
+  fields: readonly Field[],
+  change: (object: Readonly<Record<string, unknown>>, own: Field[]) => object,
+  depth = 0,
+): unknown {
+  const own = fields.filter(({ path }) => path.length === depth + 1);
+  const below = groupsOf(
+    fields.filter(({ path }) => path.length > depth + 1),
+    ({ path }) => path[depth]!,
+  );
+  const changed = withParts(
+    value,
+    Array.from(below, ([name, some]) => [[name], withObjects(partOf(value, name), some, change, depth + 1)]),
+  );
+  return own.length > 0 && isPlain(changed) ? change(changed, own) : changed;
+}
+
+export const withoutFields = (value: unknown, fields: readonly { readonly path: Path }[]): unknown =>
+  withObjects(value, fields, (object, own) => {
+    const names = new Set(own.map(({ path }) => path.at(-1)));
+    return Object.fromEntries(Object.entries(object).filter(([name]) => !names.has(name)));
+  });
 
 export function groupsOf<Item, Key>(
   items: readonly Item[],
@@ -100,6 +126,14 @@ export function isSame(a: unknown, b: unknown): boolean {
   if (!isPlain(a) || !isPlain(b)) return false;
   const fields = fieldsOf(a);
   return fields.length === fieldsOf(b).length && fields.every(([name, it]) => isSame(it, fieldOf(b, name)));
+}
+
+/** Compares `found` with the passes before and after it. Stamps and random values differ between those. */
+export function agrees(found: unknown, first: unknown, last: unknown): boolean {
+  if (!isAlike(first, last)) return !isSame(first, last) || isSame(found, first);
+  if (!isAlike(found, first)) return false;
+  const names = new Set([found, first].flatMap((one) => partsOf(one as object).map(([name]) => name)));
+  return [...names].every((name) => agrees(partOf(found, name), partOf(first, name), partOf(last, name)));
 }
 
 /** Values that are the same have the same digest. It ends above any cycle in a caller's value. */

@@ -26,7 +26,7 @@ export interface Outcome {
 }
 
 /** Has no type that can be stored, and cannot be coerced to a number or to text. */
-const INVALID = Object.freeze(Object.setPrototypeOf(() => undefined, null));
+export const INVALID = Object.freeze(Object.setPrototypeOf(() => undefined, null));
 
 interface ZodParser {
   safeParseAsync?(value: unknown): Promise<{ data?: unknown; error?: { issues: readonly SchemaIssue[] } }>;
@@ -95,11 +95,8 @@ export async function uncheckedAmong<Part extends { readonly path: Path }>(
   return unchecked.flat();
 }
 
-/**
- * Returns the paths of the fields that a schema asks for, present or not, by their `keyOf`.
- * @param onlyByName Leaves out the fields that it finds by listing an object's keys, as `z.record` does.
- */
-export async function fieldsRead(run: Run, value: unknown, onlyByName = false): Promise<Map<string, Path>> {
+/** Returns the paths of the fields that a schema asks for, present or not, by their `keyOf`. */
+export async function fieldsRead(run: Run, value: unknown): Promise<Map<string, Path>> {
   const read = new Map<string, Path>();
   function watched(part: unknown, path: Path): unknown {
     if (!isContainer(part) || path.length > MAX_LEVELS) return part;
@@ -131,7 +128,7 @@ export async function fieldsRead(run: Run, value: unknown, onlyByName = false): 
         },
         ownKeys(target) {
           // A loose object copies its other fields after the named ones. A record begins with the list.
-          isCopying = hasNames || onlyByName;
+          isCopying = hasNames;
           return Reflect.ownKeys(target);
         },
       },

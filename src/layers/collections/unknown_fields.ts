@@ -1,18 +1,22 @@
 /**
  * Keeps the fields that another release of the application has stored, and that this one's schema strips.
  *
- * Invariant: a field is put back only if the function left it alone, and the schema neither checks nor
- * returns it in the stored record. So the fields of a union's former variant still go.
+ * Invariant: a field is put back only if the function left it alone, and the schema takes no notice of it,
+ * in the stored record and in the new one. So whatever a schema renames, consumes or filters out stays away,
+ * as do the fields of a union's former variant.
  */
 import { isPlain } from '../../client/rich_codec.ts';
-import { originsOf } from './item_origins.ts';
+import { declaredAt } from './declared_parts.ts';
+import { ignoredAmong, needlessAmong, parentOf, readsOf } from './field_reads.ts';
+import { fieldOf } from './indexes.ts';
+import { sourcesOf } from './inference/sources.ts';
+import { followedFields } from './item_identity.ts';
 import {
   digestOf,
   fieldsOf,
   groupsOf,
   isAlike,
   isContainer,
-  isList,
   isSame,
   keyOf,
   type Path,
@@ -21,67 +25,19 @@ import {
   partsOf,
   patternOf,
   patternsWithin,
+  withoutFields,
   withParts,
 } from './record_parts.ts';
-import {
-  fieldsRead,
-  outputOf,
-  pathOf,
-  type Result,
-  type Run,
-  tryRun,
-  uncheckedAmong,
-  validate,
-} from './schema_runs.ts';
+import { outputOf, pathOf, type Result, type Run, tryRun, validate } from './schema_runs.ts';
+import { type Field, strippedFields } from './stripped_fields.ts';
 import type { StandardSchema } from './types.ts';
 
-interface Field {
-  readonly path: Path;
-  readonly value: unknown;
-}
-interface Stripped extends Field {
-  /** Where it belongs in the output. Undefined if its item cannot be followed there. */
-  readonly outputPath: Path | undefined;
-}
+/** A stored record, the function's result for it, and the schema's output for that. */
+export type Versions = Readonly<Record<'stored' | 'input' | 'output', unknown>>;
 
 /** Each costs a pass of the schema. */
 const MAX_TRIED_FIELDS = 64;
 const UNPLACED = 'is unknown to the schema, which changes the list too much to keep it: add it to the schema';
-
-/** Lists the fields of `input` that `output` lacks. Those of an item that was filtered out do not count. */
-export function strippedFields(
-  input: unknown,
-  output: unknown,
-  path: Path = [],
-  outputPath: Path = [],
-): Stripped[] {
-  if (input === output || !isAlike(input, output)) return [];
-  if (!isList(input))
-    return partsOf(input).flatMap(([name, value]) => {
-      const field = { value, path: [...path, name], outputPath: [...outputPath, name] };
-      const isStripped = value !== undefined && isPlain(output) && !Object.hasOwn(output, name);
-      return isStripped ? field : strippedFields(value, partOf(output, name), field.path, field.outputPath);
-    });
-  const [given, made] = [[...input], [...(output as Iterable<unknown>)]];
-  if (!given.some(isContainer) || isSame(given, made)) return [];
-  const origins = isWithin(made, given) ? [...made.keys()] : originsOf(made, given);
-  const followed = origins.flatMap((from, at) =>
-    from === undefined ? [] : strippedFields(given[from], made[at], [...path, from], [...outputPath, at]),
-  );
-  const [taken, stranger] = [new Set(origins), made[origins.indexOf(undefined)]];
-  const lost = given.flatMap((item, at) =>
-    taken.has(at) ? [] : strippedFields(item, stranger, [...path, at]),
-  );
-  return [...followed, ...lost.map((field) => ({ ...field, outputPath: undefined }))];
-}
-
-/** Whether `part` is `whole` without some of its fields. */
-function isWithin(part: unknown, whole: unknown): boolean {
-  if (part === whole || !isAlike(part, whole)) return isSame(part, whole);
-  const parts = partsOf(part);
-  if (isList(part) && parts.length !== partsOf(whole as object).length) return false;
-  return parts.every(([name, one]) => isWithin(one, partOf(whole, name)));
-}
 
 /** @param places Limits the walk to these patterns, because a caller's value may have a cycle. */
 function fieldsWithin(value: unknown, places?: ReadonlySet<string>, path: Path = []): Field[] {
@@ -130,6 +86,54 @@ async function withoutOverwritten(run: Run, input: unknown, output: unknown): Pr
   return rest;
 }
 
+/** Returns those of the stripped `fields` that the schema does not know. */
+async function unknownAmong<Own extends Field>(
+  schema: StandardSchema,
+  run: Run,
+  value: unknown,
+  fields: readonly Own[],
+): Promise<Own[]> {
+  if (fields.length === 0) return [];
+  const { named, listed } = await readsOf((one) => validate(schema, one), value, fields);
+  const [unseen, seen] = [[] as Own[], [] as Own[]];
+  for (const field of fields) {
+    if (!named.has(field) && !listed.has(field)) unseen.push(field);
+    else {
+      const owner = await ownerOf(schema, value, field);
+      if (owner === 'another option' || (owner === 'none' && !named.has(field))) seen.push(field);
+    }
+  }
+  // A filter that has left nothing of an object looks like a schema that knows none of its fields.
+  const byPlace = groupsOf(fields, (field) => keyOf(parentOf(field)));
+  const emptied = new Set(
+    [...byPlace.values()].filter((all) => all.length === fieldsOf(objectOf(value, all[0]!)).length).flat(),
+  );
+  const strips = (field: Own): boolean =>
+    declaredAt(schema, parentOf(field)).some(({ named, isOpen }) => named !== undefined && !isOpen);
+  const open = seen.filter((field) => !emptied.has(field) || strips(field));
+  return [...unseen, ...(await ignoredAmong(run, value, open))];
+}
+
+const objectOf = (value: unknown, field: Field): object => partAt(value, parentOf(field)) as object;
+
+/** Tells which part of the schema declares a field. A record declares all, unless an object takes them over. */
+async function ownerOf(schema: StandardSchema, value: unknown, field: Field) {
+  const declared = declaredAt(schema, parentOf(field));
+  const objects = declared.filter(({ named }) => named !== undefined);
+  if (objects.length === 0) return declared.some(({ isOpen }) => isOpen) ? 'this' : 'none';
+  const owners = objects.filter(({ named }) => fieldOf(named, field.path.at(-1)!) !== undefined);
+  if (owners.length === 0) return 'none';
+  if (owners.length === objects.length) return 'this';
+  // A plain union tries its options in turn, and so reads the fields of those that do not fit.
+  let fits = false;
+  for (const one of objects) {
+    if ((await tryRun((part) => validate(one.schema, part), objectOf(value, field))).issues) continue;
+    if (owners.includes(one)) return 'this';
+    fits = true;
+  }
+  return fits ? 'another option' : 'this';
+}
+
 /**
  * Returns `output` with the unknown fields of `stored`.
  * @param run Has made `output` of `input`.
@@ -137,17 +141,12 @@ async function withoutOverwritten(run: Run, input: unknown, output: unknown): Pr
 export async function withUnknownFields(
   schema: StandardSchema,
   run: Run,
-  { stored, input, output }: Readonly<Record<'stored' | 'input' | 'output', unknown>>,
+  { stored, input, output }: Versions,
 ): Promise<Result> {
   const stripped = strippedFields(input, output);
   const candidates = stripped.length === 0 ? [] : sharedWith(fieldsWithin(stored), stripped);
   if (candidates.length === 0) return { value: output };
-  const whole: Run = (value) => validate(schema, value);
-  const result = await tryRun(whole, stored);
-  const named = result.issues && (await fieldsRead(whole, stored, true));
-  const unread = named
-    ? candidates.filter(({ path }) => !named.has(keyOf(path)))
-    : await uncheckedAmong(whole, stored, candidates);
+  const result = await tryRun((value) => validate(schema, value), stored);
   // The function may have corrected what the schema refuses in the stored record.
   const mended = withParts(
     stored,
@@ -155,12 +154,14 @@ export async function withUnknownFields(
   );
   const again = outputOf(result.issues ? await tryRun(run, mended) : result);
   const returned = new Set(patternsWithin(again));
-  const gone = new Set(sharedWith(unread, strippedFields(mended, again)));
-  const unknown = unread.filter((field) => gone.has(field) || !returned.has(patternOf(field.path)));
+  const gone = new Set(sharedWith(candidates, strippedFields(mended, again)));
+  const removed = candidates.filter((field) => gone.has(field) || !returned.has(patternOf(field.path)));
+  const unknown = await unknownAmong(schema, run, stored, removed);
+  if (unknown.length === 0) return { value: output };
 
   const comparable = stripped.some(isInList) ? await withoutOverwritten(run, input, output) : input;
-  const passed = sharedWith(comparable === input ? stripped : strippedFields(comparable, output), unknown);
-  const kept = await uncheckedAmong(run, input, passed);
+  const followed = await followedFields(run, { input, comparable, output });
+  const kept = await unknownAmong(schema, run, input, sharedWith(followed, unknown));
   const unplaced = kept.filter(({ outputPath }) => outputPath === undefined);
   if (unplaced.length > 0) return { issues: unplaced.map(({ path }) => ({ path, message: UNPLACED })) };
   return {
@@ -169,4 +170,44 @@ export async function withUnknownFields(
       kept.map(({ outputPath, value }) => [outputPath!, value]),
     ),
   };
+}
+
+/** Lists the places that the function has changed, and where the schema has put the stored value back. */
+function undoneIn({ stored, input, output }: Versions, path: Path = []): Path[] {
+  if (stored === undefined || isSame(input, stored)) return [];
+  if (isSame(output, stored)) return [path];
+  if (!isAlike(output, input) || !isAlike(output, stored)) return [];
+  const sourceOf = sourcesOf(input, stored)!;
+  return partsOf(output).flatMap(([name, made]) => {
+    const from = sourceOf(name);
+    if (from === undefined) return [];
+    return undoneIn({ stored: partOf(stored, from), input: partOf(input, name), output: made }, [
+      ...path,
+      name,
+    ]);
+  });
+}
+
+/**
+ * Returns the input without its leftover fields, if those undo a change of the function.
+ *
+ * A function of the schema may read `isAdmin` only while `role` is not `admin`, so that no pass can tell the
+ * field from an unknown one before the demotion. A leftover is a stripped field that makes no difference to
+ * the stored record.
+ */
+export async function withoutLeftovers(run: Run, versions: Versions): Promise<unknown> {
+  const { stored, input, output } = versions;
+  const stripped = strippedFields(input, output);
+  const undone = stripped.length === 0 ? [] : undoneIn(versions);
+  if (undone.length === 0) return undefined;
+  const leftovers = await needlessAmong(run, stored, sharedWith(fieldsWithin(stored), stripped));
+  if (leftovers.length === 0) return undefined;
+  const reduced = withoutFields(input, sharedWith(stripped, leftovers));
+  const passes: unknown[] = [];
+  for (const one of [reduced, input]) passes.push(outputOf(await tryRun(run, one)));
+  const isCaused = (path: Path): boolean => {
+    const [without, within, before] = [...passes, output].map((one) => partAt(one, path));
+    return isSame(within, before) && !isSame(without, before);
+  };
+  return passes[0] !== undefined && undone.some(isCaused) ? reduced : undefined;
 }

@@ -15,9 +15,10 @@ import { Warnings } from '../../foundation/warnings.ts';
 import { Inference } from './inference/inference.ts';
 import { isSameButForTimes, renewedTimes } from './inference/values.ts';
 import { isSame } from './record_parts.ts';
+import { replacedValues } from './replaced_values.ts';
 import { type Outcome, outputOf, pathOf, type Result, type Run, tryRun, validate } from './schema_runs.ts';
 import type { SchemaIssue, StandardSchema } from './types.ts';
-import { withUnknownFields } from './unknown_fields.ts';
+import { withoutLeftovers, withUnknownFields } from './unknown_fields.ts';
 
 type Stored = { readonly key: Uint8Array; readonly value: Uint8Array };
 type Schemas = { readonly [Name in 'schema' | 'stored']: StandardSchema | undefined };
@@ -90,21 +91,34 @@ export class Validator {
     isMigration: boolean,
   ): Promise<unknown> {
     const stored = decodeRecord(old);
-    let outcome: Outcome = { result, run: (value) => validate(schema, value) };
-    if (this.#inference !== undefined) {
-      // This pass comes second: a time stamp that it reproduces was reproduced by the first one too.
-      const again = outputOf(await tryRun(outcome.run, decodeRecord(old)));
-      if (!isSame(again, stored))
-        outcome = await this.#inference.revise(outcome, { stored, input, again, isMigration });
+    const whole: Run = (value) => validate(schema, value);
+    const accepted = async (given: unknown, first: Result): Promise<Outcome & { output: unknown }> => {
+      let outcome: Outcome = { result: first, run: whole };
+      if (this.#inference !== undefined) {
+        // This pass comes second: a time stamp that it reproduces was reproduced by the first one too.
+        const again = outputOf(await tryRun(whole, decodeRecord(old)));
+        if (!isSame(again, stored))
+          outcome = await this.#inference.revise(outcome, { stored, input: given, again, isMigration });
+      }
+      if (outcome.result.issues) throw this.#violation(outcome.result.issues, outcome.remedy);
+      return { ...outcome, output: outcome.result.value };
+    };
+    const first = await accepted(input, result);
+    const reduced = await withoutLeftovers(first.run, { stored, input, output: first.output });
+    const { run, output, remedy } =
+      reduced === undefined ? first : await accepted(reduced, await whole(reduced));
+    if (this.#isGivenTwice) {
+      const [twice, later] = [await tryRun(run, output), await tryRun(run, reduced ?? input)].map(outputOf);
+      if (!isSameButForTimes(twice, output, later)) throw this.#violation([{ message: NOT_SETTLED }]);
+      await this.#warnOfRenewal(run, old);
     }
-    if (outcome.result.issues) throw this.#violation(outcome.result.issues, outcome.remedy);
-    const output = outcome.result.value;
-    if (this.#isGivenTwice && !isSameButForTimes(outputOf(await tryRun(outcome.run, output)), output))
-      throw this.#violation([{ message: NOT_SETTLED }]);
-    if (this.#isGivenTwice) await this.#warnOfRenewal(outcome.run, old);
-    if (isMigration) return output;
-    const complete = await withUnknownFields(schema, outcome.run, { stored, input, output });
-    if (complete.issues) throw this.#violation(complete.issues, outcome.remedy);
+    if (isMigration) {
+      const replaced = await replacedValues(schema, run, { stored, input, output });
+      if (replaced.length > 0) throw this.#violation(replaced, remedy);
+      return output;
+    }
+    const complete = await withUnknownFields(schema, run, { stored, input, output });
+    if (complete.issues) throw this.#violation(complete.issues, remedy);
     return complete.value;
   }
 

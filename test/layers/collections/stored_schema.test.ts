@@ -4,32 +4,13 @@ import * as assert from 'uvu/assert';
 import * as v from 'valibot';
 import { z } from 'zod';
 import * as mini from 'zod/mini';
-import { open, richCodec } from '../../../src/index.ts';
-import { collection } from '../../../src/layers/collections.ts';
 import { rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
+import { holding, type Row } from './one_record.ts';
 
-type Row = Record<string, unknown>;
 const cents = z.number().transform((euros) => euros * 100);
 const toDate = (text: string) => new Date(text);
 const NOON = new Date('2026-03-04T12:00:00Z');
-
-/** A collection whose record 1 another program has stored. */
-async function holding(record: unknown, options: object, name = 'rows') {
-  const store = await open({ memory: true, codec: richCodec() });
-  await collection(store, name).put(1, record);
-  const rows = collection<Row>(store, name, options);
-  return {
-    ...rows,
-    set: (fields: Row) => rows.update(1, (old) => ({ ...old, ...fields })),
-    migrated: () => rows.migrate((old) => old).then(() => rows.get(1)),
-    async refuses(call: Promise<unknown>) {
-      assert.match((await rejects(call, 'SCHEMA_VIOLATION')).message, 'the option stored');
-      assert.equal(await rows.get(1), record);
-    },
-    [Symbol.asyncDispose]: () => store.close(),
-  };
-}
 
 test('runs stored once in update, migrate and check, and the schema only in put', async () => {
   const runs: string[] = [];

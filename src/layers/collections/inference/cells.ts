@@ -10,6 +10,7 @@ import {
   isAlike,
   isList,
   isSame,
+  itemsOf,
   type Path,
   partAt,
   partOf,
@@ -94,8 +95,6 @@ function partsOfCell(cell: Cell, isSorted: boolean, isBlind: boolean): Cell[] {
     };
   });
 }
-
-export const itemsOf = (list: unknown): unknown[] => (isList(list) ? [...list] : []);
 
 const hasStayed = (output: unknown, input: unknown): boolean =>
   itemsOf(input).length < 2 ||

@@ -17,8 +17,8 @@ import {
   tryRun,
   uncheckedAmong,
 } from '../schema_runs.ts';
+import { strippedFields } from '../stripped_fields.ts';
 import type { StandardSchema } from '../types.ts';
-import { strippedFields } from '../unknown_fields.ts';
 import { cellsOf, isReproduced } from './cells.ts';
 import { lostInputs } from './lost_inputs.ts';
 import { movedAndRedone } from './moves.ts';

@@ -7,6 +7,7 @@ import {
   isContainer,
   isList,
   isSame,
+  itemsOf,
   keyOf,
   type Path,
   partAt,
@@ -16,13 +17,15 @@ import {
   withParts,
 } from '../record_parts.ts';
 import { type Case, passOver, passWith } from './case.ts';
-import { type Cell, itemsOf } from './cells.ts';
-import { isRespelt, timeOf } from './values.ts';
+import type { Cell } from './cells.ts';
+import type { CoarseStamps } from './coarse_stamps.ts';
+import { isRespelt, leavesIn, timeOf } from './values.ts';
 
 export async function tidiedLists(
   given: Case,
   lists: readonly Cell[],
   read: ReadonlyMap<string, Path>,
+  coarse: CoarseStamps,
 ): Promise<Set<Cell>> {
   if (lists.length === 0) return new Set();
   const { isBlind, root } = given;
@@ -36,8 +39,13 @@ export async function tidiedLists(
   );
   const named = new Set(Array.from(read.values(), patternOf));
   const outermost = new Set(lists.map(({ path }) => keyOf(path)));
+  const stamped = new Set<string>();
+  for (const cell of lists)
+    for (const { path, value } of leavesIn(cell.laterAgain, cell.path))
+      if (typeof value === 'number' && timeOf(value) > 0 && !named.has(patternOf(path)))
+        if (await coarse.mayBeAt(path, value)) stamped.add(patternOf(path));
   function isTidied(before: unknown, after: unknown, path: Path): boolean {
-    const isSum = !named.has(patternOf(path)) && typeof after === 'number' && !(timeOf(after) > 0);
+    const isSum = !named.has(patternOf(path)) && typeof after === 'number' && !stamped.has(patternOf(path));
     if (!isAlike(before, after)) return isSum || isRespelt(before, after);
     if (!isList(before))
       return partsOf(before).every(

@@ -13,7 +13,7 @@ import {
   withParts,
 } from '../record_parts.ts';
 import { fieldsRead, outputOf, type Run, refusedIn, tryRun } from '../schema_runs.ts';
-import { strippedFields } from '../unknown_fields.ts';
+import { strippedFields } from '../stripped_fields.ts';
 import { type Case, isUntouched, passOver, type Verdict } from './case.ts';
 import { type Cell, fits } from './cells.ts';
 import { isAffected } from './stamps.ts';

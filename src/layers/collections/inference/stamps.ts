@@ -6,15 +6,13 @@
 import { typeName } from '../../../client/codecs.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { nextTurn } from '../../../foundation/turns.ts';
-import { isAlike, isSame, partAt, partOf, partsOf, patternOf } from '../record_parts.ts';
+import { isSame, partAt, patternOf } from '../record_parts.ts';
 import type { Cell } from './cells.ts';
 import { timeOf } from './values.ts';
 
 /** A test may have stopped the clock. */
 const MAX_TURNS = 20_000;
 const MAX_PASS_MS = 60_000;
-/** Covers a date without its hour, in any time zone. */
-const NEAR_MS = 2 * 86_400_000;
 const MAX_REMEMBERED = 1_000;
 
 /** Whether the function's change, and not the clock or chance, makes the schema return another part. */
@@ -29,6 +27,7 @@ export class Stamps {
   readonly #ports: Pick<Ports, 'clock' | 'timers'>;
   /** Spares a migration the wait at each record. */
   readonly #known = new Map<string, boolean>();
+  readonly #slow = new Map<string, Promise<boolean>>();
 
   constructor(ports: Pick<Ports, 'clock' | 'timers'>) {
     this.#ports = ports;
@@ -54,21 +53,33 @@ export class Stamps {
     return new Set(cells.filter((cell) => answers.get(cell)));
   }
 
-  /** Sets no timer, which would never fire under the fake timers of an application's tests. */
-  async #nextTick(): Promise<void> {
-    const { clock, timers } = this.#ports;
-    const startMs = clock.wallMs();
-    for (let turns = 0; turns < MAX_TURNS && clock.wallMs() === startMs; turns++) await nextTurn(timers);
+  /**
+   * Whether a place may have another value a second later. That holds too if the clock stands still.
+   * @param pass Returns the values of the place.
+   */
+  changesWithinSecond(pattern: string, pass: () => Promise<unknown>): Promise<boolean> {
+    const find = async (): Promise<boolean> => {
+      const [first, endMs] = [await pass(), this.nowMs() + 1_000];
+      while (this.nowMs() <= endMs) if (!(await this.#nextTick())) return true;
+      return !isSame(first, await pass());
+    };
+    if (this.#slow.size > MAX_REMEMBERED) this.#slow.clear();
+    if (!this.#slow.has(pattern)) this.#slow.set(pattern, find());
+    return this.#slow.get(pattern)!;
+  }
+
+  nowMs(): number {
+    return this.#ports.clock.wallMs();
   }
 
   /**
-   * A stamp in seconds or days passes for a derived value, except that it moves a time forward.
-   * @param isChanged The function may have moved the time, so only one near the present counts.
+   * Returns whether the clock has advanced.
+   * Sets no timer, which would never fire under the fake timers of an application's tests.
    */
-  mayBeCoarse(stored: unknown, output: unknown, isChanged: boolean): boolean {
-    if (isAlike(stored, output))
-      return partsOf(stored).some(([name, part]) => this.mayBeCoarse(part, partOf(output, name), isChanged));
-    const atMs = timeOf(output);
-    return atMs > timeOf(stored) && (!isChanged || Math.abs(atMs - this.#ports.clock.wallMs()) < NEAR_MS);
+  async #nextTick(): Promise<boolean> {
+    const startMs = this.nowMs();
+    for (let turns = 0; turns < MAX_TURNS && this.nowMs() === startMs; turns++)
+      await nextTurn(this.#ports.timers);
+    return this.nowMs() > startMs;
   }
 }

@@ -1,6 +1,6 @@
 /** What single values tell about the transform that has made them. */
 import { typeName } from '../../../client/codecs.ts';
-import { isAlike, isSame, type Path, partOf, partsOf } from '../record_parts.ts';
+import { isAlike, isContainer, isSame, type Path, partOf, partsOf } from '../record_parts.ts';
 
 /** The years 2001 to 2286. */
 const FIRST_SECOND = 1e9;
@@ -34,13 +34,21 @@ export function isRespelt(before: unknown, after: unknown): boolean {
   return typeof after === 'string' && before.trim().toLowerCase() === after.trim().toLowerCase();
 }
 
-/** Compares the outputs of two passes, between which the clock may have ticked. */
-export function isSameButForTimes(a: unknown, b: unknown): boolean {
-  if (!isAlike(a, b)) return isSame(a, b) || (timeOf(a) > 0 && timeOf(b) > 0);
+export const leavesIn = (value: unknown, path: Path = []): { path: Path; value: unknown }[] =>
+  isContainer(value)
+    ? partsOf(value).flatMap(([name, part]) => leavesIn(part, [...path, name]))
+    : [{ path, value }];
+
+/**
+ * Compares the outputs of two passes, between which the clock may have ticked.
+ * @param later Repeats the pass of `b` after that of `a`. An amount that looks like a time is the same there.
+ */
+export function isSameButForTimes(a: unknown, b: unknown, later: unknown): boolean {
+  if (!isAlike(a, b)) return isSame(a, b) || (timeOf(a) > 0 && timeOf(b) > 0 && !isSame(b, later));
   const parts = partsOf(a);
   return (
     parts.length === partsOf(b as object).length &&
-    parts.every(([name, part]) => isSameButForTimes(part, partOf(b, name)))
+    parts.every(([name, part]) => isSameButForTimes(part, partOf(b, name), partOf(later, name)))
   );
 }
 

@@ -5,11 +5,12 @@
  * unchanged when the disturbed cells are fed back. A part that was transformed twice does not settle, nor
  * does anything derived from it.
  */
-import { isList, isSame, keyOf, type Path, partAt } from '../record_parts.ts';
+import { isList, isSame, itemsOf, keyOf, type Path, partAt } from '../record_parts.ts';
 import { fieldsRead, uncheckedAmong } from '../schema_runs.ts';
-import { strippedFields } from '../unknown_fields.ts';
+import { strippedFields } from '../stripped_fields.ts';
 import { type Case, hasSameType, isUntouched, passOver, passWith, type Verdict } from './case.ts';
-import { type Cell, fits, isReproduced, itemsOf } from './cells.ts';
+import { type Cell, fits, isReproduced } from './cells.ts';
+import { CoarseStamps } from './coarse_stamps.ts';
 import { changesLostToFallbacks } from './fallbacks.ts';
 import { tidiedLists } from './lists.ts';
 import { verdictsOnLostInputs } from './lost_inputs.ts';
@@ -25,7 +26,7 @@ export async function verdictsOn(given: Case): Promise<{ kept: Cell[]; refused: 
   const verdicts = await verdictsOnLostInputs(given, disturbed, read);
   const open = disturbed.filter((cell) => !verdicts.has(cell));
   const facts = await factsAbout(given, open, read);
-  for (const cell of open) verdicts.set(cell, verdictOn(cell, given, facts));
+  for (const cell of open) verdicts.set(cell, await verdictOn(cell, given, facts));
   for (const cell of disturbed)
     if (facts.isWholeList(cell) && verdicts.get(cell) === 'keep')
       verdicts.set(cell, verdictOnList(cell, given, facts));
@@ -84,6 +85,7 @@ async function factsAbout(given: Case, cells: readonly Cell[], read: ReadonlyMap
     );
   const isChangeHidden = given.isBlind || hasNewInputs;
   const mayRenew = given.isMigration || isChangeHidden;
+  const coarse = new CoarseStamps(given);
   const followsLists = tidies && cells.some(isWholeList);
   return {
     /** A cell that the schema does not read is derived, or a stamp. */
@@ -97,6 +99,7 @@ async function factsAbout(given: Case, cells: readonly Cell[], read: ReadonlyMap
     isWholeList,
     tidies,
     followsLists,
+    coarse,
     isFed: fed !== undefined,
     settles: (cell: Cell): boolean =>
       fed !== undefined && fits(partAt(fed, cell.path), cell.output, partAt(last, cell.path)),
@@ -106,29 +109,29 @@ async function factsAbout(given: Case, cells: readonly Cell[], read: ReadonlyMap
     stamps: await given.stamps.among(mayRenew || followsLists ? alone.filter(hasSameType) : [], () =>
       passOver(given, root.input),
     ),
-    lists: await tidiedLists(given, cells.filter(isWholeList), read),
+    lists: await tidiedLists(given, cells.filter(isWholeList), read, coarse),
   };
 }
 
-function verdictOn(cell: Cell, given: Case, facts: Facts): Verdict {
+async function verdictOn(cell: Cell, given: Case, facts: Facts): Promise<Verdict> {
   const { stored, output } = cell;
   if (facts.isWholeList(cell)) return verdictOnList(cell, given, facts);
   if (!isUntouched(cell) || isSame(output, stored)) return 'take';
   // An unknown field, which `update` puts back afterwards, or an input that is converted for the first time.
   if (output === undefined && !facts.ignored.has(cell)) return 'take';
   if (isAffected(cell)) return facts.settles(cell) ? 'take' : 'refuse';
-  const follows =
-    facts.followsLists && !facts.isRead(cell) && !given.stamps.mayBeCoarse(stored, output, false);
+  const follows = facts.followsLists && !facts.isRead(cell);
   if (!(facts.mayRenew || follows) || facts.erased.has(cell)) return 'keep';
   // A random id must stay, but the salted hash of a new password must not.
   if (facts.stamps.has(cell))
     return facts.hasNewInputs && !facts.isRead(cell) && !(timeOf(output) > 0) ? 'refuse' : 'keep';
+  if (!facts.mayRenew && (await facts.coarse.isRenewed(cell, false))) return 'keep';
   if (!given.isMigration && facts.isRead(cell) && (facts.ignored.has(cell) || !hasSameType(cell)))
     return 'keep';
   if (!hasSameType(cell)) return 'take';
   if (!facts.isConverted(cell) && !facts.settles(cell))
     return facts.isChangeHidden && !facts.isRead(cell) ? 'refuse' : 'keep';
-  return facts.ignored.has(cell) || given.stamps.mayBeCoarse(stored, output, facts.isChangeHidden)
+  return facts.ignored.has(cell) || (await facts.coarse.isRenewed(cell, facts.isChangeHidden))
     ? 'refuse'
     : 'take';
 }

@@ -19,7 +19,7 @@ import {
   partOf,
   partsOf,
 } from '../record_parts.ts';
-import { type Result, validate } from '../schema_runs.ts';
+import { outputOf, type Result, validate } from '../schema_runs.ts';
 import type { SchemaIssue, StandardSchema } from '../types.ts';
 import { sourcesOf } from './sources.ts';
 import { isErased, unitOf } from './values.ts';
@@ -77,16 +77,22 @@ function shellOf(schema: Zod, root: Zod): Zod {
   });
 }
 
-/** Whether a part that a schema refuses as input has the type that the schema's transform returns. */
-async function isOutput({ def }: Zod, part: unknown): Promise<boolean> {
-  if (def.innerType) return isOutput(def.innerType, part);
+/** Returns the schema whose issues a fallback replaces, also below `optional` and its like. */
+const caughtBy = ({ def }: Zod): Zod | undefined =>
+  def.type === 'catch' ? def.innerType : def.innerType && caughtBy(def.innerType);
+
+/**
+ * Whether a part that a schema refuses as input has the type that the schema's transform returns.
+ * @param isCaught A null from the transform is then one more fallback, and shows no type.
+ */
+async function isOutput({ def }: Zod, part: unknown, isCaught = false): Promise<boolean> {
+  if (def.innerType) return isOutput(def.innerType, part, isCaught);
   if (def.out === undefined || part === undefined) return false;
   if (def.out.def.type !== 'transform') return (await validate(def.out, part)).issues === undefined;
   // A transform that cannot handle the part says nothing against it.
   const result = await validate(def.out, part).catch(() => undefined);
-  return (
-    !result || !!result.issues || result.value === undefined || typeName(result.value) === typeName(part)
-  );
+  const made = result && outputOf(result);
+  return made === undefined || (isCaught && made === null) || typeName(made) === typeName(part);
 }
 
 export const runsInParts = (schema: StandardSchema): boolean =>
@@ -154,8 +160,8 @@ export class StoredParts {
   async #isConverted(schema: Zod, part: unknown, result: Result): Promise<boolean> {
     if (result.issues)
       return !(isContainer(part) && typeName(part) === containerTypeOf(schema)) && isOutput(schema, part);
-    const fallsBack = schema.def.type === 'catch' && (await validate(schema.def.innerType!, part)).issues;
-    if (fallsBack) return isOutput(schema, part);
+    const caught = caughtBy(schema);
+    if (caught && (await validate(caught, part)).issues) return isOutput(caught, part, true);
     if (typeName(result.value) !== typeName(part)) return false;
     if (isErased(part, result.value))
       return fieldOf(await validate(schema, unitOf(part)), 'value') !== unitOf(part);

@@ -1,0 +1,70 @@
+/**
+ * Reads from the definition of a zod 4 or Valibot schema what no pass can show: that an object names a field
+ * and accepts anything there, or that a place has a fallback. Standard Schema has no such call, so the
+ * schemas of other libraries declare nothing here.
+ *
+ * A function within a schema is taken to leave every part in its place.
+ */
+import { propertyOf } from '../../foundation/is_object.ts';
+import { fieldOf } from './indexes.ts';
+import type { Path } from './record_parts.ts';
+import type { StandardSchema } from './types.ts';
+
+/** One of the schemas that apply to a place in a record. */
+export interface Declared {
+  readonly schema: StandardSchema;
+  /** The schemas of an object's fields, or of a tuple's items. */
+  readonly named: unknown;
+  /** The schema of all other parts. */
+  readonly others: unknown;
+  readonly isOpen: boolean;
+  readonly hasFallback: boolean;
+  /** What it wraps, joins or chooses from. */
+  readonly inner: readonly unknown[];
+}
+
+const ZOD_INNER = ['innerType', 'in', 'out', 'left', 'right', 'options'];
+const VALIBOT_INNER = ['wrapped', 'pipe', 'options'];
+const described = new WeakMap<object, Declared | undefined>();
+
+function describe(schema: StandardSchema): Declared | undefined {
+  const zod = propertyOf(propertyOf(schema, '_zod'), 'def');
+  if (zod === undefined && propertyOf(schema, 'kind') !== 'schema') return undefined;
+  const of = (name: string): unknown => propertyOf(zod ?? schema, name);
+  const getter = of('getter');
+  const others = zod
+    ? (of('catchall') ?? of('element') ?? of('valueType') ?? of('rest'))
+    : (of('rest') ?? of('item') ?? of('value'));
+  return {
+    schema,
+    named: of('shape') ?? of('entries') ?? of('items'),
+    others,
+    isOpen: Boolean(others) || of('type') === 'loose_object',
+    hasFallback: zod ? of('type') === 'catch' : 'fallback' in schema,
+    inner: [
+      ...(zod ? ZOD_INNER : VALIBOT_INNER).flatMap(of),
+      // Valibot may pass the value to the getter of a lazy schema.
+      typeof getter === 'function' && getter.length === 0 ? getter() : undefined,
+    ],
+  };
+}
+
+function expanded(schemas: readonly unknown[]): Declared[] {
+  const [all, found] = [new Set(schemas), [] as Declared[]];
+  for (const schema of all) {
+    if (propertyOf(schema, '~standard') === undefined) continue;
+    const own = schema as StandardSchema;
+    if (!described.has(own)) described.set(own, describe(own));
+    const one = described.get(own);
+    if (one !== undefined) found.push(one);
+    for (const inner of one?.inner ?? []) all.add(inner);
+  }
+  return found;
+}
+
+/** Lists the schemas that may apply to a place, those of all options of a union included. */
+export const declaredAt = (schema: StandardSchema, path: Path): Declared[] =>
+  path.reduce<Declared[]>(
+    (parents, name) => expanded(parents.map(({ named, others }) => fieldOf(named, name) ?? others)),
+    expanded([schema]),
+  );

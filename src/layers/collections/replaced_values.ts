@@ -1,0 +1,105 @@
+/**
+ * Finds the stored values that a migration would lose to a fallback of the schema, such as zod's `catch`.
+ * A migration rewrites every record unseen, so it refuses them.
+ *
+ * A value is lost if the schema changes it, and gives the same result for an invalid value in its place.
+ */
+import { isPlain } from '../../client/rich_codec.ts';
+import { declaredAt } from './declared_parts.ts';
+import { readsOf } from './field_reads.ts';
+import { isRespelt } from './inference/values.ts';
+import { originsOf } from './item_origins.ts';
+import {
+  agrees,
+  digestOf,
+  groupsOf,
+  isAlike,
+  isContainer,
+  isList,
+  isSame,
+  itemsOf,
+  type Path,
+  partAt,
+  partOf,
+  partsOf,
+  withParts,
+} from './record_parts.ts';
+import { INVALID, outputOf, type Run, tryRun, uncheckedAmong, validate } from './schema_runs.ts';
+import type { SchemaIssue, StandardSchema } from './types.ts';
+import type { Versions } from './unknown_fields.ts';
+
+interface Changed {
+  readonly path: Path;
+  readonly outputPath: Path;
+  readonly before: unknown;
+  readonly after: unknown;
+}
+
+const REPLACED = "would be replaced by the schema's fallback: let the function return a valid value for it";
+
+function changesIn(before: unknown, after: unknown, path: Path = [], outputPath: Path = []): Changed[] {
+  // Empty text holds nothing to lose, and many schemas turn it into null on purpose.
+  if (before === undefined || before === '' || isRespelt(before, after)) return [];
+  const own = { path, outputPath, before, after };
+  if (!isAlike(before, after)) return [own];
+  const origins = isList(before) ? originsOf(itemsOf(after), itemsOf(before)) : undefined;
+  const isResized = origins?.length !== itemsOf(before).length;
+  const inner = partsOf(after as object).flatMap(([name, part], at) => {
+    const from = origins === undefined ? name : (origins[at] ?? (isResized ? undefined : at));
+    return from === undefined
+      ? []
+      : changesIn(partOf(before, from), part, [...path, from], [...outputPath, name]);
+  });
+  return [own, ...inner];
+}
+
+const valuesIn = (value: unknown): unknown[] => [
+  value,
+  ...(isContainer(value) ? partsOf(value).flatMap(([, part]) => valuesIn(part)) : []),
+];
+
+/** Leaves out what the schema derives or coerces to a boolean, for which any value gives one result too. */
+async function suspectsAmong(schema: StandardSchema, input: unknown, changes: Changed[]): Promise<Changed[]> {
+  if (declaredAt(schema, []).length > 0)
+    return changes.filter(({ path, after }) => {
+      const declared = declaredAt(schema, path);
+      const isErased = declared.length > 0 && (after === null || after === undefined);
+      return isErased || declared.some(({ hasFallback }) => hasFallback);
+    });
+  const leaves = changes.filter(({ before, after }) => !isAlike(before, after) && typeof after !== 'boolean');
+  const fields = new Set(
+    leaves.filter(({ path }) => path.length > 0 && isPlain(partAt(input, path.slice(0, -1)))),
+  );
+  const reads =
+    fields.size > 0 ? await readsOf((one) => validate(schema, one), input, [...fields]) : undefined;
+  return leaves.filter((one) => !fields.has(one) || reads!.named.has(one));
+}
+
+/** @param run Has made `output` of `input`. */
+export async function replacedValues(
+  schema: StandardSchema,
+  run: Run,
+  { stored, input, output }: Versions,
+): Promise<SchemaIssue[]> {
+  const changed = await suspectsAmong(schema, input, changesIn(input, output));
+  if (changed.length === 0) return [];
+  // The function may have moved a value, as it does to rename a field.
+  const old = groupsOf(valuesIn(stored), (value) => digestOf(value));
+  const suspects = changed.filter(({ before }) =>
+    old.get(digestOf(before))?.some((one) => isSame(one, before)),
+  );
+  const issues: SchemaIssue[] = [];
+  for (const level of groupsOf(suspects, ({ path }) => path.length).values()) {
+    const unchecked = await uncheckedAmong(run, input, level);
+    if (unchecked.length === 0) continue;
+    const spoilt = withParts(
+      input,
+      unchecked.map(({ path }) => [path, INVALID]),
+    );
+    const [found, last] = [await tryRun(run, spoilt), await tryRun(run, input)].map(outputOf);
+    for (const { path, outputPath, after } of found === undefined ? [] : unchecked)
+      if (agrees(partAt(found, outputPath), after, partAt(last, outputPath)))
+        issues.push({ path, message: REPLACED });
+  }
+  return issues;
+}
