@@ -5,17 +5,22 @@
  * schema names a twin, and a function that selects fields by prefix, order or value treats both alike.
  */
 import { isPlain } from '../../client/rich_codec.ts';
+import { declaredAt, outputOfStage } from './declared_parts.ts';
 import {
   agrees,
   groupsOf,
   isSame,
+  keyOf,
   type Path,
+  partAt,
   patternOf,
   withObjects,
   withoutFields,
   withParts,
 } from './record_parts.ts';
 import { outputOf, type Run, refusedIn, tryRun } from './schema_runs.ts';
+
+import type { StandardSchema } from './types.ts';
 
 type Located = { readonly path: Path };
 
@@ -149,4 +154,39 @@ export async function ignoredAmong<Field extends Located>(
       some.map(({ path }) => [path, Object.create(null)]),
     ),
   );
+}
+
+/** Returns the fields that a stage of a pipe removes by name, before a later one would strip them anyway. */
+export async function removedByStages<Field extends Located>(
+  schema: StandardSchema,
+  value: unknown,
+  fields: readonly Field[],
+): Promise<Set<Field>> {
+  const removed = new Set<Field>();
+  const twinOf = (path: Path): Path => [...path.slice(0, -1), `${path.at(-1)} `];
+  const below = fields.flatMap((field) =>
+    field.path.map((_, depth) => ({
+      field,
+      place: field.path.slice(0, depth),
+      path: field.path.slice(depth),
+    })),
+  );
+  for (const some of groupsOf(below, ({ place }) => keyOf(place)).values()) {
+    const { place } = some[0]!;
+    const part = partAt(value, place);
+    for (const { stages } of declaredAt(schema, place)) {
+      if (stages.length === 0) continue;
+      let made = withParts(
+        part,
+        some.map(({ path }) => [twinOf(path), partAt(part, path)]),
+      );
+      for (const stage of stages.slice(0, -1)) {
+        made = await outputOfStage(stage, made);
+        for (const { field, path } of some)
+          if (partAt(made, path) === undefined && partAt(made, twinOf(path)) !== undefined)
+            removed.add(field);
+      }
+    }
+  }
+  return removed;
 }

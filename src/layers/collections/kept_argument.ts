@@ -44,6 +44,8 @@ export class KeptArguments<T> {
   }
 }
 
+export const deepCopyOf = (value: unknown): unknown => copyOf(value, new Map(), 0);
+
 function copyOf(value: unknown, copies: Seen, depth: number): unknown {
   if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return value;
   const noted = depth < NOTED_DEPTH ? undefined : copies;

@@ -5,7 +5,7 @@
  * A value is lost if the schema changes it, and gives the same result for an invalid value in its place.
  */
 import { isPlain } from '../../client/rich_codec.ts';
-import { declaredAt } from './declared_parts.ts';
+import { declaredAt, passesUnchanged } from './declared_parts.ts';
 import { readsOf } from './field_reads.ts';
 import { isRespelt } from './inference/values.ts';
 import { originsOf } from './item_origins.ts';
@@ -25,6 +25,7 @@ import {
   withParts,
 } from './record_parts.ts';
 import { INVALID, outputOf, type Run, tryRun, uncheckedAmong, validate } from './schema_runs.ts';
+import { isWithin } from './stripped_fields.ts';
 import type { SchemaIssue, StandardSchema } from './types.ts';
 import type { Versions } from './unknown_fields.ts';
 
@@ -50,7 +51,10 @@ function changesIn(before: unknown, after: unknown, path: Path = [], outputPath:
       ? []
       : changesIn(partOf(before, from), part, [...path, from], [...outputPath, name]);
   });
-  return [own, ...inner];
+  // A valid object may equal its fallback once defaults are added or unknown fields are stripped.
+  const isIntact =
+    isWithin(before, after) || (partsOf(after as object).length > 0 && isWithin(after, before));
+  return isIntact ? inner : [own, ...inner];
 }
 
 const valuesIn = (value: unknown): unknown[] => [
@@ -60,12 +64,17 @@ const valuesIn = (value: unknown): unknown[] => [
 
 /** Leaves out what the schema derives or coerces to a boolean, for which any value gives one result too. */
 async function suspectsAmong(schema: StandardSchema, input: unknown, changes: Changed[]): Promise<Changed[]> {
-  if (declaredAt(schema, []).length > 0)
-    return changes.filter(({ path, after }) => {
+  if (declaredAt(schema, []).length > 0) {
+    const suspects: Changed[] = [];
+    for (const change of changes) {
+      const { path, before, after } = change;
       const declared = declaredAt(schema, path);
       const isErased = declared.length > 0 && (after === null || after === undefined);
-      return isErased || declared.some(({ hasFallback }) => hasFallback);
-    });
+      if (!isErased && !declared.some(({ hasFallback }) => hasFallback)) continue;
+      if (!(await passesUnchanged(schema, path, before))) suspects.push(change);
+    }
+    return suspects;
+  }
   const leaves = changes.filter(({ before, after }) => !isAlike(before, after) && typeof after !== 'boolean');
   const fields = new Set(
     leaves.filter(({ path }) => path.length > 0 && isPlain(partAt(input, path.slice(0, -1)))),

@@ -1,17 +1,5 @@
-/** Runs a Standard Schema, and asks it which parts of a value it reads and checks. */
-import { isPlain } from '../../client/rich_codec.ts';
-import {
-  containerOf,
-  groupsOf,
-  isContainer,
-  keyOf,
-  MAX_LEVELS,
-  type Name,
-  type Path,
-  partsOf,
-  pathsTo,
-  withParts,
-} from './record_parts.ts';
+/** Runs a Standard Schema, and asks it which parts of a value it checks. */
+import { groupsOf, keyOf, type Name, type Path, pathsTo, withParts } from './record_parts.ts';
 import type { SchemaIssue, SchemaResult, StandardSchema } from './types.ts';
 
 export type Result = SchemaResult<unknown>;
@@ -93,47 +81,4 @@ export async function uncheckedAmong<Part extends { readonly path: Path }>(
     if (found.size === 0 || spared.length < group.length) unchecked.push(spared);
   }
   return unchecked.flat();
-}
-
-/** Returns the paths of the fields that a schema asks for, present or not, by their `keyOf`. */
-export async function fieldsRead(run: Run, value: unknown): Promise<Map<string, Path>> {
-  const read = new Map<string, Path>();
-  function watched(part: unknown, path: Path): unknown {
-    if (!isContainer(part) || path.length > MAX_LEVELS) return part;
-    const note = (name: string | number): void => void read.set(keyOf([...path, name]), [...path, name]);
-    if (!isPlain(part)) {
-      for (const [name] of partsOf(part)) note(name);
-      return containerOf(
-        part,
-        partsOf(part).map(([name, item]) => [name, watched(item, [...path, name])]),
-      );
-    }
-    let hasNames = false;
-    let isCopying = false;
-    const ask = (name: string | symbol): void => {
-      if (typeof name === 'symbol' || name === 'then' || name in Object.prototype) return;
-      hasNames = true;
-      if (!isCopying || !Object.hasOwn(part, name)) note(name);
-    };
-    return new Proxy(
-      { ...part },
-      {
-        has(target, name) {
-          ask(name);
-          return name in target;
-        },
-        get(target, name) {
-          ask(name);
-          return watched(Reflect.get(target, name), [...path, String(name)]);
-        },
-        ownKeys(target) {
-          // A loose object copies its other fields after the named ones. A record begins with the list.
-          isCopying = hasNames;
-          return Reflect.ownKeys(target);
-        },
-      },
-    );
-  }
-  await tryRun(run, watched(value, []));
-  return read;
 }

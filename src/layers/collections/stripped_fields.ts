@@ -49,7 +49,7 @@ export function strippedFields(
 }
 
 /** Whether `part` is `whole` without some of its fields. */
-function isWithin(part: unknown, whole: unknown): boolean {
+export function isWithin(part: unknown, whole: unknown): boolean {
   if (part === whole || !isAlike(part, whole)) return isSame(part, whole);
   const parts = partsOf(part);
   if (isList(part) && parts.length !== partsOf(whole as object).length) return false;

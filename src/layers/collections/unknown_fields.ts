@@ -7,7 +7,7 @@
  */
 import { isPlain } from '../../client/rich_codec.ts';
 import { declaredAt } from './declared_parts.ts';
-import { ignoredAmong, needlessAmong, parentOf, readsOf } from './field_reads.ts';
+import { ignoredAmong, needlessAmong, parentOf, readsOf, removedByStages } from './field_reads.ts';
 import { fieldOf } from './indexes.ts';
 import { sourcesOf } from './inference/sources.ts';
 import { followedFields } from './item_identity.ts';
@@ -110,13 +110,14 @@ async function unknownAmong<Own extends Field>(
   );
   const strips = (field: Own): boolean =>
     declaredAt(schema, parentOf(field)).some(({ named, isOpen }) => named !== undefined && !isOpen);
-  const open = seen.filter((field) => !emptied.has(field) || strips(field));
+  const removed = await removedByStages(schema, value, seen);
+  const open = seen.filter((field) => !removed.has(field) && (!emptied.has(field) || strips(field)));
   return [...unseen, ...(await ignoredAmong(run, value, open))];
 }
 
 const objectOf = (value: unknown, field: Field): object => partAt(value, parentOf(field)) as object;
 
-/** Tells which part of the schema declares a field. A record declares all, unless an object takes them over. */
+/** Tells which part of the schema declares a field. A record declares all, unless an object follows it. */
 async function ownerOf(schema: StandardSchema, value: unknown, field: Field) {
   const declared = declaredAt(schema, parentOf(field));
   const objects = declared.filter(({ named }) => named !== undefined);

@@ -14,6 +14,7 @@ import type { MaybePromise } from '../../foundation/record.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import { Inference } from './inference/inference.ts';
 import { isSameButForTimes, renewedTimes } from './inference/values.ts';
+import { deepCopyOf } from './kept_argument.ts';
 import { isSame } from './record_parts.ts';
 import { replacedValues } from './replaced_values.ts';
 import { type Outcome, outputOf, pathOf, type Result, type Run, tryRun, validate } from './schema_runs.ts';
@@ -34,6 +35,11 @@ const { decode } = checkedCodec(RECORD_CODEC);
 /** @throws KvError INVALID_ARGUMENT if the record is not JSON */
 export const decodeRecord = (stored: Stored | undefined): unknown =>
   stored && decode(stored.value, stored.key);
+
+const onCopies =
+  (run: Run): Run =>
+  (value) =>
+    run(deepCopyOf(value));
 
 export class Validator {
   readonly #collection: string;
@@ -72,10 +78,12 @@ export class Validator {
     const isRich = this.#isRich || (old !== undefined && startsAsWrapper(old.value));
     const schema = this.#changeSchema;
     if (schema === undefined) return this.#storable(input, isRich);
+    // A preprocess may change its argument.
+    const original = old && deepCopyOf(input);
     const finish = (result: Result): MaybePromise<Storable> =>
       old === undefined || (!result.issues && isSame(input, result.value))
         ? this.#storable(this.#valueOf(result), isRich)
-        : this.#revised(schema, result, old, input, isMigration).then((value) =>
+        : this.#revised(schema, result, old, { input, original }, isMigration).then((value) =>
             this.#storable(value, isRich),
           );
     const first = schema['~standard'].validate(input);
@@ -87,7 +95,7 @@ export class Validator {
     schema: StandardSchema,
     result: Result,
     old: Stored,
-    input: unknown,
+    { input, original }: Readonly<Record<'input' | 'original', unknown>>,
     isMigration: boolean,
   ): Promise<unknown> {
     const stored = decodeRecord(old);
@@ -104,7 +112,11 @@ export class Validator {
       return { ...outcome, output: outcome.result.value };
     };
     const first = await accepted(input, result);
-    const reduced = await withoutLeftovers(first.run, { stored, input, output: first.output });
+    const reduced = await withoutLeftovers(onCopies(first.run), {
+      stored,
+      input: original,
+      output: first.output,
+    });
     const { run, output, remedy } =
       reduced === undefined ? first : await accepted(reduced, await whole(reduced));
     if (this.#isGivenTwice) {
@@ -117,7 +129,9 @@ export class Validator {
       if (replaced.length > 0) throw this.#violation(replaced, remedy);
       return output;
     }
-    const complete = await withUnknownFields(schema, run, { stored, input, output });
+    const complete = await (reduced === undefined
+      ? withUnknownFields(schema, run, { stored, input, output })
+      : withUnknownFields(schema, onCopies(run), { stored, input: original, output }));
     if (complete.issues) throw this.#violation(complete.issues, remedy);
     return complete.value;
   }

@@ -144,4 +144,32 @@ test('migrate converts, fills in and derives beside fallbacks, and takes what it
   }
 });
 
+const doubled = (row: { n: number }) => ({ ...row, total: 2 * row.n || null });
+for (const [title, schema, record, expected] of [
+  [
+    'a total that has a fallback',
+    z.object({ n: z.int(), total: count }).transform(doubled),
+    { n: 2, total: 5 },
+    { n: 2, total: 4 },
+  ],
+  [
+    'a null in a loose object',
+    z.looseObject({ n: z.int() }).transform(doubled),
+    { n: 0, total: 5 },
+    { n: 0, total: null },
+  ],
+  [
+    'an object that equals its fallback',
+    z.object({ n: z.int() }).catch({ n: 0 }),
+    { n: 0, old: 1 },
+    { n: 0 },
+  ],
+] as const)
+  test(`migrate stores ${title} as the schema returns it`, async () => {
+    for (const option of ['schema', 'stored']) {
+      await using rows = await holding(record, { [option]: schema });
+      assert.equal(await rows.migrated(), expected, option);
+    }
+  });
+
 test.run();

@@ -1,4 +1,4 @@
-/** Sets up a collection with one stored record, for the tests of what schemas do in `update` and `migrate`. */
+/** Sets up a collection with one stored record, for the tests of schemas in `update` and `migrate`. */
 import * as assert from 'uvu/assert';
 import { open, richCodec } from '../../../src/index.ts';
 import { collection, type StandardSchema } from '../../../src/layers/collections.ts';

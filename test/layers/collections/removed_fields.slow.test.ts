@@ -49,6 +49,10 @@ const HIDDEN_READERS = {
     (old: Row) => (old['role'] === 'admin' ? old : promoted(old)),
     user,
   ),
+  'a preprocess that changes its argument': z.preprocess(
+    (old: Row) => Object.assign(old, old['role'] !== 'admin' && old['isAdmin'] ? { role: 'admin' } : {}),
+    user,
+  ),
   'a pipe from a loose object': z.looseObject({}).transform(promoted).pipe(user),
 };
 
@@ -158,6 +162,28 @@ for (const [form, schema] of Object.entries({
       assert.equal(await rows.set({ n: 2 }), { n: 2, later: 1 });
     },
   );
+
+for (const [form, schema] of Object.entries({
+  'a preprocess': z.preprocess((row: Row) => withoutCard(copied(row)), z.object({ n: z.int() })),
+  'a pipe': z
+    .looseObject({})
+    .transform(withoutCard)
+    .pipe(z.object({ n: z.int() })),
+  "Valibot's pipe": v.pipe(v.looseObject({}), v.transform(withoutCard), v.object({ n: v.number() })),
+}))
+  testBoth(
+    `puts back no field that ${form} removes from a copy before an object would strip it`,
+    schema,
+    async (options) => {
+      await using rows = await holding({ n: 1, card: '4111', later: 1 }, options);
+      assert.equal(await rows.set({ n: 2 }), { n: 2, later: 1 });
+    },
+  );
+
+testBoth('stores what a consumed field has changed', READERS['a preprocess'], async (options) => {
+  await using users = await holding({ name: 'Ann', role: 'user', isAdmin: true }, options);
+  assert.equal(await users.set({ name: 'Anne' }), { name: 'Anne', role: 'admin' });
+});
 
 const counter = z.object({ n: z.int().optional() });
 const trimmed = (row: Row): Row =>

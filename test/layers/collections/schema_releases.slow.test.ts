@@ -1,6 +1,7 @@
 /**
  * Runs `update` and `migrate` on the shapes of schema_shapes.ts. With `stored`, every result is right.
- * Without it, a call may be refused, but only if 0.4.0 and 0.5.0 each get some call of that kind wrong.
+ * Without it, a call may be refused, but only if each of 0.4.0, 0.5.0 and 0.6.0 gets some call of that kind
+ * wrong.
  */
 import { dirname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -62,7 +63,7 @@ let attempts = 0;
 /** Draws a record and a change, and makes the call. */
 async function attempt(program: Program, { shape, library, call, writer, hasStored }: Kind, round: number) {
   clock.ticks = round % 2 === 0;
-  const draft = shape.draft(writer === 'later' ? 'later' : 'stored');
+  const draft = shape.draft(writer);
   const before = shape.settle(shape.convert(draft), writer !== 'earlier');
   const edit =
     round % 6 === 5 ? { name: 'none', isValid: true, apply: (old: unknown) => old } : shape.edit(draft);
@@ -119,6 +120,7 @@ for (const library of ['zod', 'Valibot'] as const) {
     await using program = await start();
     await using fourth = await start('0.4.0');
     await using fifth = await start('0.5.0');
+    await using sixth = await start('0.6.0');
     const counts = { right: 0, refused: 0 };
     for (const kind of kindsOf(library, false)) {
       let refusal: string | undefined;
@@ -129,7 +131,7 @@ for (const library of ['zod', 'Valibot'] as const) {
         refusal = `seed ${kind.seed}: ${about()}`;
         assert.ok(isRefused && error!.message.includes('option stored'), refusal);
       }
-      for (const earlier of refusal ? [fourth, fifth] : [])
+      for (const earlier of refusal ? [fourth, fifth, sixth] : [])
         assert.not.ok(await isAlwaysRight(earlier, kind), `${earlier.release} is always right; ${refusal}`);
     }
     assert.ok(counts.refused > 0 && counts.right > counts.refused, JSON.stringify(counts));

@@ -24,11 +24,14 @@ export interface Shape {
   readonly name: string;
   readonly schema: Schemas;
   readonly stored: Schemas;
-  /** @param age A new value has no stamps, and that of a later release has a field `later`. */
-  draft(age: 'new' | 'stored' | 'later'): unknown;
+  /**
+   * @param age A new value has no stamps. That of a later release has a field `later`, and that of an earlier
+   * one has fields and items that the schema removes.
+   */
+  draft(age: 'new' | 'same' | 'earlier' | 'later'): unknown;
   /** What happens once: units, hashes, names, stamps. */
   convert(draft: unknown): unknown;
-  /** What happens at every write: sums, order, filters. An earlier release may lack the last two. */
+  /** What happens at every write: sums, order, filters, removals. An earlier release has only the sums. */
   settle(value: unknown, isTidy: boolean): unknown;
   edit(draft: unknown): Edit;
 }
@@ -53,6 +56,18 @@ const objectOf = (fields: Record<string, Schemas>): Schemas => ({
   zod: z.object(mapped(fields, (one) => one.zod)),
   Valibot: v.object(mapped(fields, (one) => one.Valibot)),
 });
+const looseOf = (fields: Record<string, Schemas>): Schemas => ({
+  zod: z.looseObject(mapped(fields, (one) => one.zod)),
+  Valibot: v.looseObject(mapped(fields, (one) => one.Valibot)),
+});
+const preprocessed = (prepare: (row: Row) => Row, of: Schemas): Schemas => ({
+  zod: z.preprocess(prepare, of.zod),
+  Valibot: v.pipe(v.any(), v.transform(prepare), of.Valibot),
+});
+const coerced = (zod: z.ZodType, convert: (value: never) => unknown, to: Schemas): Schemas => ({
+  zod,
+  Valibot: v.pipe(v.any(), v.transform(convert as never), to.Valibot),
+});
 const caught = (of: Schemas, fallback: unknown): Schemas => ({
   zod: of.zod.catch(fallback),
   Valibot: v.fallback(of.Valibot, fallback),
@@ -63,6 +78,8 @@ const SHORT: Schemas = { zod: z.string().max(8), Valibot: v.pipe(v.string(), v.m
 const DATE: Schemas = { zod: z.date(), Valibot: v.date() };
 const ANY: Schemas = { zod: z.unknown(), Valibot: v.unknown() };
 
+const FLAG: Schemas = { zod: z.boolean(), Valibot: v.boolean() };
+
 const toCents = (euros: number) => euros * 100;
 const toDate = (text: string) => new Date(text);
 const toHash = (text: string) => text.padEnd(12, '#');
@@ -71,7 +88,7 @@ const sumOf = (value: unknown): number =>
   typeof value === 'number'
     ? value
     : Object.entries(typeof value === 'object' ? (value ?? {}) : {})
-        .filter(([name]) => !['sum', 'stamp', 'later'].includes(name))
+        .filter(([name]) => !['sum', 'stamp', 'later', 'bytes'].includes(name))
         .reduce((sum, [, part]) => sum + sumOf(part), 0);
 const withSum = (row: Row) => ({ ...row, sum: sumOf(row) });
 
@@ -90,11 +107,34 @@ const DROPPING: Record<string, [Schemas, (given: number | undefined, n: number) 
   total: [NUMBER, (price, n) => price! * n],
   tax: [optional(NUMBER), (rate, n) => (rate ?? 0) * n],
 };
+const promoted = (row: Row) => (row['old'] ? { ...row, role: 'admin' } : row);
+const withoutOld = ({ old: _, ...row }: Row) => row;
+const consumed = (row: Row) => withoutOld(promoted(row));
+/** Each builds an object's schema that removes the field `old` of an earlier release, and models that. */
+const REMOVING: Record<string, [(fields: Record<string, Schemas>) => Schemas, (row: Row) => Row]> = {
+  preprocess: [(fields) => preprocessed(promoted, objectOf(fields)), consumed],
+  'copying preprocess': [(fields) => preprocessed(consumed, objectOf(fields)), consumed],
+  'coerced and consumed': [
+    (fields) =>
+      then(objectOf({ ...fields, old: optional(coerced(z.coerce.boolean(), Boolean, FLAG)) }), consumed),
+    consumed,
+  ],
+  'any and dropped': [(fields) => then(objectOf({ ...fields, old: optional(ANY) }), withoutOld), withoutOld],
+  loose: [(fields) => then(looseOf(fields), withoutOld), withoutOld],
+};
+/** An earlier release has counted 10^9 bytes for each unit. Most of these amounts look like times. */
+function withBytes(row: Row, isTidy = true): Row {
+  const [present, earlier] = [2 ** 30, 1e9].map((factor) => Number(row['n']) * factor);
+  return { ...row, bytes: isTidy || row['bytes'] === present ? present : earlier };
+}
+const CAP = 2;
 const TIDYING: Record<string, ((items: Row[]) => Row[]) | undefined> = {
   list: undefined,
   sorted: (items) =>
     items.toSorted((a, b) => Number(a['n']) - Number(b['n']) || (a['id']! < b['id']! ? -1 : 1)),
   filtered: (items) => items.filter((item) => Number(item['n']) > 2),
+  'last two': (items) => items.slice(-CAP),
+  'first two': (items) => items.slice(0, CAP),
 };
 
 export function drawShape(random: () => number): Shape {
@@ -159,6 +199,9 @@ export function drawShape(random: () => number): Shape {
     cents,
     date,
     leaf('lower', TEXT, TEXT, word, toLower),
+    leaf('coerced number', coerced(z.coerce.number(), Number, NUMBER), NUMBER, () => `${digit()}`, Number),
+    leaf('coerced date', coerced(z.coerce.date(), toDate, DATE), DATE, time, toDate),
+    leaf('any', ANY, ANY, () => pick([word(), { deep: word() }, [word()]])),
     leaf('hashed', SHORT, TEXT, word, toHash),
     ...[null, undefined, new Date(0)].map((fallback) => ({
       ...date,
@@ -173,15 +216,20 @@ export function drawShape(random: () => number): Shape {
 
   function object(own: Record<string, Shape>, finish: string, tag?: string): Shape {
     const fields: Record<string, Shape> = { n: count, ...own };
-    const [stamp, dropping, sums] = [STAMPS[finish], DROPPING[finish], finish === 'sum'];
+    const [stamp, dropping, sums] = [STAMPS[finish], DROPPING[finish], finish.endsWith('sum')];
+    const removing = REMOVING[finish];
+    const derive = sums ? withSum : finish === 'bytes' ? withBytes : undefined;
     const drop = ({ given, ...row }: Row) => {
       const made = dropping![1](given as number, row['n'] as number);
       return made === undefined ? row : { ...row, made };
     };
     const fixed = { id: TEXT, ...(tag && { tag: { zod: z.literal(tag), Valibot: v.literal(tag) } }) };
     const stamped = stamp && ((row: Row) => ({ ...row, stamp: stamp(nowMs()) }));
-    const schemas = (form: 'schema' | 'stored', more: object) =>
-      objectOf({ ...fixed, ...mapped(fields, (one) => one[form]), ...more });
+    const schemas = (form: 'schema' | 'stored', more: object) => {
+      const all = { ...fixed, ...mapped(fields, (one) => one[form]), ...more };
+      if (removing) return removing[0]({ ...all, role: optional(TEXT) });
+      return finish === 'copy and sum' ? preprocessed((row) => ({ ...row }), objectOf(all)) : objectOf(all);
+    };
     const each = (row: unknown, convert: (one: Shape, part: unknown) => unknown) =>
       mapped(row as Row, (part, name) =>
         fields[name] && part !== undefined ? convert(fields[name], part) : part,
@@ -190,11 +238,11 @@ export function drawShape(random: () => number): Shape {
       name: `${finish}{${Object.entries(own).map(([name, one]) => `${name}: ${one.name}`)}}`,
       schema: then(
         schemas('schema', dropping ? { given: dropping[0] } : {}),
-        sums ? withSum : dropping ? drop : stamped,
+        derive ? (row: Row) => derive(row) : dropping ? drop : stamped,
       ),
       stored: then(
         schemas('stored', { made: optional(NUMBER), stamp: optional(ANY) }),
-        sums ? withSum : undefined,
+        derive && ((row: Row) => derive(row)),
       ),
       draft: (age) => ({
         id: `i${++ids}`,
@@ -202,13 +250,19 @@ export function drawShape(random: () => number): Shape {
         ...mapped(fields, (one) => one.draft(age)),
         ...(dropping && (dropping[0] === NUMBER || random() < 0.8) && { given: digit() }),
         ...(stamp && age !== 'new' && { stamp: stamp(PAST_MS + below(300) * 1e8) }),
-        ...(age === 'later' && { later: ++ids }),
+        ...(removing &&
+          age === 'earlier' && { old: random() < 0.7, ...pick([{}, { role: 'admin' }, { role: 'user' }]) }),
+        // A loose object keeps its other fields in a migration too.
+        ...(age === 'later' && (finish === 'loose' ? { extra: word() } : { later: ++ids })),
       }),
       convert(draft) {
         const row = each(draft, (one, part) => one.convert(part));
         return dropping ? drop(row) : stamp ? { stamp: NEW_STAMP, ...row } : row;
       },
-      settle: (row, isTidy) => (sums ? withSum : same)(each(row, (one, part) => one.settle(part, isTidy))),
+      settle(value, isTidy) {
+        const row = each(value, (one, part) => one.settle(part, isTidy));
+        return derive ? derive(row, isTidy) : removing && isTidy ? removing[1](row) : row;
+      },
       edit(draft) {
         if (random() < 0.05)
           return within(
@@ -226,6 +280,9 @@ export function drawShape(random: () => number): Shape {
     const plain = values(`${kind}[${item.name}]`, item, tidy);
     return {
       ...plain,
+      // An edit has to see the same items in the draft as in the stored list.
+      draft: (age) =>
+        (plain.draft(age) as Row[]).slice(0, kind.endsWith('two') && age !== 'earlier' ? CAP : undefined),
       settle: (items, isTidy) =>
         plain.settle(
           (items as Row[]).map((one) => item.settle(one, isTidy)),
@@ -262,8 +319,8 @@ export function drawShape(random: () => number): Shape {
             'z',
             edit('add', () => fresh),
           );
-        // A fallback would fill in a missing key.
-        if (chance < 0.4 && !item.name.startsWith('date or'))
+        // These accept a missing key.
+        if (chance < 0.4 && !/^(date or|any$)/.test(item.name))
           return edit('remove', ({ y: _, ...rest }: Row) => rest, !isFixed);
         return within('x', item.edit((draft as Row)['x']));
       },
@@ -299,7 +356,11 @@ export function drawShape(random: () => number): Shape {
 
   function row(depth: number): Shape {
     if (random() < 0.15) return union(field(depth), field(0), field(0), random() < 0.6);
-    const finish = pick(['', '', 'sum', pick(Object.keys(STAMPS)), pick(Object.keys(DROPPING))]);
+    const finish = pick([
+      '',
+      pick(['sum', 'sum', 'copy and sum', 'bytes']),
+      ...[STAMPS, DROPPING, REMOVING].map((all) => pick(Object.keys(all))),
+    ]);
     return object({ a: field(depth), ...(random() < 0.3 && { b: field(depth) }) }, finish);
   }
   function field(depth: number): Shape {

@@ -2,12 +2,14 @@
 import { typeName } from '../../../client/codecs.ts';
 import { isSame, withParts } from '../record_parts.ts';
 import { outputOf, type Run, tryRun } from '../schema_runs.ts';
+import type { StandardSchema } from '../types.ts';
 import type { Cell } from './cells.ts';
 import type { Stamps } from './stamps.ts';
 
 export type Verdict = 'take' | 'keep' | 'refuse';
 
 export interface Case {
+  readonly schema: StandardSchema;
   readonly root: Cell;
   readonly leaves: readonly Cell[];
   readonly branches: readonly Cell[];

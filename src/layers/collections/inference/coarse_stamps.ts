@@ -7,20 +7,11 @@
  * present, not rounded as a time is, and still the same a second later.
  */
 import { typeName } from '../../../client/codecs.ts';
-import {
-  groupsOf,
-  isAlike,
-  keyOf,
-  type Path,
-  partOf,
-  partsOf,
-  patternOf,
-  withParts,
-} from '../record_parts.ts';
+import { isAlike, keyOf, type Path, partOf, partsOf, patternOf, withParts } from '../record_parts.ts';
 import { outputOf, refusedIn, tryRun } from '../schema_runs.ts';
 import { type Case, passOver } from './case.ts';
 import type { Cell } from './cells.ts';
-import { leavesIn, timeOf } from './values.ts';
+import { columnsOf, leavesIn, timeOf } from './values.ts';
 
 const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
@@ -55,8 +46,6 @@ function isRounded(atMs: number, nowMs: number): boolean {
   const localMs = atMs - new Date(atMs).getTimezoneOffset() * MINUTE_MS;
   return [atMs, localMs].some((ms) => [0, 1, 1_000].some((restMs) => (ms + restMs) % unitMs === 0));
 }
-
-const columnsOf = (value: unknown) => groupsOf(leavesIn(value), ({ path }) => patternOf(path));
 
 /** The coarse stamps of one changed record. */
 export class CoarseStamps {

@@ -1,14 +1,15 @@
 /** Finds changes in the stored form, such as a new `Date`, that the schema would replace by its fallback. */
 import { typeName } from '../../../client/codecs.ts';
 import { groupsOf, isAlike, isSame, keyOf, type Path, partOf, partsOf } from '../record_parts.ts';
-import { fieldsRead, uncheckedAmong } from '../schema_runs.ts';
+import { uncheckedAmong } from '../schema_runs.ts';
 import type { Case } from './case.ts';
+import { fieldsRead } from './fields_read.ts';
 import { sourcesOf } from './sources.ts';
 
 export async function changesLostToFallbacks({
   root,
   run,
-  whole,
+  schema,
   wholeAgain,
   isBlind,
 }: Case): Promise<Path[]> {
@@ -39,7 +40,7 @@ export async function changesLostToFallbacks({
     root.output,
   );
   if (suspects.length === 0) return [];
-  const read = await fieldsRead(whole, root.input);
+  const read = await fieldsRead(schema, root.input);
   const named = suspects.filter(({ path }) => path.length === 0 || read.has(keyOf(path)));
   const levels = [...groupsOf(named, ({ path }) => path.length).values()];
   const found = await Promise.all(levels.map((level) => uncheckedAmong(run, root.input, level)));

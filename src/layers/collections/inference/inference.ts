@@ -8,18 +8,11 @@ import { isPlain } from '../../../client/rich_codec.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { Warnings } from '../../../foundation/warnings.ts';
 import { isAlike, isList, isSame, partOf, partsOf, withParts } from '../record_parts.ts';
-import {
-  fieldsRead,
-  type Outcome,
-  outputOf,
-  type Result,
-  type Run,
-  tryRun,
-  uncheckedAmong,
-} from '../schema_runs.ts';
+import { type Outcome, outputOf, type Result, type Run, tryRun, uncheckedAmong } from '../schema_runs.ts';
 import { strippedFields } from '../stripped_fields.ts';
 import type { StandardSchema } from '../types.ts';
 import { cellsOf, isReproduced } from './cells.ts';
+import { fieldsRead } from './fields_read.ts';
 import { lostInputs } from './lost_inputs.ts';
 import { movedAndRedone } from './moves.ts';
 import { Stamps } from './stamps.ts';
@@ -52,7 +45,7 @@ export class Inference {
 
   /** Takes back what one pass has done a second time to the parts that the function left alone. */
   async revise(plain: Outcome, change: Change): Promise<Outcome> {
-    if (await onlyAddsOrStrips(plain.run, change)) return plain;
+    if (await onlyAddsOrStrips(this.#schema, plain.run, change)) return plain;
     const parts = new StoredParts(this.#schema, change.stored, change.isMigration);
     const run: Run = (value) => parts.parse(value);
     const result = await this.#inferred(plain.run, parts, change);
@@ -94,6 +87,7 @@ export class Inference {
 
     const verdicts = await verdictsOn({
       ...(await cellsOf(run, root, isBlind)),
+      schema: this.#schema,
       root,
       run,
       whole,
@@ -118,11 +112,15 @@ async function consumes(run: Run, value: unknown, output: unknown): Promise<bool
 }
 
 /** Defaults and unknown fields leave nothing to infer. */
-async function onlyAddsOrStrips(run: Run, { stored, again }: Change): Promise<boolean> {
+async function onlyAddsOrStrips(
+  schema: StandardSchema,
+  run: Run,
+  { stored, again }: Change,
+): Promise<boolean> {
   if (!agree(stored, again)) return false;
   if (strippedFields(stored, again).length === 0) return true;
   if (await consumes(run, stored, again)) return false;
-  return (await lostInputs(run, stored, await fieldsRead(run, stored))).length === 0;
+  return (await lostInputs(run, stored, await fieldsRead(schema, stored))).length === 0;
 }
 
 /** Whether two values differ only in fields that one of them lacks. */

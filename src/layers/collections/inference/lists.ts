@@ -14,18 +14,40 @@ import {
   partOf,
   partsOf,
   patternOf,
+  withoutFields,
   withParts,
 } from '../record_parts.ts';
+import { strippedFields } from '../stripped_fields.ts';
 import { type Case, passOver, passWith } from './case.ts';
 import type { Cell } from './cells.ts';
 import type { CoarseStamps } from './coarse_stamps.ts';
 import { isRespelt, leavesIn, timeOf } from './values.ts';
+
+/** Stored lists without the fields that the schema strips, and the schema's output for those. */
+export type BareLists = ReadonlyMap<Cell, Readonly<Record<'before' | 'after', unknown>>>;
+
+/** What the schema makes of a stripped field happens only once, and is no harm to an item. */
+export async function bareListsOf(given: Case, cells: readonly Cell[]): Promise<BareLists> {
+  const { root, isBlind } = given;
+  const lists = isBlind ? [] : cells.filter(({ stored }) => isList(stored));
+  const stripped = lists.length === 0 ? [] : strippedFields(root.stored, root.again);
+  if (stripped.length === 0) return new Map();
+  const passes = [withoutFields(root.stored, stripped)];
+  passes.push(await passOver(given, passes[0]));
+  return new Map(
+    lists.map((cell) => {
+      const [before, after] = passes.map((one) => partAt(one, cell.storedPath!));
+      return [cell, { before, after }];
+    }),
+  );
+}
 
 export async function tidiedLists(
   given: Case,
   lists: readonly Cell[],
   read: ReadonlyMap<string, Path>,
   coarse: CoarseStamps,
+  bare: BareLists,
 ): Promise<Set<Cell>> {
   if (lists.length === 0) return new Set();
   const { isBlind, root } = given;
@@ -75,7 +97,9 @@ export async function tidiedLists(
       (cell) =>
         !converted.has(cell) &&
         isSame(partAt(twice, pathOf(cell)), cell.again) &&
-        isTidied(isBlind ? cell.input : cell.stored, cell.laterAgain, cell.path),
+        (isTidied(isBlind ? cell.input : cell.stored, cell.laterAgain, cell.path) ||
+          (isList(bare.get(cell)?.after) &&
+            isTidied(bare.get(cell)!.before, bare.get(cell)!.after, cell.path))),
     ),
   );
 }

@@ -2,8 +2,11 @@
  * Finds the "lost" inputs of a schema: the fields that it reads but does not store, such as the old name of a
  * renamed field. What it once derived from them cannot be derived again.
  */
+import { originsOf } from '../item_origins.ts';
 import {
   isList,
+  isSame,
+  itemsOf,
   keyOf,
   type Path,
   partAt,
@@ -12,11 +15,14 @@ import {
   patternsWithin,
   withParts,
 } from '../record_parts.ts';
-import { fieldsRead, outputOf, type Run, refusedIn, tryRun } from '../schema_runs.ts';
+import { outputOf, type Run, refusedIn, tryRun } from '../schema_runs.ts';
 import { strippedFields } from '../stripped_fields.ts';
 import { type Case, isUntouched, passOver, type Verdict } from './case.ts';
 import { type Cell, fits } from './cells.ts';
+import { fieldsRead } from './fields_read.ts';
+import type { BareLists } from './lists.ts';
 import { isAffected } from './stamps.ts';
+import { columnsOf } from './values.ts';
 
 const MAX_OWN_SAMPLES = 8;
 const SAMPLES = [
@@ -95,6 +101,26 @@ async function fillingsOf(
 }
 
 /**
+ * Whether the items of a stored list keep all values that a lost input can change.
+ * @param again The schema's output for the list without its stripped fields.
+ * @param tried Its outputs for the new list, with samples for the lost inputs.
+ */
+function keepsDependentValues({ stored, output }: Cell, again: unknown, tried: readonly unknown[]): boolean {
+  if (!isList(again) || tried.some((list) => itemsOf(list).length !== itemsOf(output).length)) return false;
+  const [plain, others] = [columnsOf(output), tried.map(columnsOf)];
+  const [old, items] = [itemsOf(stored), itemsOf(again)];
+  return originsOf(items, old, true).every((from, at) => {
+    if (from === undefined) return false;
+    const after = columnsOf([items[at]]);
+    return [...columnsOf([old[from]])].every(
+      ([pattern, column]) =>
+        isSame(column, after.get(pattern)) ||
+        others.every((one) => isSame(one.get(pattern), plain.get(pattern))),
+    );
+  });
+}
+
+/**
  * Decides the cells that depend on an input that is not stored. Such a cell stays only if the change does not
  * affect it, whichever values stand in for those inputs.
  */
@@ -102,6 +128,7 @@ export async function verdictsOnLostInputs(
   given: Case,
   disturbed: readonly Cell[],
   read: ReadonlyMap<string, Path>,
+  bare: BareLists,
 ): Promise<Map<Cell, Verdict>> {
   const { root, run, isBlind } = given;
   const verdicts = new Map<Cell, Verdict>();
@@ -119,7 +146,7 @@ export async function verdictsOnLostInputs(
   const fillings = await fillingsOf(run, root.input, lost, [...own.values()].slice(0, MAX_OWN_SAMPLES));
   const lostInStored = isBlind
     ? []
-    : await lostInputs(run, root.stored, await fieldsRead(given.whole, root.stored));
+    : await lostInputs(run, root.stored, await fieldsRead(given.schema, root.stored));
   const trials: Record<'output' | 'again' | 'later', unknown>[] = [];
   for (const filling of fillings) {
     const input = filled(root.input, lost, filling);
@@ -136,6 +163,8 @@ export async function verdictsOnLostInputs(
     const isSteady = (found: unknown): boolean =>
       fits(found, output, partAt(last, path)) && strippedFields(found, output).length === 0;
     if (!mayDepend && trials.every((trial) => isSteady(partAt(trial.output, path)))) continue;
+    const tried = trials.map((trial) => partAt(trial.output, path));
+    if (isComplete && keepsDependentValues(cell, bare.get(cell)?.after, tried)) continue;
     // The function has returned a fresh input, without what the schema derives.
     if (cell.input === undefined && isValidInput) continue;
     const isIndependent = (trial: (typeof trials)[number]): boolean =>

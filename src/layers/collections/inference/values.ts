@@ -1,6 +1,15 @@
 /** What single values tell about the transform that has made them. */
 import { typeName } from '../../../client/codecs.ts';
-import { isAlike, isContainer, isSame, type Path, partOf, partsOf } from '../record_parts.ts';
+import {
+  groupsOf,
+  isAlike,
+  isContainer,
+  isSame,
+  type Path,
+  partOf,
+  partsOf,
+  patternOf,
+} from '../record_parts.ts';
 
 /** The years 2001 to 2286. */
 const FIRST_SECOND = 1e9;
@@ -38,6 +47,9 @@ export const leavesIn = (value: unknown, path: Path = []): { path: Path; value: 
   isContainer(value)
     ? partsOf(value).flatMap(([name, part]) => leavesIn(part, [...path, name]))
     : [{ path, value }];
+
+/** Groups the leaves of a value by their `patternOf`. */
+export const columnsOf = (value: unknown) => groupsOf(leavesIn(value), ({ path }) => patternOf(path));
 
 /**
  * Compares the outputs of two passes, between which the clock may have ticked.

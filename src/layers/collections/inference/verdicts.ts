@@ -5,14 +5,16 @@
  * unchanged when the disturbed cells are fed back. A part that was transformed twice does not settle, nor
  * does anything derived from it.
  */
-import { isList, isSame, itemsOf, keyOf, type Path, partAt } from '../record_parts.ts';
-import { fieldsRead, uncheckedAmong } from '../schema_runs.ts';
+import { passesUnchanged } from '../declared_parts.ts';
+import { agrees, isList, isSame, itemsOf, keyOf, type Path, partAt, withoutFields } from '../record_parts.ts';
+import { uncheckedAmong } from '../schema_runs.ts';
 import { strippedFields } from '../stripped_fields.ts';
 import { type Case, hasSameType, isUntouched, passOver, passWith, type Verdict } from './case.ts';
 import { type Cell, fits, isReproduced } from './cells.ts';
 import { CoarseStamps } from './coarse_stamps.ts';
 import { changesLostToFallbacks } from './fallbacks.ts';
-import { tidiedLists } from './lists.ts';
+import { fieldsRead } from './fields_read.ts';
+import { type BareLists, bareListsOf, tidiedLists } from './lists.ts';
 import { verdictsOnLostInputs } from './lost_inputs.ts';
 import { isAffected } from './stamps.ts';
 import { isErased, textOf, timeOf, unitOf } from './values.ts';
@@ -22,10 +24,11 @@ export async function verdictsOn(given: Case): Promise<{ kept: Cell[]; refused: 
   const disturbed = given.leaves.filter((cell) => cell.stored !== undefined && !isReproduced(cell));
   if (fallbacks.length > 0 || disturbed.length === 0) return { kept: [], refused: fallbacks };
 
-  const read = await fieldsRead(given.whole, given.root.input);
-  const verdicts = await verdictsOnLostInputs(given, disturbed, read);
+  const read = await fieldsRead(given.schema, given.root.input);
+  const bare = await bareListsOf(given, disturbed);
+  const verdicts = await verdictsOnLostInputs(given, disturbed, read, bare);
   const open = disturbed.filter((cell) => !verdicts.has(cell));
-  const facts = await factsAbout(given, open, read);
+  const facts = await factsAbout(given, open, read, bare);
   for (const cell of open) verdicts.set(cell, await verdictOn(cell, given, facts));
   for (const cell of disturbed)
     if (facts.isWholeList(cell) && verdicts.get(cell) === 'keep')
@@ -54,18 +57,29 @@ export async function verdictsOn(given: Case): Promise<{ kept: Cell[]; refused: 
 
 type Facts = Awaited<ReturnType<typeof factsAbout>>;
 
-async function factsAbout(given: Case, cells: readonly Cell[], read: ReadonlyMap<string, Path>) {
+async function factsAbout(
+  given: Case,
+  cells: readonly Cell[],
+  read: ReadonlyMap<string, Path>,
+  bare: BareLists,
+) {
   const { root, run } = given;
   const isRead = (cell: Cell): boolean => cell.path.length === 0 || read.has(keyOf(cell.path));
   const isConverted = (cell: Cell): boolean => given.converted.has(keyOf(cell.storedPath!));
   const alone = cells.filter(isUntouched);
-  const stripped = new Set(strippedFields(root.input, root.output).map(({ path }) => keyOf(path)));
+  const dropped = strippedFields(root.input, root.output);
+  const stripped = new Set(dropped.map(({ path }) => keyOf(path)));
   const named = alone.filter((cell) => isRead(cell) && !isConverted(cell) && !stripped.has(keyOf(cell.path)));
   const ignored = new Set(await uncheckedAmong(run, root.input, named));
+  // A transform further out overwrites such a cell, and its fallback plays no part.
+  const overwritten = new Set<Cell>();
+  for (const cell of ignored)
+    if (await passesUnchanged(given.schema, cell.path, cell.stored)) overwritten.add(cell);
   const feeding = alone.filter((cell) => ignored.has(cell) || (hasSameType(cell) && !isConverted(cell)));
   // Only a valid input gets past a fallback, and most are text.
   const feedOf = (cell: Cell): unknown => (ignored.has(cell) ? textOf(cell.stored) : cell.output);
   const fed = await passWith(given, feeding, feedOf);
+  const unaided = dropped.length > 0 ? await passOver(given, withoutFields(root.input, dropped)) : undefined;
   const last = await passOver(given, root.input);
 
   const emptied = named.filter((cell) => isErased(cell.stored, cell.output));
@@ -100,16 +114,20 @@ async function factsAbout(given: Case, cells: readonly Cell[], read: ReadonlyMap
     tidies,
     followsLists,
     coarse,
+    /** The cell follows from a field that the schema drops, whose effect the stored value would lose. */
+    consumes: ({ path, output }: Cell): boolean =>
+      unaided !== undefined && !agrees(partAt(unaided, path), output, partAt(last, path)),
     isFed: fed !== undefined,
     settles: (cell: Cell): boolean =>
       fed !== undefined && fits(partAt(fed, cell.path), cell.output, partAt(last, cell.path)),
     erased: new Set(emptied.filter((cell) => !isSame(partAt(units, cell.path), unitOf(cell.stored)))),
     /** The schema reads these cells, but accepts anything there: it has a fallback. */
     ignored,
+    overwritten,
     stamps: await given.stamps.among(mayRenew || followsLists ? alone.filter(hasSameType) : [], () =>
       passOver(given, root.input),
     ),
-    lists: await tidiedLists(given, cells.filter(isWholeList), read, coarse),
+    lists: await tidiedLists(given, cells.filter(isWholeList), read, coarse, bare),
   };
 }
 
@@ -119,7 +137,7 @@ async function verdictOn(cell: Cell, given: Case, facts: Facts): Promise<Verdict
   if (!isUntouched(cell) || isSame(output, stored)) return 'take';
   // An unknown field, which `update` puts back afterwards, or an input that is converted for the first time.
   if (output === undefined && !facts.ignored.has(cell)) return 'take';
-  if (isAffected(cell)) return facts.settles(cell) ? 'take' : 'refuse';
+  if (isAffected(cell) || facts.consumes(cell)) return facts.settles(cell) ? 'take' : 'refuse';
   const follows = facts.followsLists && !facts.isRead(cell);
   if (!(facts.mayRenew || follows) || facts.erased.has(cell)) return 'keep';
   // A random id must stay, but the salted hash of a new password must not.
@@ -131,9 +149,8 @@ async function verdictOn(cell: Cell, given: Case, facts: Facts): Promise<Verdict
   if (!hasSameType(cell)) return 'take';
   if (!facts.isConverted(cell) && !facts.settles(cell))
     return facts.isChangeHidden && !facts.isRead(cell) ? 'refuse' : 'keep';
-  return facts.ignored.has(cell) || (await facts.coarse.isRenewed(cell, facts.isChangeHidden))
-    ? 'refuse'
-    : 'take';
+  const fallsBack = facts.ignored.has(cell) && !facts.overwritten.has(cell);
+  return fallsBack || (await facts.coarse.isRenewed(cell, facts.isChangeHidden)) ? 'refuse' : 'take';
 }
 
 function verdictOnList(cell: Cell, { isMigration }: Case, facts: Facts): Verdict {
