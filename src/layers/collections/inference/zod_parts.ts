@@ -227,7 +227,7 @@ export class StoredParts {
 
 /** The type of value whose parts a schema checks. */
 function containerTypeOf({ def }: Zod): string | undefined {
-  const inner = def.innerType ?? def.in;
+  const inner = def.innerType ?? (def.in?.def.type === 'transform' ? def.out : def.in);
   if (inner) return containerTypeOf(inner);
   if (def.type === 'set' || def.type === 'map') return def.type === 'set' ? 'Set' : 'Map';
   return def.element ? 'Array' : def.shape || def.valueType ? 'Object' : undefined;
