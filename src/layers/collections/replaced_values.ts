@@ -5,9 +5,9 @@
  * A value is lost if the schema changes it, and gives the same result for an invalid value in its place.
  */
 import { isPlain } from '../../client/rich_codec.ts';
-import { declaredAt, passesUnchanged } from './declared_parts.ts';
+import { declaredAt, outputOfStage, passesUnchanged } from './declared_parts.ts';
 import { readsOf } from './field_reads.ts';
-import { isRespelt } from './inference/values.ts';
+import { isRespelt, textOf } from './inference/values.ts';
 import { originsOf } from './item_origins.ts';
 import {
   agrees,
@@ -34,7 +34,11 @@ interface Changed {
   readonly outputPath: Path;
   readonly before: unknown;
   readonly after: unknown;
+  /** For a list, the positions of the items that the output lacks. */
+  readonly dropped?: readonly number[];
 }
+
+type Caught = Pick<Changed, 'path' | 'before'>;
 
 const REPLACED = "would be replaced by the schema's fallback: let the function return a valid value for it";
 
@@ -54,7 +58,9 @@ function changesIn(before: unknown, after: unknown, path: Path = [], outputPath:
   // A valid object may equal its fallback once defaults are added or unknown fields are stripped.
   const isIntact =
     isWithin(before, after) || (partsOf(after as object).length > 0 && isWithin(after, before));
-  return isIntact ? inner : [own, ...inner];
+  const taken = new Set(origins);
+  const dropped = isResized ? [...itemsOf(before).keys()].filter((at) => !taken.has(at)) : [];
+  return isIntact ? inner : [{ ...own, dropped }, ...inner];
 }
 
 const valuesIn = (value: unknown): unknown[] => [
@@ -84,20 +90,51 @@ async function suspectsAmong(schema: StandardSchema, input: unknown, changes: Ch
   return leaves.filter((one) => !fields.has(one) || reads!.named.has(one));
 }
 
+/** Finds the values of a dropped item that get a fallback, for which a filter may have dropped it. */
+async function caughtWithin(schema: StandardSchema, before: unknown, path: Path): Promise<Caught[]> {
+  const declared = before === undefined || before === '' ? [] : declaredAt(schema, path);
+  for (const one of declared.filter(({ hasFallback }) => hasFallback)) {
+    const after = await outputOfStage(one.schema, before);
+    if (!isRespelt(before, after) && isSame(after, await outputOfStage(one.schema, INVALID)))
+      return [{ path, before }];
+  }
+  const found: Caught[] = [];
+  for (const [name, part] of declared.length > 0 && isContainer(before) ? partsOf(before) : [])
+    found.push(...(await caughtWithin(schema, part, [...path, name])));
+  return found;
+}
+
+/** A filter has dropped the items for their fallbacks if it keeps them with those values as text. */
+async function filteredOutAmong(run: Run, input: unknown, caught: Caught[]): Promise<Caught[]> {
+  if (caught.length === 0) return [];
+  const asText = withParts(
+    input,
+    caught.map(({ path, before }) => [path, textOf(before)]),
+  );
+  const passes: unknown[] = [];
+  for (const one of [input, asText, input]) passes.push(outputOf(await tryRun(run, one)));
+  const [first, found, last] = passes;
+  return found === undefined || agrees(found, first, last) ? [] : caught;
+}
+
 /** @param run Has made `output` of `input`. */
 export async function replacedValues(
   schema: StandardSchema,
   run: Run,
   { stored, input, output }: Versions,
 ): Promise<SchemaIssue[]> {
-  const changed = await suspectsAmong(schema, input, changesIn(input, output));
-  if (changed.length === 0) return [];
+  const changes = changesIn(input, output);
+  const caught: Caught[] = [];
+  for (const { path, before, dropped = [] } of changes)
+    for (const at of dropped) caught.push(...(await caughtWithin(schema, partOf(before, at), [...path, at])));
+  const changed = await suspectsAmong(schema, input, changes);
+  if (changed.length + caught.length === 0) return [];
   // The function may have moved a value, as it does to rename a field.
   const old = groupsOf(valuesIn(stored), (value) => digestOf(value));
-  const suspects = changed.filter(({ before }) =>
-    old.get(digestOf(before))?.some((one) => isSame(one, before)),
-  );
-  const issues: SchemaIssue[] = [];
+  const isStored = ({ before }: Caught) => old.get(digestOf(before))?.some((one) => isSame(one, before));
+  const suspects = changed.filter(isStored);
+  const lost = await filteredOutAmong(run, input, caught.filter(isStored));
+  const issues: SchemaIssue[] = lost.map(({ path }) => ({ path, message: REPLACED }));
   for (const level of groupsOf(suspects, ({ path }) => path.length).values()) {
     const unchecked = await uncheckedAmong(run, input, level);
     if (unchecked.length === 0) continue;

@@ -124,6 +124,20 @@ test('migrate refuses to erase a date that its function moves, or that stored do
   await twice.refuses(twice.migrated(), 'fallback');
 });
 
+test('migrate refuses to filter out the dates that a fallback has erased', async () => {
+  const at = v.fallback(v.pipe(v.string(), v.transform(toDate)), null as never);
+  const schema = v.object({
+    list: v.pipe(
+      v.array(at),
+      v.filterItems((one) => one !== null),
+    ),
+  });
+  for (const option of ['schema', 'stored']) {
+    await using rows = await holding({ list: [NOON, NOON] }, { [option]: schema });
+    await rows.refuses(rows.migrated(), 'fallback');
+  }
+});
+
 test('migrate converts, fills in and derives beside fallbacks, and takes what its function sets', async () => {
   const schema = z
     .object({
