@@ -14,10 +14,12 @@ import type { MaybePromise } from '../../foundation/record.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import { Inference } from './inference/inference.ts';
 import { isSameButForTimes, renewedTimes } from './inference/values.ts';
+import { deepCopyOf } from './kept_argument.ts';
 import { isSame } from './record_parts.ts';
+import { replacedValues } from './replaced_values.ts';
 import { type Outcome, outputOf, pathOf, type Result, type Run, tryRun, validate } from './schema_runs.ts';
 import type { SchemaIssue, StandardSchema } from './types.ts';
-import { withUnknownFields } from './unknown_fields.ts';
+import { withoutLeftovers, withUnknownFields } from './unknown_fields.ts';
 
 type Stored = { readonly key: Uint8Array; readonly value: Uint8Array };
 type Schemas = { readonly [Name in 'schema' | 'stored']: StandardSchema | undefined };
@@ -33,6 +35,11 @@ const { decode } = checkedCodec(RECORD_CODEC);
 /** @throws KvError INVALID_ARGUMENT if the record is not JSON */
 export const decodeRecord = (stored: Stored | undefined): unknown =>
   stored && decode(stored.value, stored.key);
+
+const onCopies =
+  (run: Run): Run =>
+  (value) =>
+    run(deepCopyOf(value));
 
 export class Validator {
   readonly #collection: string;
@@ -71,10 +78,12 @@ export class Validator {
     const isRich = this.#isRich || (old !== undefined && startsAsWrapper(old.value));
     const schema = this.#changeSchema;
     if (schema === undefined) return this.#storable(input, isRich);
+    // A preprocess may change its argument.
+    const original = old && deepCopyOf(input);
     const finish = (result: Result): MaybePromise<Storable> =>
       old === undefined || (!result.issues && isSame(input, result.value))
         ? this.#storable(this.#valueOf(result), isRich)
-        : this.#revised(schema, result, old, input, isMigration).then((value) =>
+        : this.#revised(schema, result, old, { input, original }, isMigration).then((value) =>
             this.#storable(value, isRich),
           );
     const first = schema['~standard'].validate(input);
@@ -86,25 +95,44 @@ export class Validator {
     schema: StandardSchema,
     result: Result,
     old: Stored,
-    input: unknown,
+    { input, original }: Readonly<Record<'input' | 'original', unknown>>,
     isMigration: boolean,
   ): Promise<unknown> {
     const stored = decodeRecord(old);
-    let outcome: Outcome = { result, run: (value) => validate(schema, value) };
-    if (this.#inference !== undefined) {
-      // This pass comes second: a time stamp that it reproduces was reproduced by the first one too.
-      const again = outputOf(await tryRun(outcome.run, decodeRecord(old)));
-      if (!isSame(again, stored))
-        outcome = await this.#inference.revise(outcome, { stored, input, again, isMigration });
+    const whole: Run = (value) => validate(schema, value);
+    const accepted = async (given: unknown, first: Result): Promise<Outcome & { output: unknown }> => {
+      let outcome: Outcome = { result: first, run: whole };
+      if (this.#inference !== undefined) {
+        // This pass comes second: a time stamp that it reproduces was reproduced by the first one too.
+        const again = outputOf(await tryRun(whole, decodeRecord(old)));
+        if (!isSame(again, stored))
+          outcome = await this.#inference.revise(outcome, { stored, input: given, again, isMigration });
+      }
+      if (outcome.result.issues) throw this.#violation(outcome.result.issues, outcome.remedy);
+      return { ...outcome, output: outcome.result.value };
+    };
+    const first = await accepted(input, result);
+    const reduced = await withoutLeftovers(onCopies(first.run), {
+      stored,
+      input: original,
+      output: first.output,
+    });
+    const { run, output, remedy } =
+      reduced === undefined ? first : await accepted(reduced, await whole(reduced));
+    if (this.#isGivenTwice) {
+      const [twice, later] = [await tryRun(run, output), await tryRun(run, reduced ?? input)].map(outputOf);
+      if (!isSameButForTimes(twice, output, later)) throw this.#violation([{ message: NOT_SETTLED }]);
+      await this.#warnOfRenewal(run, old);
     }
-    if (outcome.result.issues) throw this.#violation(outcome.result.issues, outcome.remedy);
-    const output = outcome.result.value;
-    if (this.#isGivenTwice && !isSameButForTimes(outputOf(await tryRun(outcome.run, output)), output))
-      throw this.#violation([{ message: NOT_SETTLED }]);
-    if (this.#isGivenTwice) await this.#warnOfRenewal(outcome.run, old);
-    if (isMigration) return output;
-    const complete = await withUnknownFields(schema, outcome.run, { stored, input, output });
-    if (complete.issues) throw this.#violation(complete.issues, outcome.remedy);
+    if (isMigration) {
+      const replaced = await replacedValues(schema, run, { stored, input, output });
+      if (replaced.length > 0) throw this.#violation(replaced, remedy);
+      return output;
+    }
+    const complete = await (reduced === undefined
+      ? withUnknownFields(schema, run, { stored, input, output })
+      : withUnknownFields(schema, onCopies(run), { stored, input: original, output }));
+    if (complete.issues) throw this.#violation(complete.issues, remedy);
     return complete.value;
   }
 
