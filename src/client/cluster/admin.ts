@@ -54,26 +54,26 @@ export class AdminClient implements AsyncDisposable {
   readonly maintenance: StoreMaintenance;
   /** @deprecated Use `maintenance`. */
   readonly upkeep: StoreMaintenance;
-  private readonly cluster: ClusterClient;
+  readonly #cluster: ClusterClient;
 
   constructor(cluster: ClusterClient) {
-    this.cluster = cluster;
+    this.#cluster = cluster;
     this.maintenance = new MaintenanceAdmin(cluster.callByName, cluster.ports);
     this.upkeep = this.maintenance;
   }
 
   /** Returns the status of whichever node serves the call. */
   status(options: ChannelOptions = {}): Promise<NodeStatus> {
-    return this.cluster.callByName('status', [], options);
+    return this.#cluster.callByName('status', [], options);
   }
 
   /** Returns the status of every reachable member. */
   clusterStatus(options: ChannelOptions = {}): Promise<NodeStatus[]> {
-    return this.cluster.callByName('clusterStatus', [], options);
+    return this.#cluster.callByName('clusterStatus', [], options);
   }
 
   members(options: ChannelOptions = {}): Promise<MembersResponse> {
-    return this.cluster.callByName('members', [], options);
+    return this.#cluster.callByName('members', [], options);
   }
 
   /** Returns the identity of the cluster's history. Nodes before release 0.3.0 report no terms. */
@@ -82,7 +82,7 @@ export class AdminClient implements AsyncDisposable {
       clusterId: readMembers(reader).clusterId,
       lineage: reader.remaining > 0 ? readLineage(reader) : EMPTY_LINEAGE,
     });
-    return this.cluster.call(plainCall({ opcode: OPCODE.MEMBERS, read }), options);
+    return this.#cluster.call(plainCall({ opcode: OPCODE.MEMBERS, read }), options);
   }
 
   /**
@@ -93,19 +93,19 @@ export class AdminClient implements AsyncDisposable {
     const start = storedKey(key);
     const page = { start, end: keyAfter(start), reverse: false, keysOnly: true, limit: 1, maxBytes: 1 };
     const read = { level: 'linearizable', minRevision: 0, revision: 0, atTimeMs } as const;
-    return (await new TcpChannel(this.cluster).scan({ ...page, ...read }, {})).revision;
+    return (await new TcpChannel(this.#cluster).scan({ ...page, ...read }, {})).revision;
   }
 
   /** Adds a node as a learner and returns its assigned id. */
   async memberAdd(request: MemberAddRequest, options: ChannelOptions = {}): Promise<MemberAddResponse> {
-    const added = await this.cluster.callByName('memberAdd', [request], options);
-    this.cluster.endpoints.updateMembers({ ...added, leader: 0 });
+    const added = await this.#cluster.callByName('memberAdd', [request], options);
+    this.#cluster.endpoints.updateMembers({ ...added, leader: 0 });
     return added;
   }
 
   /** Promotes a caught-up learner to voter. */
   memberPromote(id: number, options: ChannelOptions = {}): Promise<MembersResponse> {
-    return this.followMembers(this.cluster.callByName('memberPromote', [checkedId(id)], options));
+    return this.#followMembers(this.#cluster.callByName('memberPromote', [checkedId(id)], options));
   }
 
   /**
@@ -118,7 +118,7 @@ export class AdminClient implements AsyncDisposable {
   ): Promise<MembersResponse> {
     checkedId(id);
     const member = options.force === true ? ({ id, force: true } as const) : id;
-    return this.followMembers(this.cluster.callByName('memberRemove', [member], options));
+    return this.#followMembers(this.#cluster.callByName('memberRemove', [member], options));
   }
 
   /** Changes a member's advertised addresses. An omitted address stays unchanged. */
@@ -127,13 +127,13 @@ export class AdminClient implements AsyncDisposable {
     addresses: MemberAddresses,
     options: ChannelOptions = {},
   ): Promise<MembersResponse> {
-    return this.followMembers(this.cluster.callByName('memberUpdate', [checkedId(id), addresses], options));
+    return this.#followMembers(this.#cluster.callByName('memberUpdate', [checkedId(id), addresses], options));
   }
 
   /** Updates the endpoints, so that the next call goes to a current member. */
-  private async followMembers(change: Promise<MembersResponse>): Promise<MembersResponse> {
+  async #followMembers(change: Promise<MembersResponse>): Promise<MembersResponse> {
     const members = await change;
-    this.cluster.endpoints.updateMembers(members);
+    this.#cluster.endpoints.updateMembers(members);
     return members;
   }
 
@@ -141,21 +141,21 @@ export class AdminClient implements AsyncDisposable {
    * Transfers leadership to member `to`, or lets the leader choose if `to` is 0. Returns the new leader's id.
    */
   moveLeader(to = 0, options: ChannelOptions = {}): Promise<number> {
-    return this.cluster.callByName('moveLeader', [checkedId(to)], options);
+    return this.#cluster.callByName('moveLeader', [checkedId(to)], options);
   }
 
   /** Returns each member's release, and the conditions that still block new features. */
   upgradeStatus(options: ChannelOptions = {}): Promise<UpgradeStatus> {
-    return this.cluster.callByName('upgrade.status', [], options);
+    return this.#cluster.callByName('upgrade.status', [], options);
   }
 
   /** Enables the new release's features. The cluster then rejects members that run older releases. */
   finishUpgrade(options: ChannelOptions = {}): Promise<UpgradeStatus> {
-    return this.cluster.callByName('upgrade.finish', [], options);
+    return this.#cluster.callByName('upgrade.finish', [], options);
   }
 
   async close(): Promise<void> {
-    this.cluster.close();
+    this.#cluster.close();
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -118,14 +118,14 @@ export class Call<T> implements ConnectionCall, PendingCall {
   lastError: KvError | undefined;
   avoid: TcpConnection | undefined;
   reauthentication: Reauthentication | undefined;
-  private readonly owner: CallOwner;
-  private readonly resolve: (value: T | Promise<T>) => void;
-  private readonly reject: (error: KvError) => void;
-  private ignoreSignal: (() => void) | undefined;
-  private connection: TcpConnection | undefined;
-  private requestId = 0;
-  private attemptTimeoutMs = 0;
-  private timeouts = 0;
+  readonly #owner: CallOwner;
+  readonly #resolve: (value: T | Promise<T>) => void;
+  readonly #reject: (error: KvError) => void;
+  #ignoreSignal: (() => void) | undefined;
+  #connection: TcpConnection | undefined;
+  #requestId = 0;
+  #attemptTimeoutMs = 0;
+  #timeouts = 0;
 
   constructor(
     request: CallRequest<T>,
@@ -139,14 +139,14 @@ export class Call<T> implements ConnectionCall, PendingCall {
     this.trace = trace;
     this.opcode = request.opcode;
     this.changes = request.changes;
-    this.owner = owner;
-    this.resolve = resolve;
-    this.reject = reject;
+    this.#owner = owner;
+    this.#resolve = resolve;
+    this.#reject = reject;
     this.deadlineMs = deadlineMs;
   }
 
   watchSignal(signal: AbortSignal): void {
-    this.ignoreSignal = onAbort(signal, () => this.abort());
+    this.#ignoreSignal = onAbort(signal, () => this.abort());
   }
 
   sendOn(connection: TcpConnection, nowMs: number): void {
@@ -154,71 +154,71 @@ export class Call<T> implements ConnectionCall, PendingCall {
     const { sizeBytes, repeatable } = this.request;
     // A non-idempotent request cannot be retried after a timeout, so its attempt gets all the remaining time.
     const { attemptTimeoutMs = repeatable ? ATTEMPT_TIMEOUT_MS : Number.POSITIVE_INFINITY } = this.request;
-    const limitMs = (attemptTimeoutMs + transferMs(sizeBytes)) * 2 ** this.timeouts;
-    this.attemptTimeoutMs = Math.min(limitMs, this.deadlineMs - nowMs);
-    this.attemptDeadlineMs = nowMs + this.attemptTimeoutMs;
-    this.connection = connection;
+    const limitMs = (attemptTimeoutMs + transferMs(sizeBytes)) * 2 ** this.#timeouts;
+    this.#attemptTimeoutMs = Math.min(limitMs, this.deadlineMs - nowMs);
+    this.attemptDeadlineMs = nowMs + this.#attemptTimeoutMs;
+    this.#connection = connection;
     try {
-      this.requestId = connection.send(this);
+      this.#requestId = connection.send(this);
     } catch (error) {
       // The request is invalid and nothing was sent, so fail without retrying.
-      this.connection = undefined;
-      this.owner.answered(this);
+      this.#connection = undefined;
+      this.#owner.answered(this);
       this.fail(asKvError(error));
     }
   }
 
   write(writer: ByteWriter): void {
-    this.request.write(writer, this.attemptTimeoutMs);
+    this.request.write(writer, this.#attemptTimeoutMs);
   }
 
   answered(reader: ByteReader): void {
     const value = this.request.read(reader);
     const refusal = this.request.refusal?.(value);
-    const { connection } = this;
-    this.connection = undefined;
+    const connection = this.#connection;
+    this.#connection = undefined;
     if (refusal !== undefined && connection !== undefined) {
-      this.owner.attemptFailed(this, refusal, connection);
+      this.#owner.attemptFailed(this, refusal, connection);
       return;
     }
-    this.owner.answered(this);
-    if (this.settle()) this.resolve(value);
+    this.#owner.answered(this);
+    if (this.#settle()) this.#resolve(value);
   }
 
   failed(error: KvError, connection: TcpConnection): void {
-    this.connection = undefined;
-    if (error.code === 'TIMEOUT') this.timeouts++;
-    this.owner.attemptFailed(this, error, connection);
+    this.#connection = undefined;
+    if (error.code === 'TIMEOUT') this.#timeouts++;
+    this.#owner.attemptFailed(this, error, connection);
   }
 
   fail(error: KvError): void {
-    if (!this.settle()) return;
+    if (!this.#settle()) return;
     const { code, message, details, cause } = error;
     const failure =
       this.outcomeUnknown && !error.maybeApplied
         ? new KvError(code, message, { maybeApplied: true, details, cause })
         : error;
     // A routed call is one copy of a read, whose caller awaits the router.
-    if (this.route === undefined) this.resolve(failureForCaller(failure));
-    else this.reject(failure);
+    if (this.route === undefined) this.#resolve(failureForCaller(failure));
+    else this.#reject(failure);
   }
 
   abort(): void {
     if (this.settled) return;
-    const { connection } = this;
+    const connection = this.#connection;
     if (connection !== undefined) {
-      this.connection = undefined;
+      this.#connection = undefined;
       this.outcomeUnknown ||= this.request.changes;
-      this.owner.abandoned(this, connection, this.requestId);
+      this.#owner.abandoned(this, connection, this.#requestId);
     }
     this.fail(cancelled(false));
   }
 
-  private settle(): boolean {
+  #settle(): boolean {
     if (this.settled) return false;
     this.settled = true;
-    this.owner.end();
-    this.ignoreSignal?.();
+    this.#owner.end();
+    this.#ignoreSignal?.();
     return true;
   }
 }

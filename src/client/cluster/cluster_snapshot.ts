@@ -124,62 +124,62 @@ async function* chunksOf(
 class SnapshotReceiver implements ConnectionStream {
   readonly opcode = OPCODE.SNAPSHOT;
   error: KvError | undefined;
-  private readonly timeoutMs: number;
-  private head: SnapshotHead | undefined;
-  private receivedBytes = 0;
-  private buffered: Uint8Array[] = [];
-  private done = false;
-  private waiter: (() => void) | undefined;
+  readonly #timeoutMs: number;
+  #head: SnapshotHead | undefined;
+  #receivedBytes = 0;
+  #buffered: Uint8Array[] = [];
+  #done = false;
+  #waiter: (() => void) | undefined;
 
   constructor(timeoutMs: number) {
-    this.timeoutMs = timeoutMs;
+    this.#timeoutMs = timeoutMs;
   }
 
   write(writer: ByteWriter): void {
-    writer.varint(wireTimeoutMs(this.timeoutMs)).varint(WINDOW_BYTES);
+    writer.varint(wireTimeoutMs(this.#timeoutMs)).varint(WINDOW_BYTES);
   }
 
   data(reader: ByteReader): void {
-    if (this.head === undefined) {
-      this.head = readSnapshotHead(reader);
+    if (this.#head === undefined) {
+      this.#head = readSnapshotHead(reader);
     } else {
       const chunk = reader.rest();
-      this.receivedBytes += chunk.length;
-      if (this.receivedBytes > this.head.sizeBytes)
+      this.#receivedBytes += chunk.length;
+      if (this.#receivedBytes > this.#head.sizeBytes)
         throw new KvError('PROTOCOL', 'the snapshot exceeds the size that the node announced');
-      this.buffered.push(chunk);
+      this.#buffered.push(chunk);
     }
-    this.wake();
+    this.#wake();
   }
 
   ended(error: KvError | undefined): void {
-    if (this.done) return;
-    this.done = true;
+    if (this.#done) return;
+    this.#done = true;
     this.error = error;
-    this.wake();
+    this.#wake();
   }
 
   /** Waits for the snapshot header. Returns undefined if the stream fails or ends first. */
   async waitForHeader(): Promise<SnapshotHead | undefined> {
-    while (this.head === undefined && !this.done) await this.waitForData();
-    return this.done && this.error !== undefined ? undefined : this.head;
+    while (this.#head === undefined && !this.#done) await this.#waitForData();
+    return this.#done && this.error !== undefined ? undefined : this.#head;
   }
 
   /** Returns the next chunk, or undefined at the end of the stream. */
   async next(): Promise<Uint8Array | undefined> {
-    while (this.buffered.length === 0 && !this.done) await this.waitForData();
-    return this.buffered.shift();
+    while (this.#buffered.length === 0 && !this.#done) await this.#waitForData();
+    return this.#buffered.shift();
   }
 
-  private waitForData(): Promise<void> {
+  #waitForData(): Promise<void> {
     return new Promise((resolve) => {
-      this.waiter = resolve;
+      this.#waiter = resolve;
     });
   }
 
-  private wake(): void {
-    const { waiter } = this;
-    this.waiter = undefined;
+  #wake(): void {
+    const waiter = this.#waiter;
+    this.#waiter = undefined;
     waiter?.();
   }
 }

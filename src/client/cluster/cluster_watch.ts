@@ -137,48 +137,48 @@ interface ReceivedBatch {
 class WatchReceiver implements ConnectionStream {
   readonly opcode = OPCODE.WATCH;
   error: KvError | undefined;
-  private readonly request: WatchRequest;
-  private buffered: ReceivedBatch[] = [];
-  private readAt = 0;
-  private hasEnded = false;
-  private waiter: (() => void) | undefined;
-  private partEvents: KvEvent[] = [];
-  private partBytes = 0;
-  private readonly windowBytes: number;
+  readonly #request: WatchRequest;
+  #buffered: ReceivedBatch[] = [];
+  #readAt = 0;
+  #hasEnded = false;
+  #waiter: (() => void) | undefined;
+  #partEvents: KvEvent[] = [];
+  #partBytes = 0;
+  readonly #windowBytes: number;
 
   constructor(request: WatchRequest, windowBytes: number) {
-    this.request = request;
-    this.windowBytes = windowBytes;
+    this.#request = request;
+    this.#windowBytes = windowBytes;
   }
 
   write(writer: ByteWriter): void {
-    writer.varint(wireTimeoutMs(undefined)).varint(this.windowBytes);
-    writeWatch(writer, this.request);
+    writer.varint(wireTimeoutMs(undefined)).varint(this.#windowBytes);
+    writeWatch(writer, this.#request);
   }
 
   data(reader: ByteReader, sizeBytes: number): void {
     const part = readBatch(reader);
-    this.partBytes += sizeBytes;
-    if (part.partial || this.partEvents.length > 0) {
-      for (const event of part.events) this.partEvents.push(event);
+    this.#partBytes += sizeBytes;
+    if (part.partial || this.#partEvents.length > 0) {
+      for (const event of part.events) this.#partEvents.push(event);
     }
     if (part.partial) return;
-    const events = this.partEvents.length > 0 ? this.partEvents : part.events;
-    this.buffered.push({ batch: { revision: part.revision, events }, sizeBytes: this.partBytes });
-    this.partEvents = [];
-    this.partBytes = 0;
+    const events = this.#partEvents.length > 0 ? this.#partEvents : part.events;
+    this.#buffered.push({ batch: { revision: part.revision, events }, sizeBytes: this.#partBytes });
+    this.#partEvents = [];
+    this.#partBytes = 0;
     this.wake();
   }
 
   ended(error: KvError | undefined): void {
-    this.hasEnded = true;
+    this.#hasEnded = true;
     this.error = error;
     this.wake();
   }
 
   wake(): void {
-    const { waiter } = this;
-    this.waiter = undefined;
+    const waiter = this.#waiter;
+    this.#waiter = undefined;
     waiter?.();
   }
 
@@ -186,17 +186,17 @@ class WatchReceiver implements ConnectionStream {
   async next(signal: AbortSignal | undefined): Promise<ReceivedBatch | undefined> {
     for (;;) {
       if (signal?.aborted) return undefined;
-      if (this.readAt < this.buffered.length) {
-        const next = this.buffered[this.readAt++]!;
-        if (this.readAt === this.buffered.length) {
-          this.buffered = [];
-          this.readAt = 0;
+      if (this.#readAt < this.#buffered.length) {
+        const next = this.#buffered[this.#readAt++]!;
+        if (this.#readAt === this.#buffered.length) {
+          this.#buffered = [];
+          this.#readAt = 0;
         }
         return next;
       }
-      if (this.hasEnded) return undefined;
+      if (this.#hasEnded) return undefined;
       await new Promise<void>((resolve) => {
-        this.waiter = resolve;
+        this.#waiter = resolve;
       });
     }
   }

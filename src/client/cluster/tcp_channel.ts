@@ -51,36 +51,37 @@ const REPIN_MS = 5_000;
 export class TcpChannel implements Channel {
   readonly needsSession = true;
   readonly call: CallByName;
-  private readonly cluster: ClusterClient;
-  private readonly router: ReadRouter | undefined;
-  private pin = { revision: Number.POSITIVE_INFINITY, atMs: 0 };
+  readonly #cluster: ClusterClient;
+  readonly #router: ReadRouter | undefined;
+  #pin = { revision: Number.POSITIVE_INFINITY, atMs: 0 };
 
   /** Closing the channel closes the cluster client. */
   constructor(cluster: ClusterClient, reads: ReadRouting = 'leader') {
-    this.router = reads === 'leader' ? undefined : new ReadRouter(cluster, reads);
-    this.cluster = cluster;
+    this.#router = reads === 'leader' ? undefined : new ReadRouter(cluster, reads);
+    this.#cluster = cluster;
     this.call = cluster.callByName;
   }
 
   write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
-    return this.cluster.call(new WriteRequest(command), options);
+    return this.#cluster.call(new WriteRequest(command), options);
   }
 
   get(request: GetRequest, options: ChannelOptions): Promise<GetResponse> {
-    return this.read(new GetCall(request, options.isTransient), options);
+    return this.#read(new GetCall(request, options.isTransient), options);
   }
 
   scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse> {
-    const page = this.read(new ScanCall(request), options);
-    return this.router === undefined ? page : page.then((response) => this.pinned(request, response));
+    const page = this.#read(new ScanCall(request), options);
+    return this.#router === undefined ? page : page.then((response) => this.#pinned(request, response));
   }
 
   range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
-    return this.read(new RangeCall(request), options);
+    return this.#read(new RangeCall(request), options);
   }
 
-  private read<T extends ReadResponse>(call: ReadCall<ReadOptions, T>, options: ChannelOptions): Promise<T> {
-    const { cluster, router } = this;
+  #read<T extends ReadResponse>(call: ReadCall<ReadOptions, T>, options: ChannelOptions): Promise<T> {
+    const cluster = this.#cluster;
+    const router = this.#router;
     if (router === undefined) return cluster.call(call, options);
     const { level, revision, minRevision, atTimeMs } = call.request;
     // A follower that has not reached the revision or the time would refuse the read, or answer for another.
@@ -100,22 +101,22 @@ export class TcpChannel implements Channel {
    * The leader compacts history, and spares only the scans that it serves. So it is asked for the first key
    * of a page that has a successor. A pin also protects all later revisions.
    */
-  private pinned(request: ScanPageRequest, page: ScanPageResponse): ScanPageResponse {
+  #pinned(request: ScanPageRequest, page: ScanPageResponse): ScanPageResponse {
     const { revision, more } = page;
-    const atMs = this.cluster.ports.clock.monotonicMs();
-    if (!more || (revision >= this.pin.revision && atMs - this.pin.atMs < REPIN_MS)) return page;
-    this.pin = { revision, atMs };
+    const atMs = this.#cluster.ports.clock.monotonicMs();
+    if (!more || (revision >= this.#pin.revision && atMs - this.#pin.atMs < REPIN_MS)) return page;
+    this.#pin = { revision, atMs };
     const at = { level: 'sequential', revision, minRevision: revision, atTimeMs: undefined } as const;
     const call = new ScanCall({ ...request, ...at, keysOnly: true, limit: 1 }).onLeader();
-    this.cluster.call(call, {}).catch(() => {
+    this.#cluster.call(call, {}).catch(() => {
       // The scan goes on without a pin, and its next page tries again.
-      this.pin = { revision: Number.POSITIVE_INFINITY, atMs };
+      this.#pin = { revision: Number.POSITIVE_INFINITY, atMs };
     });
     return page;
   }
 
   async startRevision(key: Uint8Array, level: ReadLevel, options: ChannelOptions): Promise<number> {
-    const { cluster } = this;
+    const cluster = this.#cluster;
     const calledAtMs = Math.floor(cluster.ports.clock.wallMs());
     const wasConnected = cluster.endpoints.usable.length > 0;
     const call = new RevisionCall(key, level, undefined);
@@ -135,15 +136,15 @@ export class TcpChannel implements Channel {
   }
 
   watch(request: WatchRequest, options: ChannelOptions): AsyncIterable<WatchBatch> {
-    return watchCluster(this.cluster, request, options);
+    return watchCluster(this.#cluster, request, options);
   }
 
   snapshot(options: ChannelOptions): Promise<StoreSnapshot> {
-    return snapshotOfCluster(this.cluster, options);
+    return snapshotOfCluster(this.#cluster, options);
   }
 
   async close(): Promise<void> {
-    this.cluster.close();
+    this.#cluster.close();
   }
 }
 
@@ -183,15 +184,15 @@ class WriteRequest implements CallRequest<CommandResult> {
   readonly changes = true;
   readonly repeatable = true;
   readonly retryWhenBehind = false;
-  private readonly command: Uint8Array;
+  readonly #command: Uint8Array;
 
   constructor(command: Uint8Array) {
-    this.command = command;
+    this.#command = command;
     this.sizeBytes = command.length + CALL_OVERHEAD_BYTES;
   }
 
   write(writer: ByteWriter, timeoutMs: number): void {
-    writer.varint(wireTimeoutMs(timeoutMs)).raw(this.command);
+    writer.varint(wireTimeoutMs(timeoutMs)).raw(this.#command);
   }
 
   read(reader: ByteReader): CommandResult {
@@ -212,11 +213,11 @@ abstract class ReadCall<R extends ReadOptions, T> implements RoutedRequest<T> {
   readonly repeatable = true;
   readonly retryWhenBehind: boolean;
   readonly request: R;
-  private readonly start: Uint8Array;
+  readonly #start: Uint8Array;
 
   constructor(request: R, start: Uint8Array, end: Uint8Array | undefined) {
     this.request = request;
-    this.start = start;
+    this.#start = start;
     this.sizeBytes = start.length + (end?.length ?? 0) + CALL_OVERHEAD_BYTES;
     this.preferLeader = request.level === 'linearizable';
     this.retryWhenBehind = request.minRevision > 0;
@@ -228,7 +229,7 @@ abstract class ReadCall<R extends ReadOptions, T> implements RoutedRequest<T> {
   }
 
   probe(level: ReadLevel, minRevision: number): CallRequest<Revisioned> {
-    return new ScanCall({ ...pageOfOneKey(this.start), level, minRevision, revision: 0 });
+    return new ScanCall({ ...pageOfOneKey(this.#start), level, minRevision, revision: 0 });
   }
 
   abstract write(writer: ByteWriter, timeoutMs: number): void;
