@@ -186,6 +186,13 @@ everywhere('takes a unique value whose record an earlier clear has yet to delete
   );
 });
 
+everywhere('deletes nothing for a later write when its clear is cancelled', async (store) => {
+  const docs = collection<number>(store, 'docs');
+  await docs.put('a', 1);
+  const cleared = codeOf(docs.clear({ signal: AbortSignal.abort() }));
+  assert.equal([await docs.update('a', (n = 0) => n + 1), await cleared], [2, 'CANCELLED']);
+});
+
 /** Returns a second store on the same channel, which calls `onWrite` before it sends its first write. */
 function withFirstWrite(store: JsonStore, onWrite: () => Promise<unknown>) {
   const { channel, ports, limits } = internalsOf(store).core;

@@ -7,6 +7,7 @@
  *
  * Invariant: each key belongs either to the batches or, from the first later call for it, to one sweep.
  */
+import { cancelled } from '../requests/call_options.ts';
 import type { CallOptions } from '../types/store_types.ts';
 import type { Turn } from './turn.ts';
 import { contains, type NameRange, type Scope } from './write_scope.ts';
@@ -29,6 +30,7 @@ export class Clearing {
   readonly #steps: ClearSteps;
   /** Resolves when reads see the plain writes that precede the clear. */
   #earlierWrites: Promise<void> | undefined;
+  #signal: AbortSignal | undefined;
   readonly #swept = new Set<string>();
   #revision = Number.POSITIVE_INFINITY;
   /** Resolves when all sweeps so far have ended. */
@@ -70,7 +72,11 @@ export class Clearing {
 
   /** @param inTurn Runs the sweep in a turn on the keys. Its failure is the clear's. */
   sweep(keys: readonly string[], inTurn: (work: (turn: Turn) => Promise<unknown>) => Promise<unknown>): void {
-    const work = (turn: Turn) => this.#earlierWrites!.then(() => this.#steps.sweep(keys, turn));
+    const work = async (turn: Turn): Promise<void> => {
+      await this.#earlierWrites;
+      if (this.#signal?.aborted) throw cancelled(false);
+      await this.#steps.sweep(keys, turn);
+    };
     const sweeping = inTurn(work).catch((error: unknown) => (this.#failure ??= { error }));
     this.#sweeps = this.#sweeps?.then(() => sweeping) ?? sweeping;
   }
@@ -81,9 +87,11 @@ export class Clearing {
    */
   run(
     earlierWrites: Promise<void>,
+    signal: AbortSignal | undefined,
     inTurn: (work: (left: CallOptions, turn: Turn) => Promise<unknown>) => Promise<unknown>,
   ): Promise<void> {
     this.#earlierWrites = earlierWrites;
+    this.#signal = signal;
     this.ended = inTurn((left, turn) => earlierWrites.then(() => this.#steps.batches(left, turn))).then(
       async () => {
         await this.#sweeps;

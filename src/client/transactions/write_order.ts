@@ -94,7 +94,9 @@ export class WriteOrder {
     const scope = { ranges: clearing.ranges };
     const turn = this.#newTurn(scope, this.#earlierThan(scope));
     this.#clears.set(turn, clearing);
-    return clearing.run(this.afterPlainWrites(), (work) => this.#startOrWait(turn, options, work));
+    return clearing.run(this.afterPlainWrites(), options.signal, (work) =>
+      this.#startOrWait(turn, options, work),
+    );
   }
 
   /** Resolves when the clears in the range that precede the turn have ended. Undefined if there are none. */
