@@ -5,7 +5,7 @@
  * A value is lost if the schema changes it, and gives the same result for an invalid value in its place.
  */
 import { isPlain } from '../../client/rich_codec.ts';
-import { declaredAt, outputOfStage, passesUnchanged } from './declared_parts.ts';
+import { type Declared, declaredAt, isPreprocess, outputOfStage, passesUnchanged } from './declared_parts.ts';
 import { readsOf } from './field_reads.ts';
 import { isRespelt, textOf } from './inference/values.ts';
 import { originsOf } from './item_origins.ts';
@@ -68,6 +68,13 @@ const valuesIn = (value: unknown): unknown[] => [
   ...(isContainer(value) ? partsOf(value).flatMap(([, part]) => valuesIn(part)) : []),
 ];
 
+/** Whether the schemas within the fallbacks accept the value, and make the same result of it. */
+async function isConverted(declared: readonly Declared[], { before, after }: Changed): Promise<boolean> {
+  for (const { inner } of declared.filter(({ hasFallback }) => hasFallback))
+    if (inner[0] === undefined || !isSame(await outputOfStage(inner[0], before), after)) return false;
+  return true;
+}
+
 /** Leaves out what the schema derives or coerces to a boolean, for which any value gives one result too. */
 async function suspectsAmong(schema: StandardSchema, input: unknown, changes: Changed[]): Promise<Changed[]> {
   if (declaredAt(schema, []).length > 0) {
@@ -77,7 +84,8 @@ async function suspectsAmong(schema: StandardSchema, input: unknown, changes: Ch
       const declared = declaredAt(schema, path);
       const isErased = declared.length > 0 && (after === null || after === undefined);
       if (!isErased && !declared.some(({ hasFallback }) => hasFallback)) continue;
-      if (!(await passesUnchanged(schema, path, before))) suspects.push(change);
+      if (await passesUnchanged(schema, path, before)) continue;
+      if (isErased || !(await isConverted(declared, change))) suspects.push(change);
     }
     return suspects;
   }
@@ -123,6 +131,14 @@ export async function replacedValues(
   run: Run,
   { stored, input, output }: Versions,
 ): Promise<SchemaIssue[]> {
+  const [root] = declaredAt(schema, []);
+  if (root !== undefined && isPreprocess(root) && root.stages.length === 2) {
+    // The function before the object may rename a value on its way to a fallback.
+    const [first, last] = root.stages as [unknown, StandardSchema];
+    const renamed = { stored, input: await outputOfStage(first, input), output };
+    const issues = await replacedValues(last, (value) => validate(last, value), renamed);
+    if (issues.length > 0) return issues;
+  }
   const changes = changesIn(input, output);
   const caught: Caught[] = [];
   for (const { path, before, dropped = [] } of changes)

@@ -186,4 +186,27 @@ for (const [title, schema, record, expected] of [
     }
   });
 
+test('migrate refuses a fallback for a value that the schema has renamed', async () => {
+  const tier = z.object({ tier: z.enum(['free', 'pro']).catch('free') });
+  const schema = z.preprocess((old: Row) => ({ tier: old['tier'] ?? old['plan'] }), tier);
+  for (const options of [{ schema }, { schema: tier, stored: schema }]) {
+    await using lost = await holding({ plan: 'gold' }, options);
+    await lost.refuses(lost.migrated(), 'fallback');
+    for (const plan of ['free', 'pro']) {
+      await using rows = await holding({ plan }, options);
+      assert.equal(await rows.migrated(), { tier: plan });
+    }
+  }
+});
+
+test('migrate converts a valid value whose result equals the fallback', async () => {
+  const stored = z.object({ on: z.union([z.boolean(), z.stringbool()]).catch(false) });
+  for (const on of ['false', 'no', '0']) {
+    await using rows = await holding({ on }, { stored });
+    assert.equal(await rows.migrated(), { on: false });
+  }
+  await using lost = await holding({ on: 'perhaps' }, { stored });
+  await lost.refuses(lost.migrated(), 'fallback');
+});
+
 test.run();

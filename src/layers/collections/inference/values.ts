@@ -40,6 +40,7 @@ export function isRespelt(before: unknown, after: unknown): boolean {
   if (typeof before !== 'string') return isSame(before, after);
   if (typeName(after) === 'Date') return Date.parse(before) === Number(after);
   if (typeof after === 'number') return Number(before) === after;
+  if (typeof after === 'boolean') return before.trim().toLowerCase() === String(after);
   return typeof after === 'string' && before.trim().toLowerCase() === after.trim().toLowerCase();
 }
 
