@@ -41,10 +41,17 @@ function mayBePassed(call: Call, { calls }: History): boolean {
   return call.runsAtMs.length > 0 && calls.slice(call.number).some(hasRunOut);
 }
 
+/** The writes of an update's function may count as made at the update's call. */
+function stemsFromBefore({ parent }: Call, other: Call): boolean {
+  if (parent === undefined) return false;
+  return (!isTransaction(parent) && parent.number < other.number) || stemsFromBefore(parent, other);
+}
+
 function checkOrder(history: History): void {
   for (const [first, second] of pairsOf(history)) {
     if (first.name === 'clear' || second.name === 'clear') continue;
     const sharesKey = first.keys.some((key) => second.keys.includes(key));
+    if (!sharesKey && stemsFromBefore(second, first)) continue;
     if (!first.isPlain && (!sharesKey || mayBePassed(first, history))) continue;
     const [before, after] = [revisionOf(first, history), revisionOf(second, history)];
     // A write that changes nothing reports the revision that it has seen.

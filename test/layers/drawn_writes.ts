@@ -24,6 +24,8 @@ export interface Call {
   readonly keys: readonly string[];
   readonly timeoutMs: number | undefined;
   readonly calledAtMs: number;
+  /** The call whose function has made it. */
+  readonly parent: Call | undefined;
   /** When each run of its function began. */
   readonly runsAtMs: number[];
   /** Its function has made a call. */
@@ -91,7 +93,7 @@ export class DrawnWrites {
       if (sleepMs > 0) await this.#sleep(sleepMs);
       if (!nests || run !== nestingRun) return;
       call.nests = true;
-      await this.#call(depth + 1);
+      await this.#call(depth + 1, call);
     };
     return <T>(finish: () => T): T | Promise<T> => {
       const run = call.runsAtMs.push(this.#clock.nowMs);
@@ -99,13 +101,15 @@ export class DrawnWrites {
     };
   }
 
-  #call(depth: number): Promise<unknown> {
+  #call(depth: number, parent?: Call): Promise<unknown> {
     const [random, keys, records] = [this.#random, this.#keys, this.#records];
     const at = random.below(IDS.length);
     const other = (at + 1 + random.below(IDS.length - 1)) % IDS.length;
     const [key, key2, record, record2] = [KEYS[at]!, KEYS[other]!, RECORDS[at]!, RECORDS[other]!];
     const [k, k2] = [[idOf(key)], [idOf(key2)]];
-    const isNoClear = !this.#clears || depth > 0;
+    // A write waits for a fifth pending clear.
+    const hasFour = this.calls.filter(({ name }) => name === 'clear').length === 4;
+    const isNoClear = !this.#clears || depth > 0 || hasFour;
     type Options = { timeoutMs?: number };
     type Row = [name: string, keys: string[], make: (call: Call, options: Options) => Promise<unknown>];
     const put = (key: string[], { number }: Call) => ({ type: 'put', key, value: [number] }) as const;
@@ -177,6 +181,7 @@ export class DrawnWrites {
       keys: own,
       timeoutMs,
       calledAtMs: this.#clock.nowMs,
+      parent,
       runsAtMs: [],
       nests: false,
     };

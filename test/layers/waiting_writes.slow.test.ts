@@ -73,15 +73,38 @@ everywhere('revokes a lease, releases a lock and adds a job after a put that wai
   }
 });
 
-everywhere('keeps the turn of a function that does not await the write that it makes', async (store) => {
-  let logged: Promise<unknown> | undefined;
-  const update = store.update('a', () => {
-    logged ??= store.put('log', 1);
-    return 'updated';
-  });
-  await Promise.all([update, store.delete('a')]);
-  await logged;
-  assert.is(await store.get('a'), undefined);
+for (const awaits of [true, false])
+  everywhere(
+    `keeps the turn of a function that ${awaits ? 'awaits' : 'starts'} writes of other keys`,
+    async (store) => {
+      const logged: Promise<{ revision: number }>[] = [];
+      void store.update('busy', () => turns(10).then(() => 0));
+      const update = store.update('a', async () => {
+        await turns(1);
+        logged.push(store.put('busy', 1), store.put('log', 1));
+        await (awaits ? Promise.all(logged) : turns(20));
+        return 'updated';
+      });
+      await Promise.all([update, store.delete('a')]);
+      const [first, second] = await Promise.all(logged);
+      assert.equal(
+        [await store.get('a'), logged.length, first!.revision < second!.revision],
+        [undefined, 2, true],
+      );
+    },
+  );
+
+everywhere('sweeps a key for few clears, however many are pending', async (store) => {
+  const { order } = internalsOf(store).core;
+  const docs = collection<number>(store, 'docs');
+  const calls = Array.from({ length: 400 }, (_, n) => (n % 4 === 0 ? docs.clear() : docs.put(n, n)));
+  const { pending } = order;
+  await Promise.all(calls);
+  assert.ok(pending <= 5 * calls.length, `${pending} calls and sweeps`);
+  assert.equal(
+    (await docs.list()).entries.map(({ id }) => id),
+    [397, 398, 399],
+  );
 });
 
 everywhere('commits each of 100 slow updates of one key, with three runs at most', async (real) => {

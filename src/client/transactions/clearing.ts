@@ -5,7 +5,7 @@
  * the clear sweep its own key first, which deletes that key if it is there, and the batches then skip the
  * key. Keys that other stores create are skipped by their revision.
  *
- * Invariant: each key belongs either to the batches or, from the first later call for it, to one sweep.
+ * Invariant: each key belongs either to the batches or, once a later call has taken it, to one sweep.
  */
 import { cancelled } from '../requests/call_options.ts';
 import type { CallOptions } from '../types/store_types.ts';

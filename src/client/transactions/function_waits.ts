@@ -108,12 +108,14 @@ export class FunctionWaits {
 
   /**
    * Waits for the key locks of other transactions.
-   * @param mayPass The wait also ends when the call is hurried. Otherwise an urged update gives way.
+   * @param mayPass The wait ends when the call is hurried. Otherwise an urged update gives way, and a call
+   *   without a function passes only for a deadline behind it.
    */
   async awaitLocks(turn: Turn, locks: Promise<unknown>, mayPass: boolean): Promise<void> {
-    if (mayPass && turn.isHurried) return;
+    const passes = (): boolean => (mayPass ? turn.isHurried : turn.isDue && !turn.hasFunction);
+    if (passes()) return;
     const endWait = this.beginWait(turn);
-    const passed = new Promise<void>((resolve) => (turn.passLocks = mayPass ? resolve : undefined));
+    const passed = new Promise<void>((resolve) => (turn.passLocks = () => passes() && resolve()));
     this.#atLocks.add(turn);
     if (turn.isUrged) this.#suspect(turn);
     await Promise.race([locks, passed]);
@@ -131,7 +133,7 @@ export class FunctionWaits {
     }
     // The other half is for the call's own work.
     const timer =
-      timeoutMs === undefined ? undefined : this.#timers.after(timeoutMs / 2, () => this.#hurry(turn));
+      timeoutMs === undefined ? undefined : this.#timers.after(timeoutMs / 2, () => this.#hurry(turn, true));
     if (turn.isHurried) this.#hurry(turn);
     this.#waits++;
     this.#sampler ??= this.#nextSample();
@@ -172,14 +174,15 @@ export class FunctionWaits {
     this.#review();
   };
 
-  #hurry(first: Turn): void {
+  #hurry(first: Turn, isDue = false): void {
     const turns = [first];
     for (const turn of turns) {
       turn.isHurried = true;
       turn.passLocks?.();
       for (const one of turn.earlier ?? NONE) {
-        if (one.isUrged) continue;
+        if (one.isUrged && (one.isDue || !isDue)) continue;
         one.isUrged = true;
+        one.isDue ||= isDue;
         this.#suspect(one);
         turns.push(one);
       }

@@ -17,6 +17,8 @@ export class Turn {
   hasStarted = false;
   /** Later calls no longer wait for it. The call itself may still be running. */
   hasEnded = false;
+  /** A plain write that later calls wait for, whatever their keys. */
+  isHeld = false;
   /** `close` waits for the call. */
   isPending = false;
   /** The turns directly before it, which stay listed until they and all before them have ended. */
@@ -31,6 +33,8 @@ export class Turn {
 
   /** The call runs a function of the application, so a retry may be slow. */
   hasFunction = false;
+  /** The last plain write of its function that has had to wait. */
+  lastHeld: Turn | undefined;
   /** How many runs of its function have not finished. */
   runs = 0;
   /** For how long it has waited for the functions of other calls. */
@@ -39,7 +43,9 @@ export class Turn {
   isHurried = false;
   /** A call behind it is hurried, so its own function must not hold that call up. */
   isUrged = false;
-  /** Set while it waits for key locks that it may pass. */
+  /** A call behind it is about to time out. */
+  isDue = false;
+  /** Set while it waits for key locks. Ends that wait if it may end now. */
   passLocks: (() => void) | undefined;
   /** Set while it holds a key lock. */
   releaseLock: (() => void) | undefined;

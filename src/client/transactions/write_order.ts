@@ -22,6 +22,8 @@ import { FunctionWaits } from './function_waits.ts';
 import { Turn } from './turn.ts';
 import { contains, covers, type NameRange, overlap, PLAIN, type Scope } from './write_scope.ts';
 
+/** A call waits for the end of further clears, or a burst of clears and puts would cost their product. */
+const MAX_SWEEPS = 4;
 const NONE: readonly never[] = [];
 
 /** Gets the call's options, with the time that the wait has left. */
@@ -41,8 +43,8 @@ export class WriteOrder {
   readonly #defaultTimeoutMs: number;
   readonly #lastOfKey = new ChurnMap<string, Turn>();
   readonly #lastOfRange = new Map<NameRange, Turn>();
-  /** The last plain write that has not sent its command. */
-  #lastHeld: Turn | undefined;
+  /** The plain writes that have not sent their commands, except those that another of them waits for. */
+  readonly #held = new Set<Turn>();
   /** The clears that have not ended, in the order of their calls. */
   readonly #clears = new Map<Turn, Clearing>();
   #pending = 0;
@@ -61,7 +63,12 @@ export class WriteOrder {
 
   /** The number of entries that it keeps. */
   get size(): number {
-    return this.#lastOfKey.size + this.#lastOfRange.size + this.#clears.size + (this.#lastHeld ? 1 : 0);
+    return this.#lastOfKey.size + this.#lastOfRange.size + this.#clears.size + this.#held.size;
+  }
+
+  /** The number of calls and sweeps that have not ended. */
+  get pending(): number {
+    return this.#pending;
   }
 
   /** @throws KvError CLOSED */
@@ -164,7 +171,8 @@ export class WriteOrder {
    */
   #earlierThan(scope: Scope, sequence = this.sequence): Set<Turn> {
     this.checkOpen();
-    const fullClears: Turn[] = [];
+    const awaited: Turn[] = [];
+    let sweeps = 0;
     for (const [clear, clearing] of this.#clears) {
       if (clear.sequence > sequence || clear.hasEnded) continue;
       // A call that waits for a later call with a range thereby waits for the whole clear.
@@ -173,18 +181,18 @@ export class WriteOrder {
         .keysAtRisk(scope)
         .filter((key) => !behind.some(([range]) => contains(range, key)));
       if (keys.length === 0) continue;
-      if (clearing.isFull) {
-        fullClears.push(clear);
+      if (clearing.isFull || ++sweeps > MAX_SWEEPS) {
+        awaited.push(clear);
         continue;
       }
       clearing.spare(keys);
       if (scope.kind === 'new') continue;
       const own: Scope = { keys, kind: 'inner' };
-      const sweep = this.#newTurn(own, addAll(this.#lastOf(own), fullClears), clear.sequence);
+      const sweep = this.#newTurn(own, addAll(this.#lastOf(own), awaited), clear.sequence);
       this.#list(sweep);
       clearing.sweep(keys, (work) => this.#startOrWait(sweep, {}, () => work(sweep)));
     }
-    return addAll(this.#lastOf(scope), fullClears);
+    return addAll(this.#lastOf(scope), awaited);
   }
 
   /** Returns the turns directly before a new one. */
@@ -192,7 +200,7 @@ export class WriteOrder {
     if (this.#unlisted !== undefined) this.#list(this.#unlisted);
     this.#unlisted = undefined;
     const found = new Set<Turn>();
-    if (this.#lastHeld !== undefined && kind !== 'inner') found.add(this.#lastHeld);
+    if (this.#held.size > 0 && kind !== 'inner') addAll(found, this.#heldBefore());
     for (const key of keys) {
       const turn = this.#lastOfKey.get(key);
       if (turn !== undefined) found.add(turn);
@@ -217,7 +225,27 @@ export class WriteOrder {
       this.#lastOfRange.set(range, turn);
     }
     for (const key of keys) this.#lastOfKey.set(key, turn);
-    if (kind === 'retried' || (group === PLAIN && !turn.hasStarted)) this.#lastHeld = turn;
+    if (kind !== 'retried' && (group !== PLAIN || turn.hasStarted)) return;
+    for (const one of turn.earlier ?? NONE) this.#held.delete(one);
+    this.#held.add(turn);
+    turn.isHeld = true;
+    for (const ancestor of turn.ancestors()) ancestor.lastHeld = turn;
+  }
+
+  /**
+   * Returns the waiting plain writes that a new call follows. While others wait for an update, the writes of
+   * its function count as made at its call. They would otherwise wait for a put that waits for the function.
+   */
+  #heldBefore(): Turn[] {
+    const { enclosing } = this.functions;
+    const outermost = enclosing && [enclosing, ...enclosing.ancestors()].findLast(({ later }) => later);
+    if (outermost === undefined) return [...this.#held];
+    return outermost.lastHeld?.isHeld ? [outermost.lastHeld] : [];
+  }
+
+  #release(turn: Turn): void {
+    if (turn.isHeld) this.#held.delete(turn);
+    turn.isHeld = false;
   }
 
   #newTurn(scope: Scope, earlier: Set<Turn> | undefined, sequence = ++this.sequence): Turn {
@@ -240,7 +268,7 @@ export class WriteOrder {
   async #start<O extends CallOptions, T>(turn: Turn, options: O, work: TurnWork<O, T>): Promise<T> {
     turn.hasStarted = true;
     turn.outage = undefined;
-    if (turn === this.#lastHeld && turn.scope.group === PLAIN) this.#lastHeld = undefined;
+    if (turn.scope.group === PLAIN) this.#release(turn);
     for (const one of turn.later ?? NONE) if (!turn.blocks(one)) unblock(one);
     try {
       const result = work(options, turn);
@@ -293,7 +321,7 @@ export class WriteOrder {
   #endCall(turn: Turn): void {
     if (!turn.isPending) return;
     turn.isPending = false;
-    turn.enclosing = undefined;
+    turn.enclosing = turn.lastHeld = undefined;
     if (turn === this.#unlisted) this.#unlisted = undefined;
     else this.#endTurn(turn);
     this.#count(-1);
@@ -310,7 +338,7 @@ export class WriteOrder {
         if (this.#lastOfKey.get(key) === turn) this.#lastOfKey.delete(key);
       for (const range of turn.scope.ranges ?? NONE)
         if (this.#lastOfRange.get(range) === turn) this.#lastOfRange.delete(range);
-      if (turn === this.#lastHeld) this.#lastHeld = undefined;
+      this.#release(turn);
       this.#clears.delete(turn);
       for (const one of turn.later ?? NONE) {
         one.earlier!.delete(turn);
