@@ -8,6 +8,7 @@
  * - `close` is emitted once and last, even if the stream never closes.
  * - One write is outstanding at a time. Node would start a buffered write where its exception is uncaught.
  */
+import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { asError, messageOf } from '../src/foundation/errors.ts';
 import { propertyOf } from '../src/foundation/is_object.ts';
@@ -56,6 +57,8 @@ export class DuplexSocket extends StreamEvents implements PeerSocket {
       stream.on('error', (error) => this.fail(error));
       if (this.destroyed) return this.#destroyStream();
       if (stream.destroyed) throw stream.errored ?? new Error('the transport gave a destroyed stream');
+      // A socket would hold a small message back until the one before it is acknowledged.
+      (stream as Partial<Socket>).setNoDelay?.(true);
       this.#timers.soon(() => this.destroyed || this.emit('connect'));
       stream.on('data', (chunk: unknown) => this.#receive(chunk));
       stream.on('end', () => this.#finish(() => this.emit('end')));

@@ -156,4 +156,18 @@ test('closes and reports it when the close of the listener throws or stalls', as
   ]);
 });
 
+test("turns off the Nagle delay of a transport's sockets, dialed or accepted", async () => {
+  const switches: unknown[] = [];
+  const socket = () => Object.assign(streamWith({}), { setNoDelay: (on: unknown) => switches.push(on) });
+  const listen: PeerTransport['listen'] = async (accept) => {
+    accept(socket());
+    return { close: async () => undefined };
+  };
+  const connector = new DuplexConnector({ address: 'x://a', listen, dial: socket }, ports, fail);
+  await connector.listen({ accept: (accepted) => accepted.destroy() });
+  connector.dial('x://b', () => undefined).destroy();
+  await connector.close();
+  assert.equal(switches, [true, true]);
+});
+
 test.run();
