@@ -4,6 +4,7 @@ import { isNatsName, parseEndpoints } from '../foundation/address.ts';
 import { closeOnExit } from '../foundation/close_on_exit.ts';
 import { KvError } from '../foundation/errors.ts';
 import { ANY_NODE, addressOfNode, natsDialer } from '../foundation/nats/client_dial.ts';
+import { isInboxPrefix } from '../foundation/nats/subjects.ts';
 import { realPorts, unrefPorts } from '../foundation/real_ports.ts';
 import type { Dial } from '../foundation/streams/byte_stream.ts';
 import { dialTcpUnref } from '../foundation/streams/net_streams.ts';
@@ -53,6 +54,8 @@ const NATS_OPTIONS = new KnownOptions<NatsConnectOptions>(
     tlsCaFile: ANY,
     tlsCertFile: ANY,
     tlsKeyFile: ANY,
+    tlsHandshakeFirst: FLAG,
+    inboxPrefix: ANY,
   },
   ['security'],
 );
@@ -149,7 +152,7 @@ async function connectOverTcp(options: ConnectOptions): Promise<Store> {
 
 /** Connects through NATS. This is the only place where a client loads the NATS library. */
 async function connectOverNats(options: ConnectOptions, nats: NatsConnectOptions): Promise<Store> {
-  const { cluster = 'main', ...server } = NATS_OPTIONS.check(nats, options.strict);
+  const { cluster = 'main', inboxPrefix = '_INBOX', ...server } = NATS_OPTIONS.check(nats, options.strict);
   if (options.tls) throw new KvError('INVALID_ARGUMENT', 'tls does not apply to nats: use nats.tlsCaFile');
   if (options.endpoints !== undefined)
     throw new KvError('INVALID_ARGUMENT', 'connect takes endpoints or nats, not both');
@@ -160,10 +163,15 @@ async function connectOverNats(options: ConnectOptions, nats: NatsConnectOptions
     );
   if (!isNatsName(cluster))
     throw new KvError('INVALID_ARGUMENT', 'nats.cluster must be up to 64 letters, digits, - and _');
+  if (!isInboxPrefix(inboxPrefix))
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'nats.inboxPrefix must be a subject without wildcards, outside kvorum. and $',
+    );
   const ports = realPorts();
   const { NatsBus } = await import('../foundation/nats/nats_bus.ts');
   const bus = new NatsBus({ ...server, name: options.name ?? 'kvorum-js', ports });
-  const { dial, close } = natsDialer(bus, cluster, ports);
+  const { dial, close } = natsDialer(bus, cluster, ports, inboxPrefix);
   return connectWith({ ...options, endpoints: [ANY_NODE] }, ports, {
     dial,
     addressOf: ({ id }) => addressOfNode(id),

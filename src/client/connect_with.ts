@@ -14,6 +14,8 @@ import type { Store } from './types/store_types.ts';
 export interface NatsConnectOptions extends NatsOptions {
   /** The cluster name in NATS subjects. Must match the nodes' `nats.cluster` setting. Defaults to `main`. */
   readonly cluster?: string | undefined;
+  /** The start of the subjects on which this client gets its answers. Defaults to `_INBOX`. */
+  readonly inboxPrefix?: string | undefined;
 }
 
 export interface ConnectOptions {

@@ -4,12 +4,7 @@
  */
 
 import { KvError } from '../../foundation/errors.ts';
-import {
-  type Bus,
-  type BusMessage,
-  type BusSubscription,
-  isNoResponders,
-} from '../../foundation/nats/bus.ts';
+import type { Bus, BusMessage, BusSubscription } from '../../foundation/nats/bus.ts';
 import { BusStreams } from '../../foundation/nats/bus_streams.ts';
 import { isInbox, QUEUE_GROUP, type Subjects, subjectsOf } from '../../foundation/nats/subjects.ts';
 import type { Clock, Ports, TimerHandle } from '../../foundation/ports.ts';
@@ -85,7 +80,8 @@ class ClientStreams {
 
   readonly listen: Listen = async (_address, events) => {
     this.#receive = (message) => {
-      if (isInbox(message.reply) || isNoResponders(message))
+      // `no responders` has no reply subject, and does not say which client is gone. Its idle timeout does.
+      if (isInbox(message.reply))
         this.#streams.receive(message, this.#nodeSubject, (stream) => events.accept(stream));
     };
     const subscription = this.#bus.subscribe(this.#nodeSubject, this.#receive);

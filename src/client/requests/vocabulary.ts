@@ -165,7 +165,7 @@ const SINGLE_WORDS: readonly Row[] = [
   [
     'security',
     `token tokenFile nkeyFile credentialsFile tlsCaFile tlsCertFile tlsKeyFile ca cert caFile certFile keyFile
-     serverName`,
+     serverName tlsHandshakeFirst inboxPrefix`,
   ],
   [
     undefined,

@@ -58,6 +58,8 @@ export interface Bus {
   subscribe(subject: string, receive: (message: BusMessage) => void, queue?: string): BusSubscription;
   /** Calls `listener` whenever `connected` changes. Returns a function that removes the listener. */
   onChange(listener: (connected: boolean) => void): () => void;
+  /** Reconnects to another server, if it knows one. */
+  moveOn?(): void;
   close(): Promise<void>;
 }
 

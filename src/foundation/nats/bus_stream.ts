@@ -44,6 +44,7 @@ export interface BusStreamOptions {
 }
 
 export class BusStream extends StreamEvents {
+  readonly id: number;
   readonly remoteAddress: string | undefined;
   readonly #options: BusStreamOptions;
   #destroyed = false;
@@ -72,6 +73,7 @@ export class BusStream extends StreamEvents {
   constructor(options: BusStreamOptions) {
     super();
     this.#options = options;
+    this.id = options.id;
     this.remoteAddress = options.remoteAddress;
   }
 

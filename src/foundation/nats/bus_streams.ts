@@ -7,6 +7,7 @@
  * Invariants:
  * - A bus disconnect fails every stream, because any packet may have been lost.
  * - A stream accepts packets only from its own peer.
+ * - `no responders` fails all streams of its local subject, so those must have one peer.
  */
 import { KvError } from '../errors.ts';
 import type { Ports } from '../ports.ts';
@@ -28,7 +29,7 @@ export interface StreamRoute {
   /** The peer's subject. */
   to: string;
   /** The local subject. */
-  readonly from: string;
+  from: string;
   /** The peer's address, if the bus authenticates it. */
   readonly remote?: string | undefined;
 }
@@ -36,6 +37,8 @@ export interface StreamRoute {
 interface StreamEntry {
   readonly stream: BusStream;
   readonly route: StreamRoute;
+  /** Set if several nodes may answer: the local subject of the first answer, or '' before it. */
+  chosen?: string;
 }
 
 export class BusStreams {
@@ -70,6 +73,15 @@ export class BusStreams {
     return stream;
   }
 
+  /** Repeats the `open` of a dialed stream. The first node to answer gets it, and the others a reset. */
+  askAgain({ id }: BusStream, from: string): void {
+    const entry = this.#streams.get(id);
+    if (entry === undefined) return;
+    entry.chosen = '';
+    entry.route.from = from;
+    this.#publish(entry.route, encodeOpen(id, this.#windowBytes));
+  }
+
   /**
    * Dispatches a message received on a stream subject.
    * @param from the local subject for a new stream's later packets
@@ -86,7 +98,8 @@ export class BusStreams {
     const id = streamIdOf(data);
     const packet = decodePacket(data);
     const entry = this.#streams.get(id);
-    if (entry !== undefined) {
+    if (entry?.chosen === '') entry.chosen = entry.route.from = message.subject;
+    if (entry !== undefined && (entry.chosen ?? message.subject) === message.subject) {
       if (entry.route.remote !== remote) return;
       // Pin a stream dialed to "any node" to the node that replied. The other nodes do not know it.
       if (reply !== undefined) entry.route.to = reply;

@@ -163,6 +163,12 @@ export class NatsBus implements Bus {
     return () => void this.#listeners.delete(listener);
   }
 
+  moveOn(): void {
+    const connection = this.#connection;
+    if (Math.max(this.#options.servers.length, connection?.info?.connect_urls?.length ?? 0) > 1)
+      connection?.reconnect().catch((error: unknown) => this.#fail(error));
+  }
+
   /** Flushes published messages and closes the connection. */
   async close(): Promise<void> {
     if (this.#closed) return this.#running;

@@ -68,7 +68,7 @@ const isTlsUrl = (server: string): boolean => /^\s*tls:\/\//i.test(server);
 
 /** Whether the settings rule out a connection without TLS. */
 export const requiresTls = (options: NatsOptions): boolean =>
-  options.servers.some(isTlsUrl) || hasTlsFiles(options);
+  options.servers.some(isTlsUrl) || hasTlsFiles(options) || Boolean(options.tlsHandshakeFirst);
 
 const hasTlsFiles = ({ tlsCaFile, tlsCertFile, tlsKeyFile }: NatsOptions): boolean =>
   (tlsCaFile ?? tlsCertFile ?? tlsKeyFile) !== undefined;
@@ -80,10 +80,15 @@ const hasTlsFiles = ({ tlsCaFile, tlsCertFile, tlsKeyFile }: NatsOptions): boole
 function tlsOptions(options: NatsOptions, seedHosts: readonly string[]): TlsOptions {
   const tls: TlsOptions & Pick<ConnectionOptions, 'minVersion' | 'checkServerIdentity'> = {
     ...(hasTlsFiles(options) && { minVersion: 'TLSv1.3' }),
+    handshakeFirst: Boolean(options.tlsHandshakeFirst),
     // The library passes no name for a server that it dials by IP address, and Node.js then assumes
-    // "localhost". Node.js calls this function on the connection's options, which hold the dialed socket.
-    checkServerIdentity(this: { servername?: string; socket?: Socket } | undefined, _assumed, certificate) {
-      const dialed = this?.servername || (this?.socket?.remoteAddress ?? '');
+    // "localhost". Node.js calls this function on the connection's options, which hold the socket or host.
+    checkServerIdentity(
+      this: { servername?: string; socket?: Socket; host?: string } | undefined,
+      _assumed,
+      certificate,
+    ) {
+      const dialed = this?.servername || (this?.socket?.remoteAddress ?? this?.host ?? '');
       // Servers announce each other by address. As in other NATS clients, a seed's name is valid for them.
       const names = seedHosts.includes(dialed) ? [dialed] : [dialed, ...seedHosts];
       const errors = names.map((name) => checkServerIdentity(name, certificate));

@@ -24,6 +24,8 @@ export interface NatsOptions {
   /** Files containing the client certificate and its private key. */
   readonly tlsCertFile?: string | undefined;
   readonly tlsKeyFile?: string | undefined;
+  /** Starts TLS before the server has said anything, as a server with `handshake_first` expects. */
+  readonly tlsHandshakeFirst?: boolean | undefined;
 }
 
 export interface ServerCredentials {

@@ -37,6 +37,10 @@ export function isInbox(reply: string | undefined): reply is string {
   );
 }
 
+/** Whether nodes answer on the subjects below `prefix`. */
+export const isInboxPrefix = (prefix: unknown): boolean =>
+  typeof prefix === 'string' && /^([^\s.*>]+\.)+$/.test(`${prefix}.`) && isInbox(`${prefix}.`);
+
 export function subjectsOf(cluster: string): Subjects {
   const prefix = `kvorum.${cluster}`;
   const call = (name: string): string => `${prefix}.v1.${name}`;

@@ -345,6 +345,7 @@ const nats = {
   tlsCaFile: optionalText("Certificate authorities that the servers' certificates are checked against."),
   tlsCertFile: optionalText('Client certificate for the NATS servers.'),
   tlsKeyFile: optionalText('Key of `tlsCertFile`.'),
+  tlsHandshakeFirst: flag(false, 'If `true`, TLS starts at once, as servers with `handshake_first` expect.'),
 };
 
 const node = {
