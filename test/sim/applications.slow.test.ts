@@ -6,7 +6,7 @@ import { runWithOtherStacks } from './other_stacks.ts';
 
 const OPTIONS: RunOptions = {
   seed: 1,
-  ops: 800,
+  ops: 1_200,
   nodes: 3,
   parts: ['applications'],
   kinds: ['crash', 'moveLeader'],
