@@ -43,8 +43,14 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   if (time !== undefined)
     store.advanceTime = async (ms) => {
       internalsOf(store).core.checkOpen();
-      time.advance(ms);
-      await keepProcessAlive(() => node.followClock());
+      const startMs = node.storeTimeMs;
+      // The store clock may be a millisecond ahead of the wall clock, and then falls short by that.
+      let leftMs = ms;
+      do {
+        time.advance(leftMs);
+        await keepProcessAlive(() => node.followClock());
+        leftMs = startMs + ms - node.storeTimeMs;
+      } while (leftMs > 0);
     };
   return store;
 }

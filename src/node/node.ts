@@ -499,6 +499,11 @@ export class KvorumNode {
     this.#sweep();
   }
 
+  /** The time by which keys and leases expire. */
+  get storeTimeMs(): number {
+    return this.#replicator.storeClock.nowMs();
+  }
+
   /** As `ExpiryBacklog.backlog`. */
   get expiryBacklog(): Promise<void> | undefined {
     return this.#duties.keyExpiry.backlog;

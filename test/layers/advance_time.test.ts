@@ -33,6 +33,15 @@ test('ends keys, leases, records and windows when their time has come, and not b
   assert.is(await store.get('key/short'), undefined);
 });
 
+test('ends a key after exactly its TTL, however the clocks have been rounded', async () => {
+  await using store = await open({ memory: true });
+  for (let round = 0; round < 200; round++) {
+    await store.put('key', '', { ttlMs: 900 });
+    await store.advanceTime(900);
+    assert.is(await store.get('key'), undefined);
+  }
+});
+
 test('hands a waiting worker the delayed job, the retry and the run of a schedule', async () => {
   await using store = await open({ memory: true });
   const jobs = queue<string>(store, 'mails', { backoffMs: 600_000 });
