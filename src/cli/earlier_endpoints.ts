@@ -16,6 +16,7 @@ import { openConnection, type TcpConnection } from '../client/cluster/tcp_connec
 import { formatAddress, isSameAddress, parseAddress, parseEndpoints } from '../foundation/address.ts';
 import { hasCode, KvError } from '../foundation/errors.ts';
 import { realPorts } from '../foundation/real_ports.ts';
+import { within } from '../foundation/sleep.ts';
 import { memberHintsOf } from '../service/member_hints.ts';
 import { readMembers } from '../wire/client/client_admin_codec.ts';
 import { OPCODE } from '../wire/client/client_frames.ts';
@@ -143,10 +144,9 @@ function resolved(address: string): Promise<string[]> {
 }
 
 /** Returns an empty list if `list` takes too long. */
-async function withinLimit(list: Promise<string[]>): Promise<string[]> {
-  let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<string[]>((resolve) => {
-    timer = setTimeout(resolve, ANSWER_MS, []);
+function withinLimit(list: Promise<string[]>): Promise<string[]> {
+  return within(realPorts(), ANSWER_MS, 'no answer', list).catch((error: unknown) => {
+    if (hasCode(error, 'TIMEOUT')) return [];
+    throw error;
   });
-  return Promise.race([list, late]).finally(() => clearTimeout(timer));
 }

@@ -44,7 +44,7 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
     store.advanceTime = async (ms) => {
       internalsOf(store).core.checkOpen();
       const startMs = node.storeTimeMs;
-      // The store clock may be a millisecond ahead of the wall clock, and then falls short by that.
+      // The store clock may lead the wall clock by a millisecond. One step then advances it too little.
       let leftMs = ms;
       do {
         time.advance(leftMs);

@@ -185,7 +185,7 @@ class Work {
   async #terminate(): Promise<void> {
     const isNew = ({ identity }: Member): boolean => !this.#terminated.has(identity);
     if (this.#isLost || this.#terminated.size === 0) this.#sendTerm(this.#members());
-    // After the signal, because a write to a paused terminal blocks.
+    // Print the note after sending SIGTERM, because a write to a paused terminal blocks.
     if (this.#isLost) note('kvorum: lock lost, terminating the command');
     for await (const members of this.#survivors(KILL_GRACE_MS)) {
       // A new process whose parent survived SIGTERM may be that parent's cleanup.

@@ -19,6 +19,9 @@ const HANDOVER_MS = 100;
 
 export const isWrite = (call: PendingCall): boolean => call.request.opcode === OPCODE.WRITE;
 
+const isDeposed = (connection: TcpConnection, leader: TcpConnection | undefined): boolean =>
+  leader !== undefined && leader !== connection;
+
 export class WriteLine {
   /** Whether the client's queue holds a write. */
   hasWaiting = false;
@@ -37,7 +40,7 @@ export class WriteLine {
   isHeld(leader: TcpConnection | undefined): boolean {
     const { connection } = this;
     if (this.hasWaiting || connection === undefined) return this.hasWaiting;
-    return this.#isRecovering || !connection.usable || (leader !== undefined && leader !== connection);
+    return this.#isRecovering || !connection.usable || isDeposed(connection, leader);
   }
 
   sent(connection: TcpConnection): void {
@@ -63,8 +66,11 @@ export class WriteLine {
 
   sweep(leader: TcpConnection | undefined, nowMs: number): void {
     const { connection } = this;
-    const isDeposed = this.hasWaiting && connection !== undefined && (leader ?? connection) !== connection;
-    this.#deposedAtMs = isDeposed ? (this.#deposedAtMs ?? nowMs) : undefined;
-    if (isDeposed && nowMs - this.#deposedAtMs! >= HANDOVER_MS) connection.abandonWrites('is not the leader');
+    if (!this.hasWaiting || connection === undefined || !isDeposed(connection, leader)) {
+      this.#deposedAtMs = undefined;
+      return;
+    }
+    this.#deposedAtMs ??= nowMs;
+    if (nowMs - this.#deposedAtMs >= HANDOVER_MS) connection.abandonWrites('is not the leader');
   }
 }

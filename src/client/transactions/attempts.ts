@@ -4,7 +4,8 @@
  * After a conflict, the next attempt takes a lock on what the last one has touched (key_locks.ts), and other
  * transactions wait for that lock. A hurried call passes the locks (function_waits.ts). Two exceptions keep
  * that from starving anyone: a function that has lost a conflict waits for its lock however long it takes,
- * and no call passes a running attempt whose transaction has lost under a lock before.
+ * and no call passes a running attempt whose transaction has lost under a lock before. A deadline ends both
+ * of these waits.
  *
  * Invariant: the function runs again only after an attempt that is known to have written nothing.
  */

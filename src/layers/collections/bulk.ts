@@ -87,8 +87,8 @@ export async function clear(
       async (tx, listed) => {
         const keys = listed.map(({ key }) => nameOf(key));
         const large = listed.filter(({ value }) => isTool && countJsonParts(value) > MAX_TOOL_PARTS);
-        const unread = isTool ? new Set(large.map(({ key }) => nameOf(key))) : undefined;
-        const count = await deleteRecords(context, tx, keys, { withoutMarks, isOld, unread });
+        const unread = new Set(large.map(({ key }) => nameOf(key)));
+        const count = await deleteRecords(context, tx, keys, { withoutMarks, isOld, isTool, unread });
         return () =>
           Object.assign(result, {
             deleted: result.deleted + count,
@@ -106,8 +106,9 @@ export async function clear(
 interface Deletion {
   readonly withoutMarks: boolean;
   isOld(record: StoredRecord, key: string): boolean;
-  /** Present for a tool: the keys of the records that are too large to parse. */
-  readonly unread?: ReadonlySet<string> | undefined;
+  readonly isTool?: boolean;
+  /** The keys of the records that are too large to parse. */
+  readonly unread?: ReadonlySet<string>;
 }
 
 /** Buffers the deletion of the old records among the keys, and returns their number. */
@@ -115,7 +116,7 @@ function deleteRecords(
   context: CollectionContext,
   tx: Tx,
   keys: readonly string[],
-  { withoutMarks, isOld, unread }: Deletion,
+  { withoutMarks, isOld, isTool, unread }: Deletion,
 ): MaybePromise<number> {
   return context.plan(tx, (plan, reads) => {
     const indexes = context.indexesIn(reads);
@@ -129,7 +130,7 @@ function deleteRecords(
     };
     for (const key of present) {
       // This halves the batch before it has cost much.
-      if (unread !== undefined) checkCount(entries, context.limits);
+      if (isTool) checkCount(entries, context.limits);
       entries += indexes.live.length;
       const id = idAfter(context.keys.records, bytesOf(key));
       const isUnread = unread?.has(key) ?? false;
