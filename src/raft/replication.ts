@@ -11,6 +11,9 @@ import type { RaftState } from './state/state.ts';
 import type { AppendResponse, Entry, EntryKind, SnapshotChunkResponse, SnapshotMeta } from './types.ts';
 
 const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
+const NO_DATA = new Uint8Array(0);
+/** The window of a follower that has dropped entries. */
+const RESTART_WINDOW_BYTES = 64 * 1024;
 
 /**
  * Appends an entry of the current term to the leader's log and returns its index. The next `Ready` replicates
@@ -62,10 +65,10 @@ function sendNext(state: RaftState, progress: Progress): boolean {
   }
   let entries = NO_ENTRIES;
   if (prevIndex < view.lastIndex) {
-    entries = view.entriesFrom(progress.next, options.maxAppendBytes);
-    const { inflight } = progress;
-    if (inflight.sizeBytes > 0 && inflight.sizeBytes + view.sliceBytes > options.maxInflightBytes)
-      return false;
+    const { inflight, windowBytes } = progress;
+    entries = view.entriesFrom(progress.next, Math.min(options.maxAppendBytes, windowBytes));
+    const maxBytes = Math.min(options.maxInflightBytes, windowBytes);
+    if (inflight.sizeBytes > 0 && inflight.sizeBytes + view.sliceBytes > maxBytes) return false;
   }
   sendAppend(state, progress, prevIndex, prevTerm, entries);
   if (progress.state === PROBE) progress.probeSent = true;
@@ -174,13 +177,11 @@ function onRejected(state: RaftState, progress: Progress, message: AppendRespons
   // which cannot match.
   if (message.hintTerm > 0)
     lastPossibleMatch = state.view.lastIndexWithTermAtMost(message.hintIndex, message.hintTerm);
+  if (progress.state === REPLICATE) progress.windowBytes = RESTART_WINDOW_BYTES;
   progress.becomeProbe(Math.min(lastPossibleMatch + 1, message.index));
   state.replicationPending = true;
 }
 
-/** Heartbeat intervals without a response before the first resend of a chunk. */
-const RESEND_HEARTBEATS = 3;
-const MAX_RESEND_DOUBLINGS = 5;
 /** Election timeouts without a response after which a follower gets no more chunks. */
 const SILENT_TIMEOUTS = 5;
 
@@ -189,9 +190,8 @@ const SILENT_TIMEOUTS = 5;
  * time.
  *
  * The follower responds with the next offset it needs, so interrupted transfers resume and duplicate chunks
- * are harmless. An append response with the snapshot's index completes the transfer. An unacknowledged chunk
- * is resent with exponential backoff, since it may still be in transit on a slow link. If the source has no
- * usable snapshot, `Ready.snapshotWanted` requests one.
+ * are harmless. An append response with the snapshot's index completes the transfer. chunk_flow.ts decides
+ * what is sent again. If the source has no usable snapshot, `Ready.snapshotWanted` requests one.
  *
  * Starts a snapshot transfer to a follower that needs compacted entries.
  */
@@ -200,10 +200,10 @@ function startSnapshot(state: RaftState, progress: Progress): void {
   sendChunk(state, progress);
 }
 
-/** Sends the next chunk, unless one is already in flight. */
+/** Sends the next chunk, or an empty one while the last is unanswered. */
 function sendChunk(state: RaftState, progress: Progress): void {
-  if (progress.snapshotWaitTicks >= 0) return;
-  progress.snapshotWaitTicks = 0;
+  const { chunks } = progress;
+  chunks.startWait(state.options);
   // A snapshot pins tables, so none is made or kept for a follower that is down.
   if (
     progress.silentHeartbeats * state.options.heartbeatTicks >
@@ -215,19 +215,20 @@ function sendChunk(state: RaftState, progress: Progress): void {
     state.snapshotWanted = Math.max(state.snapshotWanted, state.view.firstIndex() - 1);
     return;
   }
-  if (progress.snapshotOffset >= snapshot.sizeBytes && snapshot.sizeBytes > 0) {
+  const { offset } = chunks;
+  if (offset >= snapshot.sizeBytes && snapshot.sizeBytes > 0) {
     sendInstallProbe(state, progress, snapshot);
     return;
   }
-  const offset = progress.snapshotOffset;
-  const data = state.options.snapshots.read(snapshot.index, offset, state.options.snapshotChunkBytes);
-  if (data === undefined) {
+  const maxBytes = chunks.allowedBytes(state.options);
+  const read = state.options.snapshots.read(snapshot.index, offset, maxBytes);
+  if (read === undefined) {
     // The snapshot was deleted mid-transfer. The next attempt picks another.
     progress.snapshot = undefined;
-    progress.snapshotAttempts = 0;
     return;
   }
-  progress.snapshotAttempts++;
+  const data = maxBytes === 0 ? NO_DATA : read;
+  chunks.onSent(data.length);
   state.sendAsLeader({
     type: 'snapshotChunkRequest',
     from: state.id,
@@ -251,7 +252,7 @@ function chooseSnapshot(state: RaftState, progress: Progress): SnapshotMeta | un
   if (snapshot !== undefined && snapshot.index >= needed && !isRemade) return snapshot;
   if (latest === undefined || latest.index < needed || latest.index <= progress.match) return undefined;
   progress.snapshot = latest;
-  progress.snapshotOffset = 0;
+  progress.chunks.moveTo(0);
   return latest;
 }
 
@@ -278,16 +279,16 @@ export function onSnapshotChunkResponse(
   if (progress.state !== SNAPSHOT || snapshot === undefined || message.snapshotIndex !== snapshot.index)
     return;
   progress.silentHeartbeats = 0;
-  const before = progress.snapshotOffset;
-  progress.snapshotOffset = Math.min(message.nextOffset, snapshot.sizeBytes);
-  if (progress.snapshotOffset === snapshot.sizeBytes && before < snapshot.sizeBytes)
-    state.counts.snapshotsSent++;
-  progress.snapshotAttempts = 0;
-  // After the last chunk, wait instead of sending: the follower needs time to install the snapshot.
-  if (progress.snapshotOffset < snapshot.sizeBytes) {
-    progress.snapshotWaitTicks = -1;
+  const { chunks } = progress;
+  const before = chunks.offset;
+  if (!chunks.onAnswer(Math.min(message.nextOffset, snapshot.sizeBytes), state.options)) return;
+  if (chunks.offset < snapshot.sizeBytes) {
     sendChunk(state, progress);
-  } else progress.snapshotWaitTicks = 0;
+    return;
+  }
+  if (before < snapshot.sizeBytes) state.counts.snapshotsSent++;
+  // The follower needs time to install the snapshot.
+  chunks.startWait(state.options);
 }
 
 /**
@@ -295,9 +296,11 @@ export function onSnapshotChunkResponse(
  * chunks.
  */
 function onInstallProbeRejected(progress: Progress, prevIndex: number): void {
-  if (progress.snapshot?.index !== prevIndex) return;
-  progress.snapshotOffset = 0;
-  progress.snapshotWaitTicks = -1;
+  const { snapshot, chunks } = progress;
+  // Before the last chunk, this answers a probe from before the transfer.
+  if (snapshot?.index !== prevIndex || chunks.offset < snapshot.sizeBytes) return;
+  chunks.moveTo(0);
+  chunks.endWait();
 }
 
 /** Switches back to appends once the leader's log contains the follower's next entry. */
@@ -305,21 +308,14 @@ function endSnapshotIfCaughtUp(state: RaftState, progress: Progress): void {
   if (progress.match + 1 >= state.view.firstIndex()) progress.becomeReplicate();
 }
 
-/** Runs on each leader tick. Resends the current chunk when its backoff expires. */
+/** Runs on each leader tick. Continues a transfer that has waited for long enough. */
 export function tickSnapshot(state: RaftState, progress: Progress): void {
-  if (progress.state !== SNAPSHOT) return;
-  const doublings = Math.min(Math.max(0, progress.snapshotAttempts - 1), MAX_RESEND_DOUBLINGS);
-  const resendTicks = state.options.heartbeatTicks * RESEND_HEARTBEATS * 2 ** doublings;
-  if (progress.snapshotWaitTicks >= 0 && ++progress.snapshotWaitTicks < resendTicks) return;
-  progress.snapshotWaitTicks = -1;
-  sendChunk(state, progress);
+  if (progress.state === SNAPSHOT && progress.chunks.tick()) sendChunk(state, progress);
 }
 
 /** Called when the connection to a follower drops. Treats all in-flight messages as lost. */
 export function onUnreachable(progress: Progress): void {
-  if (progress.state === SNAPSHOT) {
-    progress.snapshotWaitTicks = -1;
-    progress.snapshotAttempts = 0;
-  } else if (progress.state !== PROBE) progress.becomeProbe(progress.match + 1);
+  if (progress.state === SNAPSHOT) progress.chunks.endWait();
+  else if (progress.state !== PROBE) progress.becomeProbe(progress.match + 1);
   else progress.probeSent = false;
 }

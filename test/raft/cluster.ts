@@ -286,11 +286,11 @@ export class ClusterNode {
    * Snapshots the state machine and compacts the log, retaining the last `keep` entries that the snapshot
    * covers.
    */
-  takeSnapshot(keep = 0): void {
+  takeSnapshot(keep = 0, paddingBytes = 150): void {
     const { index, hash, configuration } = this.machine;
     const term = this.visible.term(index);
     if (term === undefined || index === 0) return;
-    const bytes = Buffer.from(JSON.stringify({ hash, padding: 'x'.repeat(150) }));
+    const bytes = Buffer.from(JSON.stringify({ hash, padding: 'x'.repeat(paddingBytes) }));
     this.disk.snapshot = { meta: { index, term, configuration, sizeBytes: bytes.length }, bytes };
     this.disk.log.compact(index - keep);
     this.visible.compact(index - keep);

@@ -56,7 +56,7 @@ test('neither learns the leader nor confirms a read from a partly received messa
   assert.is(ofType(node.drain().messages, 'heartbeatResponse')[0]?.readRound, 0);
 });
 
-test('backs off resending a snapshot chunk when it is slow to arrive', () => {
+test('sends a snapshot chunk only once when it is slow to arrive', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.node(3).crash();
@@ -67,11 +67,11 @@ test('backs off resending a snapshot chunk when it is slow to arrive', () => {
   leader.takeSnapshot();
   cluster.node(3).restart();
   let chunks = 0;
-  cluster.onSend = ({ type }) => {
-    if (type === 'snapshotChunkRequest') chunks++;
+  cluster.onSend = (message) => {
+    if (message.type === 'snapshotChunkRequest' && message.data.length > 0) chunks++;
   };
   cluster.run(200, ({ type }) => type !== 'snapshotChunkRequest');
-  assert.ok(chunks >= 3 && chunks <= 7, `${chunks} times`);
+  assert.is(chunks, 1);
   cluster.runUntil(() => cluster.node(3).machine.index === leader.machine.index, 'the snapshot', 250);
 });
 

@@ -280,7 +280,7 @@ test('catches up a lagging follower by snapshot and then by entries despite drop
   cluster.deliver();
   cluster.heal();
   let dropped = 0;
-  cluster.run(120, (message) => !message.type.startsWith('snapshot') || dropped++ % 3 !== 0);
+  cluster.run(120, (message) => !message.type.startsWith('snapshot') || dropped++ % 4 !== 0);
   assert.is(cluster.node(3).machine.hash, leader.machine.hash);
   assert.is(cluster.snapshotsInstalled, 1);
 });

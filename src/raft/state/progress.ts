@@ -12,6 +12,7 @@
  * - In the replicate state, unacknowledged entries total at most `maxInflightBytes`, or one message.
  */
 import type { NodeId, SnapshotMeta } from '../types.ts';
+import { ChunkFlow } from './chunk_flow.ts';
 
 export const PROBE = 0;
 export const REPLICATE = 1;
@@ -65,6 +66,11 @@ export class Progress {
   recentlyActive = true;
   heartbeatResponses = 0;
   readonly inflight = new Inflight();
+  /**
+   * A further limit on the bytes in flight. It is small after the follower has dropped entries, and grows by
+   * what it acknowledges. A follower that keeps dropping them may need its link for a repair.
+   */
+  windowBytes = Number.POSITIVE_INFINITY;
   /** True while a probe append is in flight. */
   probeSent = false;
   /** The last commit index sent to the follower. */
@@ -81,11 +87,7 @@ export class Progress {
   /** Heartbeats in a row that the follower has not responded to. */
   silentHeartbeats = 0;
   snapshot: SnapshotMeta | undefined = undefined;
-  snapshotOffset = 0;
-  /** Ticks since the last chunk; -1 when the next one may be sent at once. */
-  snapshotWaitTicks = -1;
-  /** How often the chunk at `snapshotOffset` was sent. */
-  snapshotAttempts = 0;
+  chunks = new ChunkFlow();
   /** The ticks left for a removed member to learn of its removal. 0 for current members. */
   departingTicks = 0;
 
@@ -117,15 +119,17 @@ export class Progress {
     this.probeSent = false;
     this.inflight.clear();
     this.snapshot = undefined;
-    this.snapshotOffset = 0;
-    this.snapshotWaitTicks = -1;
-    this.snapshotAttempts = 0;
+    this.chunks = new ChunkFlow();
   }
 
   /** Records that the follower acknowledged all entries up to `index`. Returns true if `match` advanced. */
   updateMatch(index: number): boolean {
     if (index >= this.next) this.next = index + 1;
-    if (this.state === REPLICATE) this.inflight.freeTo(index);
+    if (this.state === REPLICATE) {
+      const { sizeBytes } = this.inflight;
+      this.inflight.freeTo(index);
+      this.windowBytes += sizeBytes - this.inflight.sizeBytes;
+    }
     if (index <= this.match) return false;
     this.match = index;
     return true;
