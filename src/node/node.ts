@@ -416,7 +416,7 @@ export class KvorumNode {
     this.features.run();
     // Poll for free space, so that NO_SPACE clears even without writes.
     if (health.state === 'NO_SPACE') health.hasSpace(0);
-    snapshots.sweep(this.#diskReserve.released);
+    snapshots.sweep(HOUSEKEEPING_MS, this.#diskReserve.released);
     this.#keepHouse();
   }
 

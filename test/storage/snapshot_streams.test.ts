@@ -44,7 +44,7 @@ async function pinned(reopens = true) {
   const sweep = (rounds: number, each: () => unknown = () => undefined): void => {
     for (let round = 0; round < rounds; round++) {
       each();
-      snapshot.sweep(false);
+      snapshot.sweep(1_000, false);
     }
   };
   return { tree, snapshot, errors, sweep };
@@ -52,7 +52,7 @@ async function pinned(reopens = true) {
 
 async function* chunksOf(source: Pick<OutgoingSnapshot, 'read'>, from = 0): AsyncGenerator<Uint8Array> {
   for (let at = from; ; ) {
-    const chunk = (await source.read(at, CHUNK_BYTES))!;
+    const chunk = (await source.read(at, CHUNK_BYTES, 0))!;
     if (chunk.length === 0) return;
     at += chunk.length;
     yield chunk;
@@ -99,6 +99,14 @@ test('unpins the tree when its readers are idle', async () => {
   assert.is(tree.views.size, 0);
 });
 
+test('expires by the time that has passed, however often it is swept', async () => {
+  const { snapshot } = await pinned();
+  for (let round = 0; round < 1_200; round++) snapshot.sweep(50, false);
+  assert.not(snapshot.isDropped);
+  snapshot.sweep(50, false);
+  assert.ok(snapshot.isDropped);
+});
+
 test('keeps an offer that nobody takes only while it costs no disk space', async () => {
   const { snapshot, tree, sweep } = await pinned();
   sweep(200, () => snapshot.readNow(0, CHUNK_BYTES));
@@ -111,7 +119,7 @@ test('keeps an offer that nobody takes only while it costs no disk space', async
 test('drops a snapshot and reports it when a table turns out damaged', async () => {
   const { snapshot, tree, errors } = await pinned();
   tree.isDamaged = true;
-  assert.is(await snapshot.read(1_000, 10), undefined);
+  assert.is(await snapshot.read(1_000, 10, 0), undefined);
   assert.equal([errors.length, tree.views.size], [1, 0]);
 });
 
@@ -138,6 +146,9 @@ test('holds back the sender while the reader is behind, and fails the reader whe
   await turns(2);
   assert.is(incoming.receivedBytes, 0);
   await incoming.read(new Uint8Array(1), 0);
+  await turns(2);
+  assert.is(incoming.receivedBytes, chunk.length);
+  incoming.readAhead();
   await turns(2);
   assert.is(incoming.receivedBytes, 5 * chunk.length);
   incoming.abort('the test ends');

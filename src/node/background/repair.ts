@@ -52,6 +52,7 @@ const RETRY_MS = 1_000;
  */
 const MAX_RETRY_MS = 10_000;
 const CHUNK_ATTEMPTS = 4;
+const MAX_CHUNK_TIMEOUT_MS = 15_000;
 const CHUNK_BYTES = 512 * 1024;
 /** Maximum number of polls while waiting for a snapshot. */
 const MAX_POLLS = 1_500;
@@ -89,6 +90,8 @@ export class Repair {
   #running = false;
   #closed = false;
   #stuckIndex = 0;
+  /** The longest request for a chunk in this download, answered or not. */
+  #chunkMs = 0;
   /** The number of installed snapshots when the state was last found wanting. */
   #installsAtReport = 0;
   #blocked: { readonly over: Promise<void>; readonly end: () => void } | undefined;
@@ -190,10 +193,10 @@ export class Repair {
 
   /** Serves a snapshot request or chunk read for a peer's repair. */
   async servePeer(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array> {
-    const { applier, snapshots } = this.#replicator;
+    const { applier, snapshots, clock } = this.#replicator;
     if (operation === PEER_SNAPSHOT_READ) {
       const { index, offset } = parsePeerJson(chunkRequestSchema(), body);
-      const bytes = await snapshots.find(index)?.read(offset, CHUNK_BYTES);
+      const bytes = await snapshots.find(index)?.read(offset, CHUNK_BYTES, clock.monotonicMs());
       if (bytes === undefined) throw new KvError('NOT_FOUND', `no snapshot at index ${index} on this node`);
       return bytes;
     }
@@ -311,6 +314,7 @@ export class Repair {
     const made = await this.#awaitSnapshot(peer, wasLeader);
     const { installer } = this.#replicator.snapshots;
     if (made === undefined || installer.isActive || this.#shouldAbort(wasLeader)) return;
+    this.#chunkMs = 0;
     await installer.pull(made, peer, async (offset) => {
       if (this.#shouldAbort(wasLeader))
         throw new KvError('UNAVAILABLE', 'snapshot download aborted: this node has become the leader');
@@ -324,15 +328,23 @@ export class Repair {
     });
   }
 
-  /** Outlasts a lost message or connection, because a download that fails starts from its beginning. */
+  /**
+   * Outlasts a lost message or connection, because a download that fails starts from its beginning. Waits
+   * twice as long as a chunk has taken, because releases up to 0.6.0 send large ones over any link.
+   */
   async #readChunk(peer: NodeId, body: Uint8Array): Promise<Uint8Array> {
+    const { clock } = this.#replicator;
     for (let attempt = 1; ; attempt++) {
+      const startMs = clock.monotonicMs();
+      const timeoutMs = Math.min(MAX_CHUNK_TIMEOUT_MS, Math.max(CALL_TIMEOUT_MS, 2 * this.#chunkMs));
       try {
-        return await this.#options.rpc.call(peer, PEER_SNAPSHOT_READ, body, CALL_TIMEOUT_MS);
+        return await this.#options.rpc.call(peer, PEER_SNAPSHOT_READ, body, timeoutMs);
       } catch (error) {
         if (attempt === CHUNK_ATTEMPTS || !(error instanceof KvError && error.retryable)) throw error;
+      } finally {
+        this.#chunkMs = Math.max(this.#chunkMs, clock.monotonicMs() - startMs);
       }
-      await this.#sleep.start(attempt * POLL_MS);
+      await this.#sleep.start(attempt * RETRY_MS);
     }
   }
 

@@ -33,8 +33,10 @@ const RETRY_MS = 1_000;
 /** The delay before asking again for a chunk that the leader had not encoded yet. */
 const NOT_READY_RETRY_MS = 2;
 const COMMIT_POLL_MS = 200;
-/** Rounds of `sweep` that a transfer may make no progress. */
-const MAX_IDLE_ROUNDS = 300;
+/** A transfer ends after this long without a chunk. */
+const MAX_IDLE_MS = 300_000;
+/** After this long without a chunk, a copy of an earlier one means that the answer was lost. */
+const LOST_ANSWER_MS = 2_000;
 
 /** Returns the chunk of a peer's snapshot at an offset. */
 type Fetch = (offset: number) => Promise<Uint8Array>;
@@ -45,9 +47,7 @@ interface Transfer {
   readonly pushedAt: { readonly term: number; readonly lastIndex: number } | undefined;
   /** Resolves with the error, or with undefined after the install. */
   readonly over: Promise<unknown>;
-  idleRounds: number;
-  /** The offset of the last duplicate chunk. */
-  duplicateOffset?: number;
+  idleMs: number;
 }
 
 export class SnapshotInstaller {
@@ -101,14 +101,15 @@ export class SnapshotInstaller {
     this.#transfer?.incoming.abort('the node is stopping');
   }
 
-  /** Ends a transfer that its sender has given up. Called once a second. */
-  sweep(): void {
+  /** Ends a transfer that its sender has given up. */
+  sweep(elapsedMs: number): void {
     const { raft } = this.#host;
     if (raft.commitIndex >= this.#pushedIndex) this.space.reset();
     const transfer = this.#transfer;
     if (transfer === undefined) return;
     const { incoming, pushedAt } = transfer;
-    if (++transfer.idleRounds > MAX_IDLE_ROUNDS) incoming.abort('it makes no progress');
+    transfer.idleMs += elapsedMs;
+    if (transfer.idleMs > MAX_IDLE_MS) incoming.abort('it makes no progress');
     if (pushedAt === undefined || incoming.isComplete) return;
     if (raft.term !== pushedAt.term || raft.lastIndex !== pushedAt.lastIndex)
       incoming.abort('the leader has changed, or sends entries instead');
@@ -140,7 +141,7 @@ export class SnapshotInstaller {
     try {
       while (!incoming.isComplete && (await incoming.wantsMore())) {
         incoming.add(incoming.receivedBytes, await fetch(incoming.receivedBytes));
-        transfer.idleRounds = 0;
+        transfer.idleMs = 0;
       }
     } catch (error) {
       incoming.abort('the download failed');
@@ -165,14 +166,12 @@ export class SnapshotInstaller {
     const transfer = running ?? this.#begin(snapshot, from, { term, lastIndex }, snapshot.configuration);
     const { incoming } = transfer;
     if (transfer.pushedAt !== undefined) {
-      transfer.idleRounds = 0;
-      // Answering both copies of a resent chunk would double all later ones. A third means a lost answer.
-      if (offset < incoming.receivedBytes && offset !== transfer.duplicateOffset) {
-        transfer.duplicateOffset = offset;
-        return undefined;
-      }
+      const { idleMs } = transfer;
+      transfer.idleMs = 0;
+      // Releases up to 0.6.0 resend a slow chunk, and would send the next one for each answer.
+      if (offset < incoming.receivedBytes && data.length > 0 && idleMs < LOST_ANSWER_MS) return undefined;
       incoming.add(offset, data);
-      if (data.length === 0) await this.#sleep(NOT_READY_RETRY_MS);
+      if (offset === incoming.receivedBytes) await this.#sleep(NOT_READY_RETRY_MS);
       if (!incoming.isComplete && (await incoming.wantsMore())) return incoming.receivedBytes;
       if ((await transfer.over) === undefined) return undefined;
     }
@@ -207,7 +206,7 @@ export class SnapshotInstaller {
         return error;
       },
     );
-    this.#transfer = { incoming, pushedAt, over, idleRounds: 0 };
+    this.#transfer = { incoming, pushedAt, over, idleMs: 0 };
     return this.#transfer;
   }
 
@@ -232,6 +231,8 @@ export class SnapshotInstaller {
     const { configuration } = state;
     try {
       await this.space.free(neededBytes, incoming, configuration, this.#unpinTables);
+      // Until now, chunks would have delayed the voters' answers on a slow link.
+      incoming.readAhead();
       await engine.install(
         applied,
         this.#thenSwitch(storage.levelMark.raisingFor(reader.records()), incoming),

@@ -81,11 +81,12 @@ export class Snapshots implements SnapshotSource {
     return costly.some(({ isDropped }) => !isDropped);
   }
 
-  /** Ends idle transfers, and drops idle snapshots. Called once a second. */
-  sweep(isLowOnSpace: boolean): void {
-    this.installer.sweep();
+  /** Ends idle transfers, and drops idle snapshots. */
+  sweep(elapsedMs: number, isLowOnSpace: boolean): void {
+    this.installer.sweep(elapsedMs);
     if (isLowOnSpace) this.freeSpace();
-    for (const one of this.#snapshots) one.sweep(one.applied.index < this.#host.applier.appliedIndex);
+    for (const one of this.#snapshots)
+      one.sweep(elapsedMs, one.applied.index < this.#host.applier.appliedIndex);
     this.#snapshots = this.#snapshots.filter(({ isDropped }) => !isDropped);
   }
 

@@ -18,6 +18,8 @@ type ChunkOptions = Pick<RaftOptions, 'electionTicks' | 'heartbeatTicks' | 'snap
 /** A quarter of a second at 0.5 Mbit/s. */
 const FIRST_CHUNK_BYTES = 16 * 1024;
 const MIN_CHUNK_BYTES = 4 * 1024;
+/** One long round trip may be a pause, not the link. */
+const MAX_SHRINK = 4;
 /** The leader asks after twice the last round trip, but within these bounds. */
 const MIN_WAIT_HEARTBEATS = 3;
 const MAX_WAIT_HEARTBEATS = 96;
@@ -29,17 +31,15 @@ export class ChunkFlow {
   #unansweredBytes = 0;
   /** Whether an empty chunk has followed it. */
   #hasAsked = false;
-  #chunkBytes = FIRST_CHUNK_BYTES;
+  readonly #size = new ChunkSize();
   #ticks = 0;
   #sentAtTick = 0;
   #dueAtTick = 0;
   #lastTripTicks = 0;
-  /** The part of a round trip that a smaller chunk would not save. */
-  #shortestTripTicks = Number.POSITIVE_INFINITY;
 
   /** The most bytes that the next chunk may have. */
   allowedBytes({ snapshotChunkBytes }: ChunkOptions): number {
-    return this.#unansweredBytes > 0 ? 0 : Math.min(this.#chunkBytes, snapshotChunkBytes);
+    return this.#unansweredBytes > 0 ? 0 : Math.min(this.#size.bytes, snapshotChunkBytes);
   }
 
   /** Counts a tick. Returns true if the wait is over. */
@@ -73,19 +73,27 @@ export class ChunkFlow {
   onAnswer(nextOffset: number, options: ChunkOptions): boolean {
     if (this.#unansweredBytes > 0) {
       if (nextOffset === this.offset && !this.#hasAsked) return false;
-      if (nextOffset > this.offset) this.#learn(this.#ticks - this.#sentAtTick, options);
+      if (nextOffset > this.offset) {
+        this.#lastTripTicks = this.#ticks - this.#sentAtTick;
+        this.#size.learn(this.#unansweredBytes, this.#lastTripTicks, options.electionTicks / 2);
+      }
     }
     this.moveTo(nextOffset);
     return true;
   }
+}
 
-  #learn(tripTicks: number, { electionTicks, snapshotChunkBytes }: ChunkOptions): void {
-    this.#lastTripTicks = tripTicks;
-    this.#shortestTripTicks = Math.min(this.#shortestTripTicks, tripTicks);
-    const load = (tripTicks - this.#shortestTripTicks) / (electionTicks / 2);
-    if (load > 1)
-      this.#chunkBytes = Math.max(MIN_CHUNK_BYTES, Math.floor(this.#chunkBytes / Math.min(load, 4)));
-    else if (load <= 0.5 && this.#unansweredBytes >= this.#chunkBytes)
-      this.#chunkBytes = Math.min(2 * this.#chunkBytes, snapshotChunkBytes);
+/** Fits the size of chunks to a link. Times may have any unit. */
+export class ChunkSize {
+  bytes = FIRST_CHUNK_BYTES;
+  /** The part of a round trip that a smaller chunk would not save. */
+  #shortestTrip = Number.POSITIVE_INFINITY;
+
+  /** @param target How long a chunk may occupy the link. */
+  learn(sentBytes: number, trip: number, target: number): void {
+    this.#shortestTrip = Math.min(this.#shortestTrip, trip);
+    const load = (trip - this.#shortestTrip) / target;
+    if (load > 1) this.bytes = Math.max(MIN_CHUNK_BYTES, Math.floor(this.bytes / Math.min(load, MAX_SHRINK)));
+    else if (load <= 0.5 && sentBytes >= this.bytes) this.bytes *= 2;
   }
 }

@@ -3,7 +3,8 @@
  *
  * Invariants:
  * - A read never starts before the previous one.
- * - A sender that awaits `wantsMore` stays within `MAX_AHEAD_BYTES` and a chunk of the reader.
+ * - A sender that awaits `wantsMore` stays within a chunk of the reader, and `MAX_AHEAD_BYTES` more after
+ *   `readAhead`.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { SnapshotFile } from './snapshot_reader.ts';
@@ -26,6 +27,7 @@ export class IncomingSnapshot implements SnapshotFile {
   readonly #chunks: Uint8Array[] = [];
   /** The offset of the first of `#chunks`. */
   #start = 0;
+  #aheadBytes = 0;
   #aborted: KvError | undefined;
   readonly #waiters: (() => void)[] = [];
 
@@ -62,9 +64,14 @@ export class IncomingSnapshot implements SnapshotFile {
     this.#wake();
   }
 
-  /** Waits until the reader has begun and is not far behind. Returns false once aborted. */
+  readAhead(): void {
+    this.#aheadBytes = MAX_AHEAD_BYTES;
+    this.#wake();
+  }
+
+  /** Waits until the reader is not far behind. Returns false once aborted. */
   async wantsMore(): Promise<boolean> {
-    await this.#until(() => this.wantedBytes > 0 && this.receivedBytes - this.wantedBytes < MAX_AHEAD_BYTES);
+    await this.#until(() => this.receivedBytes < this.wantedBytes + this.#aheadBytes);
     return !this.isAborted;
   }
 

@@ -9,6 +9,7 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { AppliedState } from '../../foundation/record.ts';
+import { ChunkSize } from '../../raft/state/chunk_flow.ts';
 import type { Tree, TreeSnapshot } from '../tree.ts';
 import { HEADER_FIXED_BYTES } from './snapshot_format.ts';
 import { encodeSnapshot } from './snapshot_writer.ts';
@@ -17,15 +18,17 @@ export const OFFER_BYTES = HEADER_FIXED_BYTES;
 const PAGE_BYTES = 256 * 1024;
 const READ_AHEAD_BYTES = 2 * 1024 * 1024;
 const MAX_PASSES = 64;
-const UNREAD_ROUNDS = 3;
+/** How long a pulled chunk may hold up the heartbeats and calls behind it. */
+const CHUNK_MS = 400;
+const UNREAD_MS = 3_000;
 /** A tree that cannot reopen a view gives this many at the start. */
 const SPARE_VIEWS = 16;
-/** Rounds of `sweep` after which an unused pass or snapshot expires. */
-const MAX_IDLE_ROUNDS = 60;
+/** An unused pass or snapshot expires after this long. */
+const MAX_IDLE_MS = 60_000;
 /** The same while it keeps deleted tables. Longer than Raft's and a repair's longest retry delay. */
-const COSTLY_IDLE_ROUNDS = 15;
+const COSTLY_IDLE_MS = 15_000;
 /** Releases up to 0.5.0 leave the last chunk unanswered for the whole install. */
-const MAX_STALLED_ROUNDS = 3_600;
+const MAX_STALLED_MS = 3_600_000;
 /** An offer that nobody takes lasts at least this multiple of the time that it took to make. */
 const OFFER_LIFETIME_FACTOR = 10;
 
@@ -39,7 +42,7 @@ export interface SnapshotClaim {
 interface Claim {
   pass: Pass | undefined;
   /** Counts while it has no pass. */
-  idleRounds: number;
+  idleMs: number;
 }
 
 export class OutgoingSnapshot {
@@ -47,6 +50,8 @@ export class OutgoingSnapshot {
   /** 0 until `measure` has finished. */
   sizeBytes = 0;
   isDropped = false;
+  /** How far peers have advanced, in sum. */
+  sentBytes = 0;
   readonly #view: TreeSnapshot;
   readonly #spareViews: TreeSnapshot[];
   readonly #onError: (error: unknown) => void;
@@ -56,10 +61,10 @@ export class OutgoingSnapshot {
   readonly #claims = new Set<Claim>();
   readonly #waitingClaims: (() => void)[] = [];
   #isForPeers = false;
-  #measureRounds = 0;
-  /** Rounds since a peer asked for any chunk, and for a new one. */
-  #idleRounds = 0;
-  #stalledRounds = 0;
+  #measureMs = 0;
+  /** The time since a peer asked for any chunk, and for a new one. */
+  #idleMs = 0;
+  #stalledMs = 0;
 
   private constructor(view: TreeSnapshot, spareViews: TreeSnapshot[], onError: (error: unknown) => void) {
     this.applied = view.applied;
@@ -95,8 +100,14 @@ export class OutgoingSnapshot {
     return this.#peerPasses.size > 0;
   }
 
+  /** What the slowest peer that is reading it still lacks, or 0 if none reads. */
+  get unsentBytes(): number {
+    const active = [...this.#peerPasses].filter(({ idleMs }) => idleMs < UNREAD_MS);
+    return Math.max(0, ...active.map(({ position }) => this.sizeBytes - position));
+  }
+
   get isUnread(): boolean {
-    return !this.isClaimed && this.#idleRounds >= UNREAD_ROUNDS;
+    return !this.isClaimed && this.#idleMs >= UNREAD_MS;
   }
 
   get acceptsReaders(): boolean {
@@ -124,19 +135,22 @@ export class OutgoingSnapshot {
     return offset === 0 ? this.#offer : this.#passAt(offset)?.readNow(offset, maxBytes);
   }
 
-  /** Like `readNow`, but waits for the chunk. */
-  async read(offset: number, maxBytes: number): Promise<Uint8Array | undefined> {
+  /** Like `readNow`, but waits for the chunk, and fits its size to the time between the peer's requests. */
+  async read(offset: number, maxBytes: number, nowMs: number): Promise<Uint8Array | undefined> {
     this.touch();
     let bytes: Uint8Array | undefined;
     // Another reader may move the pass beyond the offset meanwhile.
-    while (bytes === undefined && !this.isDropped) bytes = await this.#passAt(offset)?.read(offset, maxBytes);
+    while (bytes === undefined && !this.isDropped) {
+      const pass = this.#passAt(offset);
+      bytes = await pass?.read(offset, Math.min(maxBytes, pass.fittingBytes(offset, nowMs)));
+    }
     return bytes;
   }
 
   /** Records that a peer still wants it. */
   touch(): void {
     this.#isForPeers = true;
-    this.#idleRounds = 0;
+    this.#idleMs = 0;
   }
 
   /**
@@ -146,7 +160,7 @@ export class OutgoingSnapshot {
   claim(): SnapshotClaim {
     // A spare view is taken at once, because `acceptsReaders` counts them.
     const pass = this.#view.reopen === undefined ? this.#openPass(this.#claimPasses) : undefined;
-    const claim: Claim = { pass, idleRounds: 0 };
+    const claim: Claim = { pass, idleMs: 0 };
     this.#claims.add(claim);
     return {
       read: (offset, maxBytes) => this.#readClaimed(claim, offset, maxBytes),
@@ -157,19 +171,24 @@ export class OutgoingSnapshot {
     };
   }
 
-  /** Expires what is idle. Called once a second. @param isOutdated Whether entries were applied since. */
-  sweep(isOutdated: boolean): void {
+  /** Expires what is idle. @param isOutdated Whether entries were applied since. */
+  sweep(elapsedMs: number, isOutdated: boolean): void {
     if (this.sizeBytes === 0) {
-      this.#measureRounds++;
+      this.#measureMs += elapsedMs;
       return;
     }
-    for (const pass of this.#peerPasses) if (++pass.idleRounds > MAX_IDLE_ROUNDS) pass.close();
-    this.#sweepClaims();
+    for (const pass of this.#peerPasses) {
+      pass.idleMs += elapsedMs;
+      if (pass.idleMs > MAX_IDLE_MS) pass.close();
+    }
+    this.#sweepClaims(elapsedMs);
+    this.#idleMs += elapsedMs;
+    this.#stalledMs += elapsedMs;
     const isCostly = this.keepsDeletedFiles;
-    const maxIdle = isCostly ? COSTLY_IDLE_ROUNDS : MAX_IDLE_ROUNDS;
-    const maxOffered = Math.max(COSTLY_IDLE_ROUNDS, OFFER_LIFETIME_FACTOR * this.#measureRounds);
-    const isIdle = ++this.#idleRounds > maxIdle;
-    const isStalled = ++this.#stalledRounds > (this.#peerPasses.size > 0 ? MAX_STALLED_ROUNDS : maxOffered);
+    const maxIdleMs = isCostly ? COSTLY_IDLE_MS : MAX_IDLE_MS;
+    const maxOfferedMs = Math.max(COSTLY_IDLE_MS, OFFER_LIFETIME_FACTOR * this.#measureMs);
+    const isIdle = this.#idleMs > maxIdleMs;
+    const isStalled = this.#stalledMs > (this.#peerPasses.size > 0 ? MAX_STALLED_MS : maxOfferedMs);
     if (!this.isClaimed && (isIdle || (isStalled && (isCostly || isOutdated)))) this.drop();
   }
 
@@ -182,7 +201,7 @@ export class OutgoingSnapshot {
 
   async #readClaimed(claim: Claim, offset: number, maxBytes: number): Promise<Uint8Array | undefined> {
     while (this.#claims.has(claim)) {
-      claim.idleRounds = 0;
+      claim.idleMs = 0;
       if (this.#claimPasses.size < MAX_PASSES) claim.pass ??= this.#openPass(this.#claimPasses);
       const { pass } = claim;
       if (pass === undefined) {
@@ -195,12 +214,13 @@ export class OutgoingSnapshot {
     return undefined;
   }
 
-  #sweepClaims(): void {
+  #sweepClaims(elapsedMs: number): void {
     let wantedPasses = this.#waitingClaims.length;
     for (const claim of this.#claims) {
-      const idleRounds = ++(claim.pass ?? claim).idleRounds;
-      if (idleRounds > MAX_IDLE_ROUNDS) this.#endClaim(claim);
-      else if (claim.pass !== undefined && idleRounds >= UNREAD_ROUNDS && wantedPasses-- > 0) {
+      (claim.pass ?? claim).idleMs += elapsedMs;
+      const { idleMs } = claim.pass ?? claim;
+      if (idleMs > MAX_IDLE_MS) this.#endClaim(claim);
+      else if (claim.pass !== undefined && idleMs >= UNREAD_MS && wantedPasses-- > 0) {
         claim.pass.close();
         claim.pass = undefined;
       }
@@ -223,7 +243,8 @@ export class OutgoingSnapshot {
   #passAt(offset: number): Pass | undefined {
     const passes = [...this.#peerPasses].sort((a, b) => b.position - a.position);
     const nearest = passes.find(({ position }) => position <= offset);
-    if (nearest?.position !== offset) this.#stalledRounds = 0;
+    if (nearest?.position !== offset) this.#stalledMs = 0;
+    this.sentBytes += offset - (nearest?.position ?? offset);
     if (nearest !== undefined) return nearest;
     if (passes.length >= MAX_PASSES) passes[0]!.close();
     try {
@@ -260,7 +281,7 @@ function partsOf(applied: AppliedState, view: TreeSnapshot): AsyncGenerator<Uint
 class Pass {
   /** The offset of the last read. */
   position = 0;
-  idleRounds = 0;
+  idleMs = 0;
   readonly #source: AsyncIterator<Uint8Array, void>;
   readonly #onClose: () => void;
   readonly #onError: (error: unknown) => void;
@@ -269,6 +290,8 @@ class Pass {
   #start = 0;
   #end = 0;
   #encoding: Promise<void> | undefined;
+  readonly #chunkSize = new ChunkSize();
+  #askedAtMs: number | undefined;
   #isAtEnd = false;
   #isClosed = false;
 
@@ -282,10 +305,18 @@ class Pass {
     this.#onError = onError;
   }
 
+  /** Returns the size for the chunk that the reader asks for now. */
+  fittingBytes(offset: number, nowMs: number): number {
+    if (this.#askedAtMs !== undefined && offset > this.position)
+      this.#chunkSize.learn(offset - this.position, nowMs - this.#askedAtMs, CHUNK_MS);
+    this.#askedAtMs = nowMs;
+    return this.#chunkSize.bytes;
+  }
+
   readNow(offset: number, maxBytes: number): Uint8Array | undefined {
     if (this.#isClosed || offset < this.position) return undefined;
     this.position = offset;
-    this.idleRounds = 0;
+    this.idleMs = 0;
     this.#advance();
     const at = offset - this.#start;
     return this.#parts[0]?.subarray(at, at + maxBytes) ?? new Uint8Array(0);
