@@ -10,14 +10,7 @@ import { lazy } from '../foundation/lazy.ts';
 import { hasNoPeers, isSoleVoter, removedMembers } from '../raft/configuration.ts';
 import type { Configuration, NodeId } from '../raft/types.ts';
 import { PEER_STATUS, type PeerOperation } from '../wire/peer_codec.ts';
-import { DiskWatch } from './background/disk_watch.ts';
-import { HistoryLimits } from './background/history_limits.ts';
-import type { Housekeeping } from './background/housekeeping.ts';
-import type { LeaderDuties } from './background/leader_duties.ts';
-import type { MaintenanceDuties } from './background/maintenance_duties.ts';
-import { MemberStatuses } from './background/member_tracking.ts';
 import { PeriodicTasks } from './background/periodic_tasks.ts';
-import { PinReports } from './background/pin_reports.ts';
 import { Repair } from './background/repair.ts';
 import { sleeperOf } from './background/sleeper.ts';
 import { AuthGate } from './calls/auth/auth_gate.ts';
@@ -28,23 +21,16 @@ import { KvService } from './calls/kv_service.ts';
 import { MaintenanceService } from './calls/maintenance_service.ts';
 import { Membership } from './calls/membership.ts';
 import { KeyReads } from './calls/reads/key_reads.ts';
-import { type ArchiveHold, LogPages } from './calls/reads/log_pages.ts';
+import { LogPages } from './calls/reads/log_pages.ts';
 import { Watches } from './calls/reads/watches.ts';
 import type { ReclaimService } from './calls/reclaim/reclaim_service.ts';
 import { MemberChecks } from './checks/member_checks.ts';
-import type { DiskReserve } from './directory/disk_reserve.ts';
 import { EpochRecord } from './directory/epoch_record.ts';
 import type { Identity } from './directory/identity.ts';
 import { type NodeStorage, openStorage } from './directory/node_storage.ts';
-import {
-  makeArchiveHold,
-  makeClusterSpace,
-  makeDiskReserve,
-  makeHousekeeping,
-  makeLeaderDuties,
-  makeMaintenanceDuties,
-  makeMemberDuties,
-} from './maintenance_parts.ts';
+import type { SpaceGauge } from './directory/space_gauge.ts';
+import { jobsOf } from './jobs.ts';
+import { type MaintenanceParts, makeMaintenanceParts } from './maintenance_parts.ts';
 import type { NodeOptions } from './node_options.ts';
 import { ClockSync, PeerFrames } from './peer_frames.ts';
 import { PeerRpc } from './peers/peer_rpc.ts';
@@ -55,9 +41,6 @@ import { askForCopies } from './replication/other_copies.ts';
 import { Replicator } from './replication/replicator.ts';
 import { asStorageError, STOPPING } from './stop_reason.ts';
 
-const SWEEP_MS = 100;
-const DUTY_INTERVAL_MS = 200;
-const HOUSEKEEPING_MS = 1_000;
 const HAND_OVER_MS = 1_500;
 const CHECKPOINT_MS = 5_000;
 /** An embedded store that closes begins overdue merges for this long. */
@@ -76,7 +59,7 @@ export interface NodeParts {
   readonly replication: Replicator;
   readonly watches: Watches;
   readonly forwarding: Forwarding;
-  readonly diskReserve: DiskReserve;
+  readonly gauge: SpaceGauge;
   readonly checks: MemberChecks;
   readonly queues: Pick<QueueService, 'activities'>;
 }
@@ -93,15 +76,9 @@ export class KvorumNode {
   readonly #submitter: CommandSubmitter;
   readonly #watches: Watches;
   readonly #queues: QueueService;
-  readonly #housekeeping: Housekeeping;
-  readonly #diskReserve: DiskReserve;
-  readonly #diskWatch: DiskWatch;
-  readonly #pinReports: PinReports;
   readonly #repair: Repair;
-  readonly #duties: LeaderDuties;
   readonly #time: ClockSync;
-  readonly #maintenanceDuties: MaintenanceDuties;
-  readonly #hold: ArchiveHold;
+  readonly #background: MaintenanceParts;
   /** Loaded on first use. */
   readonly #reclaims: () => Promise<ReclaimService>;
   #tasks: PeriodicTasks | undefined;
@@ -125,7 +102,7 @@ export class KvorumNode {
       await node.#start();
     } catch (error) {
       if (node !== undefined) {
-        node.#replicator.closed = true;
+        node.#replicator.health.note({ isStopping: true });
         node.#failPendingCalls();
         await Promise.all([node.#replicator.transport.close(), node.#checks.start.close()]);
       }
@@ -156,8 +133,12 @@ export class KvorumNode {
       askForCopies: (configuration, index) => askForCopies(this.#rpc, configuration, raft.id, index),
     });
     this.#replicator = replicator;
-    const { raft, transport, deadline } = replicator;
-    memory.track('pending_writes', config.node.maxPendingBytes, () => replicator.proposals.pendingBytes);
+    const { raft, transport, proposals } = replicator;
+    memory.track(
+      'pending_writes',
+      config.node.maxPendingBytes,
+      () => proposals.pendingBytes + this.#submitter.admission.waitingBytes,
+    );
     memory.track('uncommitted_writes', config.raft.maxUncommittedBytes, () => raft.status().uncommittedBytes);
 
     // Peers.
@@ -168,7 +149,7 @@ export class KvorumNode {
       (...call) => this.#answerPeer(...call),
     );
     const forwarding = new Forwarding(replicator, rpc);
-    const membership = new Membership(replicator);
+    const membership = new Membership(replicator, () => this.#background.monitor.refresh());
     const features = new FeatureGate(replicator, rpc);
     this.#rpc = rpc;
     this.#forwarding = forwarding;
@@ -201,47 +182,29 @@ export class KvorumNode {
       isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),
       onFailure: replicator.fail,
     });
-    const reserve = makeDiskReserve(replicator);
-    const hold = makeArchiveHold(replicator, reserve);
-    replicator.health.metrics.push(hold.metrics);
-    const fetchStatuses = () => forwarding.clusterStatus(replicator.status(), deadline());
-    const statuses = new MemberStatuses({ clock, fetchStatuses });
-    this.#diskWatch = new DiskWatch(replicator, { fetchStatuses });
-    const space = makeClusterSpace(replicator, reserve, statuses);
-    this.#diskReserve = reserve;
-    this.#hold = hold;
-    this.#housekeeping = makeHousekeeping(replicator, reserve, hold, (error) =>
-      this.#housekeepingFailed(error),
-    );
-    const history = new HistoryLimits(config.node, options.embedded === true, stateMachine.leases, () => {
-      reserve.reclaimAgain();
-      space.forget();
+    const background = makeMaintenanceParts(replicator, {
+      ...{ rpc, forwarding, membership },
+      watches: this.#watches,
+      maintenance: () => maintenance,
+      onHousekeepingFailure: (error) => this.#housekeepingFailed(error),
     });
-    this.#duties = makeLeaderDuties(replicator, reserve, space, this.#watches, history);
-    this.#pinReports = new PinReports({
-      pins: replicator.pinnedRevisions,
-      rpc,
-      logger: options.logger,
-      followedLeader: () =>
-        raft.role !== 'leader' && !raft.standsAside && replicator.health.state === 'ok' && !engine.isDiscarded
-          ? raft.leader
-          : 0,
-    });
+    this.#background = background;
+    const { gauge, hold, history, duties } = background;
+    background.monitor.refresh();
 
     // Calls.
     const gate = new AuthGate(stateMachine.auth, clock);
     const keyReads = new KeyReads(replicator, {
       gate,
-      expiry: this.#duties.expiry,
+      expiry: duties.expiry,
       stallCount: () => this.#stallCount,
     });
     const submitter = new CommandSubmitter(replicator, {
       forwarding,
       gate,
       features,
-      space,
       history,
-      expiry: this.#duties.expiry,
+      expiry: duties.expiry,
       barrier: keyReads.barrier,
     });
     this.#submitter = submitter;
@@ -253,18 +216,18 @@ export class KvorumNode {
       watches: this.#watches,
       barrier: keyReads.barrier,
     });
-    const maintenance = new MaintenanceService(replicator, { rpc, forwarding, submitter });
-    const memberDuties = makeMemberDuties(replicator, membership, statuses);
-    this.#maintenanceDuties = makeMaintenanceDuties(replicator, maintenance, space, memberDuties);
+    const maintenance: MaintenanceService = new MaintenanceService(replicator, {
+      rpc,
+      forwarding,
+      submitter,
+    });
     this.#reclaims = lazy(async () => {
       const Service =
         options.ReclaimService ?? (await import('./calls/reclaim/reclaim_service.ts')).ReclaimService;
       return new Service(replicator, {
         rpc,
         submitter,
-        reserve,
-        hold,
-        duties: this.#duties,
+        ...{ gauge, hold, duties },
         barrier: (call) => keyReads.readBarrier(call),
       });
     });
@@ -300,7 +263,7 @@ export class KvorumNode {
       queue: (query) => this.#queues.answer(query),
       queueActivity: (query) => this.#queues.answerActivity(query),
       reclaim: async (query) => (await this.#reclaims()).answer(query),
-      pin: (query) => this.#pinReports.answer(query),
+      pin: (query) => this.#background.pinReports.answer(query),
       clocks: () => this.#queues.answerClocks(),
     });
   }
@@ -316,7 +279,7 @@ export class KvorumNode {
       replication: this.#replicator,
       watches: this.#watches,
       forwarding: this.#forwarding,
-      diskReserve: this.#diskReserve,
+      gauge: this.#background.gauge,
       checks: this.#checks,
       queues: this.#queues,
     };
@@ -326,11 +289,11 @@ export class KvorumNode {
     const { logger } = this.#options;
     const { raft, readyLoop, clockCheck } = this.#replicator;
     if (this.#options.embedded === true) refuseMember(raft.status().configuration, raft.id);
-    await Promise.all([clockCheck.load(), this.#hold.load()]);
+    await Promise.all([clockCheck.load(), this.#background.hold.load()]);
     await this.#checks.start.begin();
     await this.#replicator.transport.start({
       frame: ({ from, payload }) => {
-        if (!this.#replicator.closed && this.#checks.admits(from, payload))
+        if (!this.#replicator.health.facts.isStopping && this.#checks.admits(from, payload))
           this.#frames.onFrame(from, payload);
       },
       wasRemoved: (peer) => this.#frames.wasRemoved(peer),
@@ -372,18 +335,21 @@ export class KvorumNode {
   }
 
   #startTasks(): PeriodicTasks {
-    const { ports, config, embedded, publisher, guardedTimers = ports.timers } = this.#options;
-    const { timers } = ports;
-    const tasks = [
-      { timers, intervalMs: config.raft.tickMs, run: () => this.#tick() },
-      { timers, intervalMs: SWEEP_MS, run: () => this.#sweep() },
-      { timers: guardedTimers, intervalMs: DUTY_INTERVAL_MS, run: () => this.#lead() },
-      { timers, intervalMs: HOUSEKEEPING_MS, run: () => this.#maintain() },
-    ];
+    const { gauge, duties } = this.#background;
+    const jobs = jobsOf(this.#replicator, this.#background, {
+      tick: () => this.#tick(),
+      sweep: () => this.#sweep(),
+      sendStoreTime: () => this.#time.broadcast(),
+      checkMembers: () => this.#checks.run(),
+      checkFeatures: () => this.features.run(),
+      keepHouse: () => this.#mayFlush && this.#background.housekeeping.run(),
+    });
     // Reader threads see an expired key until it is deleted, also after the machine was suspended.
-    if (embedded !== true || publisher !== undefined) return new PeriodicTasks(tasks, timers);
-    const sleeper = sleeperOf(this.#replicator, this.#diskReserve, this.#watches, this.#duties.keyExpiry);
-    return new PeriodicTasks(tasks, timers, sleeper);
+    const maySleep = this.#options.embedded === true && this.#options.publisher === undefined;
+    const sleeper = maySleep
+      ? sleeperOf(this.#replicator, gauge, this.#watches, duties.keyExpiry)
+      : undefined;
+    return new PeriodicTasks(jobs, this.#options, sleeper);
   }
 
   #tick(): void {
@@ -391,33 +357,6 @@ export class KvorumNode {
     if (!this.#checks.start.passed) return;
     if (readyLoop.hasStalledFor(electionTimeoutMs)) this.#stallCount++;
     readyLoop.tick();
-    if (this.#diskReserve.isReclaiming) {
-      this.#replicator.snapshots.freeSpace();
-      this.#diskReserve.run();
-    }
-    if (this.#diskReserve.isReclaiming || this.#housekeeping.isDueEarly) this.#keepHouse();
-  }
-
-  #lead(): void {
-    const { raft, readyLoop } = this.#replicator;
-    if (raft.role !== 'leader' || readyLoop.failed) return;
-    this.#time.broadcast();
-    this.#duties.run(raft.term);
-    this.#maintenanceDuties.run();
-  }
-
-  #maintain(): void {
-    const { readyLoop, clockCheck, health, snapshots } = this.#replicator;
-    if (readyLoop.failed) return;
-    clockCheck.run();
-    this.#replicator.updateThrottle();
-    this.#diskReserve.run();
-    this.#checks.run();
-    this.features.run();
-    // Poll for free space, so that NO_SPACE clears even without writes.
-    if (health.state === 'NO_SPACE') health.hasSpace(0);
-    snapshots.sweep(this.#diskReserve.released);
-    this.#keepHouse();
   }
 
   /** Resolves when a leader is known. @throws KvError NO_LEADER on timeout */
@@ -469,7 +408,7 @@ export class KvorumNode {
    * time, so that a pause of the process is no stall.
    */
   async #whileProgressing(isDone: () => boolean, stallMs: number, error: () => KvError): Promise<void> {
-    const { waiters, applier, readyLoop, engine, log, clock, pendingInstall } = this.#replicator;
+    const { waiters, applier, readyLoop, logRoom, clock, pendingInstall } = this.#replicator;
     for (let stalledMs = 0; !isDone(); ) {
       if (stalledMs >= stallMs) throw error();
       const { appliedIndex } = applier;
@@ -479,7 +418,7 @@ export class KvorumNode {
         Number.POSITIVE_INFINITY,
         error,
       );
-      const isBlocked = engine.noSpace || log.diskFull || pendingInstall() !== undefined;
+      const isBlocked = logRoom.isFull || pendingInstall() !== undefined;
       const isWorking = !isBlocked && (applier.backlogBytes > 0 || !readyLoop.idle);
       stalledMs = isWorking || applier.appliedIndex > appliedIndex ? 0 : stalledMs + PROGRESS_CHECK_MS;
     }
@@ -487,7 +426,7 @@ export class KvorumNode {
 
   /** Removes expired leases, and begins to remove expired keys. REQUIRES: this node leads. */
   beginExpiry(): Promise<void> {
-    return this.#duties.beginExpiry(this.#replicator.raft.term);
+    return this.#background.duties.beginExpiry(this.#replicator.raft.term);
   }
 
   /**
@@ -495,7 +434,7 @@ export class KvorumNode {
    */
   async followClock(): Promise<void> {
     this.#replicator.storeClock.adjust();
-    await this.#duties.expireAllDue(this.#replicator.raft.term);
+    await this.#background.duties.expireAllDue(this.#replicator.raft.term);
     this.#sweep();
   }
 
@@ -506,13 +445,11 @@ export class KvorumNode {
 
   /** As `ExpiryBacklog.backlog`. */
   get expiryBacklog(): Promise<void> | undefined {
-    return this.#duties.keyExpiry.backlog;
+    return this.#background.duties.keyExpiry.backlog;
   }
 
   #sweep(): void {
     const nowMs = this.#options.ports.clock.monotonicMs();
-    this.#diskWatch.run(nowMs);
-    this.#pinReports.run(nowMs);
     this.#replicator.proposals.sweep(nowMs);
     this.#replicator.reads.sweep();
     this.#rpc.sweep();
@@ -524,6 +461,7 @@ export class KvorumNode {
   #roleChanged(): void {
     const { role, leader, term } = this.#replicator.raft;
     this.#options.logger.info('role', { role, leader, term });
+    this.#background.monitor.refresh();
     this.#checks.start.observe();
     if (role === 'leader') {
       this.#repair.onBecameLeader();
@@ -531,10 +469,6 @@ export class KvorumNode {
     } else this.#replicator.proposals.rejectQueued(this.service.notLeader());
     this.#queues.failAll(new KvError('NO_LEADER', 'the leader has changed; try again'));
     this.#replicator.waiters.check();
-  }
-
-  #keepHouse(): void {
-    if (this.#mayFlush) this.#housekeeping.run();
   }
 
   get #mayFlush(): boolean {
@@ -551,8 +485,8 @@ export class KvorumNode {
 
   #failed(error: KvError): void {
     // Errors caused by shutdown are not failures.
-    if (this.#replicator.closed) return;
-    this.#replicator.health.markFailed(error);
+    if (this.#replicator.health.facts.isStopping) return;
+    this.#replicator.health.noteFailure(error, this.#options.embedded === true);
     this.#options.logger.error('the node has failed and rejects all further requests', { error });
     this.#failPendingCalls();
     this.#options.onEnd(error);
@@ -575,12 +509,12 @@ export class KvorumNode {
   }
 
   #removed(): void {
-    if (this.#replicator.health.state === 'REMOVED') return;
-    this.#replicator.health.state = 'REMOVED';
+    if (this.#replicator.health.facts.isRemoved) return;
+    this.#replicator.health.note({ isRemoved: true });
     this.#options.logger.info('this node was removed from the cluster');
     // Let the removal's own response, possibly forwarded, go out first. Then fail the other calls.
     this.#options.ports.timers.after(REMOVED_LINGER_MS, () => {
-      if (this.#replicator.closed) return;
+      if (this.#replicator.health.facts.isStopping) return;
       this.#failPendingCalls();
       this.#options.onEnd(undefined);
     });
@@ -599,7 +533,7 @@ export class KvorumNode {
 
   /** Simulates a power loss: stops without handing over, draining, flushing or closing storage. */
   halt(): void {
-    this.#replicator.closed = true;
+    this.#replicator.health.note({ isStopping: true });
     this.#tasks?.stop();
     this.#replicator.snapshots.close();
     this.#repair.close();
@@ -630,7 +564,7 @@ export class KvorumNode {
     }
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', 'timed out waiting for pending writes at shutdown');
-    const isDrained = (): boolean => !proposals.pending && !this.#submitter.isPreflighting;
+    const isDrained = (): boolean => !proposals.pending && this.#submitter.admission.counts.reads === 0;
     try {
       // Peers may keep forwarding writes, and another leader can finish the pending ones.
       if (hasNoPeers(applier.appliedConfiguration, raft.id))
@@ -646,24 +580,24 @@ export class KvorumNode {
     await engine.space.counted();
     // A run that has changed no key has added no history.
     if (stateMachine.revision === this.#replayedRevision) return;
-    const mayWrite = this.#replicator.health.state === 'ok' && !stateMachine.alarms.has('corrupt');
-    if (mayWrite && this.#replicator.isSingleNode()) await this.#duties.compactHistory();
+    const mayWrite = this.#replicator.health.policy.expectsRoom && !stateMachine.alarms.has('corrupt');
+    if (mayWrite && this.#replicator.isSingleNode()) await this.#background.duties.compactHistory();
   }
 
   /** Spares the next start the replay of the log. It gives up on a full disk, and never rejects. */
   async #checkpoint(): Promise<void> {
     const { disk, path, logger } = this.#options;
-    const { waiters, engine, log, clock } = this.#replicator;
+    const { waiters, logRoom, clock } = this.#replicator;
     let isDone = false;
     try {
       // A program that has removed its store has nothing left to save.
       if (!(await disk.exists(`${path}/node.json`))) return;
-      void this.#housekeeping.shrink().then(() => {
+      void this.#background.housekeeping.shrink().then(() => {
         isDone = true;
         waiters.check();
       });
       await waiters.until(
-        () => isDone || engine.noSpace || log.diskFull,
+        () => isDone || logRoom.isFull,
         clock.monotonicMs() + CHECKPOINT_MS,
         () => new KvError('TIMEOUT', `the checkpoint took longer than ${CHECKPOINT_MS} ms`),
       );
@@ -678,19 +612,19 @@ export class KvorumNode {
     // A program may never keep its store open for as long as background work takes.
     const catchesUp = mayRestart && this.#options.embedded === true;
     if (catchesUp && this.#mayFlush) await this.#compactHistory();
-    if (mayRestart && this.#mayFlush && this.#housekeeping.canShrink) await this.#checkpoint();
+    if (mayRestart && this.#mayFlush && this.#background.housekeeping.canShrink) await this.#checkpoint();
     if (catchesUp && this.#mayFlush) await this.#storage.engine.space.finishOverdue(OVERDUE_MS);
-    this.#replicator.closed = true;
+    this.#replicator.health.note({ isStopping: true });
     this.#tasks?.stop();
     this.#replicator.snapshots.close();
     this.#repair.close();
     this.#failPendingCalls();
     await Promise.all([this.#replicator.transport.close(), this.#checks.start.close()]);
-    await Promise.all([this.#diskReserve.idle(), this.#replicator.clockCheck.close()]);
+    await Promise.all([this.#background.gauge.idle(), this.#replicator.clockCheck.close()]);
     const ends = [readyLoop.stop(), applier.pause()];
     // Close first: pending appends, checkpoints and snapshots could wait forever on a full disk.
     await this.#storage.close();
-    await Promise.all([...ends, this.#housekeeping.idle()]);
+    await Promise.all([...ends, this.#background.housekeeping.idle()]);
   }
 }
 

@@ -5,13 +5,26 @@ import type { Logger } from '../foundation/observability/logger.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { Ports, Timers } from '../foundation/ports.ts';
 import type { Config } from '../foundation/settings/config.ts';
+import type { Member } from '../raft/types.ts';
 import type { JwtTokens } from '../security/jwt/jwt_port.ts';
 import type { Passwords } from '../security/passwords.ts';
 import type { Disk } from '../storage/disk/disk.ts';
 import type { MemtablePublisher } from '../storage/threads/memtable_publisher.ts';
-import type { MemberReplaced } from './background/member_replacement.ts';
 import type { Identity } from './directory/identity.ts';
-import type { MetricsSource } from './health.ts';
+
+/** Supplies additional metrics for the node's status. */
+export type MetricsSource = () => Readonly<Record<string, number>>;
+
+/** The outcome of an automatic member replacement. */
+export interface MemberReplaced {
+  readonly member: Member;
+  readonly by: Member;
+  readonly silentMs: number;
+  /**
+   * Undefined on success. After an error with `maybeApplied`, another leader may have completed the change.
+   */
+  readonly error: KvError | undefined;
+}
 
 export interface NodeOptions {
   readonly path: string;
@@ -25,6 +38,8 @@ export interface NodeOptions {
   readonly version: string;
   readonly pid: number;
   readonly rssBytes: () => number;
+  /** The processor time that the process has used. It tells a busy node from a throttled one. */
+  readonly cpuMs?: (() => number) | undefined;
   /** Creates the node's identity if the directory is new. */
   readonly create: () => Promise<Identity>;
   /** Creates the peer transport once the identity is known. */

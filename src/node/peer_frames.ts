@@ -18,8 +18,10 @@ import {
   FRAME_TIME,
 } from '../wire/peer_codec.ts';
 import type { PeerRpc } from './peers/peer_rpc.ts';
-import type { Replicator } from './replication/replicator.ts';
+import type { Uses } from './replication/replicator.ts';
 import type { StoreClock } from './replication/store_clock.ts';
+
+type Host = Uses<'applier' | 'readyLoop' | 'tracer' | 'transport'>;
 
 interface PeerFramesOptions {
   readonly rpc: PeerRpc;
@@ -27,11 +29,11 @@ interface PeerFramesOptions {
 }
 
 export class PeerFrames {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #options: PeerFramesOptions;
   readonly #warnings: BoundedWarnings;
 
-  constructor(replicator: Replicator, options: PeerFramesOptions) {
+  constructor(replicator: Host, options: PeerFramesOptions) {
     this.#replicator = replicator;
     this.#options = options;
     this.#warnings = new BoundedWarnings(replicator.logger, replicator.clock);

@@ -11,7 +11,7 @@ import type { Ports } from '../foundation/ports.ts';
 import { checkPrivateFile, readSecretFile } from '../foundation/private_file.ts';
 import type { AuditSettings } from '../foundation/settings/config_schema.ts';
 import { VERSION } from '../foundation/version.ts';
-import type { MemberReplaced } from '../node/background/member_replacement.ts';
+import type { MemberReplaced } from '../node/node_options.ts';
 import { AuditLog } from '../security/audit/audit_log.ts';
 import { AuditMiddleware, withRecordedWatches } from '../security/audit/audit_middleware.ts';
 import { jsonText, textField, toAuditText } from '../security/audit/audit_text.ts';

@@ -32,10 +32,8 @@ import { type ChoosePort, holdingPorts } from '../foundation/streams/held_ports.
 import { VERSION } from '../foundation/version.ts';
 import type { KvService } from '../node/calls/kv_service.ts';
 import { VACANT_RETRY_MS } from '../node/checks/fork_check.ts';
-import { AddressReconciler } from '../node/directory/address_reconciler.ts';
 import { initialMemberIdentity, singleNodeIdentity } from '../node/directory/bootstrap.ts';
 import type { Identity } from '../node/directory/identity.ts';
-import { joinedConfiguration, startAutoPromotion } from '../node/directory/joining.ts';
 import { KvorumNode } from '../node/node.ts';
 import { CallActivity } from '../service/call_activity.ts';
 import { CallerRateLimiter } from '../service/limits/caller_rates.ts';
@@ -47,11 +45,13 @@ import { NodeDisk } from '../storage/disk/node_disk.ts';
 import { callHeap, heapShareBytes, processMemory } from '../storage/process_memory.ts';
 import { maxCommandItems } from '../wire/bytes/request_size.ts';
 import type { MemberAddRequest } from '../wire/messages/messages.ts';
+import { AddressReconciler } from './address_reconciler.ts';
 import { type AuditTrail, openAuditTrail } from './audit_trail.ts';
 import { SlowCalls, TraceCalls } from './call_observers.ts';
 import { ClusterClaim } from './cluster_claim.ts';
 import { checkFounders, type Founders, requireOwnId, withOwnId } from './founders.ts';
 import { type JoinOptions, joinCluster } from './join.ts';
+import { joinedConfiguration, startAutoPromotion } from './joining.ts';
 import { openListeners } from './listeners.ts';
 import type { Machine } from './machine.ts';
 import { MemberStore } from './member_store.ts';
@@ -270,6 +270,10 @@ async function startNodeAndListeners(
     version: VERSION,
     pid: process.pid,
     rssBytes: () => process.memoryUsage.rss(),
+    cpuMs: () => {
+      const { user, system } = process.cpuUsage();
+      return (user + system) / 1_000;
+    },
     create: () => {
       const create = (): Promise<Identity> => createIdentity(options, base);
       return options.join === undefined ? create() : probes.lifecycle.during('membership', create);

@@ -5,7 +5,7 @@
  *     leader_priority                          the node's own `membership.priority`
  *     disk_wait_seconds                        how long the node has been waiting for its disk
  *     disk_longest_wait_seconds                its longest recent wait or flush; absent before 0.6.0
- *     stands_aside                             1 while its stalled disk keeps it from leading
+ *     write_delay_seconds                      what its disk and processor add to a write; since 0.7.0
  *     member_silent_seconds{member="3"}        time since the last response; absent if responsive
  *     member_replaced_in_seconds{member="3"}   time until replacement; absent if none is scheduled
  *     member_spare{member="4"}                 1 for a learner that can replace a voter
@@ -35,26 +35,22 @@ export const priorityMetrics = (priority: number): Metrics => ({ [PRIORITY_METRI
 export const priorityOf = ({ metrics }: Pick<NodeStatus, 'metrics'>): number =>
   metrics[PRIORITY_METRIC] ?? DEFAULT_PRIORITY;
 
-/** The health of a node that has waited for its disk for at least `STALL_MS`. */
-export const DISK_STALLED = 'DISK_STALLED';
-export const STALL_MS = 3_000;
-
 export const DISK_WAIT_METRIC = 'disk_wait_seconds';
 const LONGEST_DISK_WAIT_METRIC = 'disk_longest_wait_seconds';
-const ASIDE_METRIC = 'stands_aside';
+const DELAY_METRIC = 'write_delay_seconds';
 
-export const diskMetrics = (waitMs: number, longestWaitMs: number, isAside: boolean): Metrics => ({
-  [DISK_WAIT_METRIC]: Math.round(waitMs) / 1_000,
-  [LONGEST_DISK_WAIT_METRIC]: Math.round(longestWaitMs) / 1_000,
-  ...(isAside && { [ASIDE_METRIC]: 1 }),
+export const paceMetrics = (pace: Record<'waitMs' | 'longestWaitMs' | 'mostDelayMs', number>): Metrics => ({
+  [DISK_WAIT_METRIC]: Math.round(pace.waitMs) / 1_000,
+  [LONGEST_DISK_WAIT_METRIC]: Math.round(pace.longestWaitMs) / 1_000,
+  [DELAY_METRIC]: Math.round(pace.mostDelayMs) / 1_000,
 });
 
-export function longestDiskWaitMsOf({ metrics }: Pick<NodeStatus, 'metrics'>): number | undefined {
-  const seconds = metrics[LONGEST_DISK_WAIT_METRIC];
-  return seconds === undefined ? undefined : seconds * 1_000;
+export function paceOf({
+  metrics,
+}: Pick<NodeStatus, 'metrics'>): Record<'longestWaitMs' | 'mostDelayMs', number | undefined> {
+  const ms = (seconds: number | undefined): number | undefined => seconds && seconds * 1_000;
+  return { longestWaitMs: ms(metrics[LONGEST_DISK_WAIT_METRIC]), mostDelayMs: ms(metrics[DELAY_METRIC]) };
 }
-
-export const standsAside = ({ metrics }: Pick<NodeStatus, 'metrics'>): boolean => ASIDE_METRIC in metrics;
 
 const memberMetricName = (name: string, id: number): string => `${name}{member="${id}"}`;
 

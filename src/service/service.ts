@@ -228,8 +228,10 @@ export interface NodeSummary {
   readonly isElecting?: boolean;
   /** True while the node's disk does not answer. */
   readonly isDiskStalled?: boolean;
-  /** True while that keeps the node from applying entries, and the others go on without it. */
+  /** True while the node applies no entries, and the others go on without it. */
   readonly isLeftBehind?: boolean;
+  /** True while calls are much faster on other nodes. */
+  readonly divertsClients?: boolean;
   /** The store's revision at this node. */
   readonly revision: number;
 }

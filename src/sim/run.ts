@@ -485,7 +485,7 @@ class Disturbances {
   #pollLeader(): void {
     const node = this.#world.leader();
     const leader = node === undefined ? '' : `${node.id} ${node.node?.parts.replication.raft.term}`;
-    const isRepairing = node?.node?.parts.replication.health.state === 'CORRUPT';
+    const isRepairing = node?.node?.parts.replication.health.facts.isDamaged === true;
     if (leader !== '' && leader === this.#leader && !isRepairing) return;
     this.#leader = leader;
     const nowMs = this.#nowMs();

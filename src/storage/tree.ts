@@ -89,6 +89,8 @@ export interface TreeStats {
   /** Disk space that running compactions use temporarily and release when they finish. */
   readonly compactionTempBytes?: number;
   readonly isCompacting?: boolean;
+  /** How many of the tree's files are known to be damaged. Absent if the tree cannot tell. */
+  readonly damagedFiles?: number;
   /** Time to durably commit a tree change after its files are written. */
   readonly commitSeconds?: Histogram;
   /** Implementation-specific metrics. Names are snake_case and end with the unit. */

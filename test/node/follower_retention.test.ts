@@ -39,6 +39,7 @@ async function retains(gib: { tree: number; log: number; spare: number }): Promi
     },
     config: parseConfig({ storage: { logRetainBytes: 0 } }).storage,
     clock: { monotonicMs: () => 0, wallMs: () => 0 },
+    health: { policy: { freesSpace: false, spendsSpace: true } },
     spareBytes: () => gib.spare * GIB,
     followersNeedAfter: () => SNAPSHOT_INDEX,
     onFailure: (error) => assert.unreachable(String(error)),

@@ -4,7 +4,6 @@ import { type CompactableStore, type CompactionRules, compactTarget } from '../.
 import { oldestRevisionWithinLimit } from '../../src/node/background/leader_duties.ts';
 import type { Engine } from '../../src/storage/engine/engine_port.ts';
 import { EarlierHistory, HistoryCounts } from '../../src/storage/engine/history_counts.ts';
-import { SpaceGate } from '../../src/storage/engine/write_throttle.ts';
 import { test } from '../support/suite.ts';
 
 const MIB = 1024 * 1024;
@@ -32,12 +31,18 @@ function engineWith(treeBytes: number, versionBytes = MIB): Engine {
 
 function engineOf(history: HistoryCounts, treeBytes: number): Engine {
   const stats = () => ({ tree: { sizeBytes: treeBytes }, memtableBytes: 0 });
-  return { history, spaceGate: new SpaceGate(), stats } as unknown as Engine;
+  return { history, stats } as unknown as Engine;
 }
 
 /** Applies the limit `ageMs` after revision 1,000. */
-const oldestAfter = (ageMs: number, engine: Engine, rules: CompactionRules, spareBytes: number): number =>
-  oldestRevisionWithinLimit(engine, storeAt(1_000), rules, 1_000_000 + ageMs, spareBytes);
+const oldestAfter = (
+  ageMs: number,
+  engine: Engine,
+  rules: CompactionRules,
+  spareBytes: number,
+  state: 'ample' | 'tight' = 'ample',
+): number =>
+  oldestRevisionWithinLimit(engine, storeAt(1_000), rules, 1_000_000 + ageMs, { spareBytes, state });
 
 const oldestOfOld = (engine: Engine, rules: CompactionRules, spareBytes: number): number =>
   oldestAfter(24 * 60 * MINUTE_MS, engine, rules, spareBytes);
@@ -101,8 +106,7 @@ test('keeps deleted data in the history for an hour while the disk has ample spa
   assert.is(oldestAfter(59 * MINUTE_MS, engine, RULES, 1_000 * MIB), 0);
   assert.is(oldestAfter(60 * MINUTE_MS, engine, RULES, UNLIMITED_SPACE), 1_000);
   assert.is(oldestAfter(0, engine, { ...RULES, historyBytes: 400 * MIB }, UNLIMITED_SPACE), 999);
-  engine.spaceGate.pressure = 0.1;
-  assert.is(oldestAfter(0, engine, RULES, 100 * MIB), 1_000);
+  assert.is(oldestAfter(0, engine, RULES, 100 * MIB, 'tight'), 1_000);
 });
 
 test('bounds the history of a queue that deletes as much as it inserts', () => {

@@ -5,8 +5,8 @@
 
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
-import { FollowerRetention } from '../../src/node/background/housekeeping.ts';
-import type { RaftCore } from '../../src/raft/types.ts';
+import { followersNeedAfter } from '../../src/node/background/housekeeping.ts';
+import type { Facts } from '../../src/node/condition/facts.ts';
 import { test } from '../support/suite.ts';
 import { useVirtualTime } from '../support/virtual_time.ts';
 import { until } from '../support/waiting.ts';
@@ -83,21 +83,17 @@ test('retries a flush when disk space becomes free, even without new writes', as
 });
 
 test('retains log entries for a briefly silent follower, but not for a long-silent one', () => {
-  const peers = [
-    { id: 2, match: 40, next: 41, state: 'replicate', recentlyActive: true },
-    { id: 3, match: 70, next: 71, state: 'replicate', recentlyActive: true },
-  ];
-  const raft = { id: 1, role: 'leader', status: () => ({ progress: peers }) } as unknown as RaftCore;
-  const needs = new FollowerRetention();
-  assert.is(needs.lowest(raft, 0), 40);
-  peers[0]!.recentlyActive = false;
-  for (let round = 0; round < 5; round++)
-    assert.is(needs.lowest(raft, 0), 40, `quiet for ${round + 1} rounds`);
-  assert.is(needs.lowest(raft, 0), 70, 'silent for too long');
-  peers[0]!.recentlyActive = true;
-  peers[0]!.state = 'snapshot';
-  assert.is(needs.lowest(raft, 55), 55, 'it will go on after the snapshot');
-  assert.is(needs.lowest({ ...raft, role: 'follower' } as RaftCore, 0), undefined);
+  const needed = (peer: object, isLeader = true) => {
+    const peers = [
+      { match: 40, silentMs: 0, ...peer },
+      { match: 70, silentMs: 0 },
+    ];
+    return followersNeedAfter({ isLeader, peers } as unknown as Facts, 55);
+  };
+  assert.is(needed({ silentMs: 5_000 }), 40);
+  assert.is(needed({ silentMs: 5_200 }), 70, 'silent for too long');
+  assert.is(needed({ state: 'snapshot' }), 55, 'it will go on after the snapshot');
+  assert.is(needed({}, false), undefined);
 });
 
 test.run();

@@ -66,7 +66,10 @@ async function writeFor(node: LabNode, ms: number, value?: string): Promise<void
 /** Makes the others' statuses look like those of release 0.5.0. */
 function hideDiskWaits({ lab, leader }: Scene): void {
   for (const { id, node } of lab.nodes.values())
-    if (id !== leader.id) node.parts.replication.health.metrics.length = 0;
+    if (id !== leader.id) {
+      const status = node.service.status.bind(node.service);
+      node.service.status = () => ({ ...status(), metrics: {} });
+    }
 }
 
 test('replaces a leader whose disk hangs, and lets it lead again once the disk answers', () =>
@@ -221,7 +224,7 @@ test('reports no stall when apply is paused, as during the download of a repair'
   withScene(3, {}, async ({ leader, follower }) => {
     await follower.node.parts.replication.applier.pause();
     await writeFor(leader, 5_000);
-    assert.is(health(follower), 'ok');
+    assert.is(health(follower), 'BEHIND');
   }));
 
 test('answers a linearizable read when the disk of its node returns within the timeout', () =>

@@ -114,11 +114,11 @@ test('replaces no member unless a majority of the new voters has intact data', a
     const spare = await world.addMember('spare');
     const [dead = 0, ...rest] = [1, 2, 3, 4, 5].filter((id) => id !== world.leader()!.id);
     const healths = rest.map((id) => world.node(id).node!.parts.replication.health);
-    for (const health of healths) health.setDamaged(true);
+    for (const health of healths) health.note({ isDamaged: true });
     world.crash(dead);
     await world.sleep(4 * PERIOD_MS);
     assert.equal(configuration(world), stableConfiguration([1, 2, 3, 4, 5], [spare]));
-    healths[0]!.setDamaged(false);
+    healths[0]!.note({ isDamaged: false });
     await world.sleep(PERIOD_MS / 2);
     const voters = [1, 2, 3, 4, 5, spare].filter((id) => id !== dead);
     assert.equal(configuration(world), stableConfiguration(voters));

@@ -21,7 +21,9 @@ test('counts proposals as pending until they are committed, rejected or timed ou
     maxPendingBytes: 1_000,
     limits: parseConfig({}).limits,
     raft: { propose: () => ({ ok: true, term: 1, index: index++ }) },
-    health: {
+    logRoom: {
+      isFull: false,
+      timeoutError: () => new KvError('NO_SPACE', 'full'),
       hasSpace: () => true,
       isStalled: () => false,
       spaceError: (message) => new KvError('NO_SPACE', message),
@@ -68,7 +70,9 @@ test('answers half of a large batch a turn later if syncs are short, and keeps t
     maxPendingBytes: 1_000,
     limits: parseConfig({}).limits,
     raft: { propose: () => ({ ok: true, term: 1, index: ++index }) },
-    health: {
+    logRoom: {
+      isFull: false,
+      timeoutError: () => new KvError('NO_SPACE', 'full'),
       hasSpace: () => true,
       isStalled: () => false,
       spaceError: (text) => new KvError('NO_SPACE', text),

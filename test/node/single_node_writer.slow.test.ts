@@ -294,7 +294,9 @@ test('applies a log entry once the records it needs have been read from disk', a
     maxPendingBytes: MIB,
     limits,
     raft: { propose: () => ({ ok: false, reason: 'notLeader' }) },
-    health: {
+    logRoom: {
+      isFull: false,
+      timeoutError: () => new KvError('NO_SPACE', 'full'),
       hasSpace: () => true,
       isStalled: () => false,
       spaceError: (message) => new KvError('NO_SPACE', message),

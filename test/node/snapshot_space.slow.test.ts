@@ -131,7 +131,7 @@ test('a follower downloads only once more when its estimate was too low', async 
   for (let i = 0; i < 96; i++) await leader.store.put(`more/${i}`, randomBytes(VALUE_BYTES));
   await cutLog(leader);
   // As from a leader that alone compresses its tables.
-  partsOf(leader).health.metrics.push(() => ({ storage_tree_bytes: MIB }));
+  partsOf(leader).metrics.push(() => ({ storage_tree_bytes: MIB }));
   disk.capacityBytes = 4 * MIB;
   const sent = countSent(leader);
   const node = await lab.startNode(id);

@@ -29,7 +29,9 @@ function proposals(log: { term: number; index: number }): Proposals {
     maxPendingBytes: 1_000,
     limits: parseConfig({}).limits,
     raft: { propose: () => ({ ok: true, term: log.term, index: log.index++ }) },
-    health: {
+    logRoom: {
+      isFull: false,
+      timeoutError: () => new KvError('NO_SPACE', 'full'),
       hasSpace: () => true,
       isStalled: () => false,
       spaceError: (message) => new KvError('NO_SPACE', message),

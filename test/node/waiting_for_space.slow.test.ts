@@ -34,7 +34,7 @@ async function withLab(
 async function takeSpace(lab: ClusterLab, id: number, leftBytes: number): Promise<void> {
   const disk = lab.disks.get(id)!;
   await until(() => {
-    if (lab.node(id).node.parts.diskReserve.released) return true;
+    if (lab.node(id).node.parts.replication.health.policy.freesSpace) return true;
     disk.capacityBytes = disk.usedBytes() + leftBytes;
     return false;
   }, 'low space');
@@ -54,7 +54,7 @@ test('accepts every write and keeps recent history when a backup stalls', () =>
     await node.service.archiveLog({ reader: 'a', from: 1, archived: 0, maxBytes: 1, waitMs: 0 });
     for (let i = 0; i < 100; i++) {
       await store.put('key', VALUE);
-      assert.not(node.parts.diskReserve.released, `put ${i}`);
+      assert.not(node.parts.replication.health.policy.freesSpace, `put ${i}`);
       await sleep(20);
     }
   }));
@@ -98,7 +98,7 @@ test('accepts every write when only the followers run low on reclaimable disk sp
       await leader.store.put('key', 'small');
       await sleep(100);
     }
-    assert.ok(followers.every((id) => !lab.node(id).node.parts.diskReserve.released));
+    assert.ok(followers.every((id) => !lab.node(id).node.parts.replication.health.policy.freesSpace));
   }));
 
 test("truncates a follower's log and continues when its flush finds the disk full", () =>
@@ -115,7 +115,7 @@ test("truncates a follower's log and continues when its flush finds the disk ful
     // Another process takes all the space that becomes free, until the log shrinks.
     disk.capacityBytes = 0;
     // The node notices it before its next housekeeping round, which then asks for a flush.
-    follower.node.parts.diskReserve.run();
+    void follower.node.parts.gauge.run();
     await until(() => log.sizeBytes() < 4 * MIB, 'the log to be truncated');
     disk.capacityBytes = 64 * MIB;
     await leader.store.put('after', 'it');

@@ -4,7 +4,7 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import type { Listen } from '../../src/foundation/streams/byte_stream.ts';
 import { writeIdentity } from '../../src/node/directory/identity.ts';
-import { joinedConfiguration } from '../../src/node/directory/joining.ts';
+import { joinedConfiguration } from '../../src/server/joining.ts';
 import { type CheckedOptions, type RunningServer, startServerOn } from '../../src/server/start_server.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { memoryNetwork } from '../../transports/memory_streams.ts';

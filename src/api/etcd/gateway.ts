@@ -14,6 +14,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Alarm } from '../../kv/model/command.ts';
 import { type Caller, callerOf } from '../../service/caller.ts';
+import { conditionOf, isDamaged, lacksSpace } from '../../service/condition.ts';
 import type { RequestContext, ResponseMemory, Service } from '../../service/service.ts';
 import { measureJson } from '../../wire/bytes/request_size.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
@@ -485,10 +486,11 @@ async function healthPage(service: Service, life: NodeLifecycle, query: URLSearc
 }
 
 function activeAlarm(service: Service, excluded: ReadonlySet<string>): string | undefined {
-  const isCorrupt = hasAlarm(service, 'corrupt') || service.status().health === 'CORRUPT';
+  const condition = conditionOf(service.status());
+  const isCorrupt = hasAlarm(service, 'corrupt') || isDamaged(condition);
   if (isCorrupt && !excluded.has('CORRUPT')) return 'ALARM CORRUPT';
-  if (service.summary().isDiskStalled && !excluded.has('DISK_STALLED')) return 'DISK_STALLED';
-  const isFull = hasAlarm(service, 'nospace') || service.status().health === 'NO_SPACE';
+  if (condition.pace === 'stalled' && !excluded.has('DISK_STALLED')) return 'DISK_STALLED';
+  const isFull = hasAlarm(service, 'nospace') || lacksSpace(condition);
   return isFull && !excluded.has('NOSPACE') ? 'ALARM NOSPACE' : undefined;
 }
 

@@ -8,8 +8,8 @@
 
 import { messageOf } from '../../foundation/errors.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
+import { conditionOf } from '../../service/condition.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
-import { standsAside } from '../../service/member_metrics.ts';
 import type { Service } from '../../service/service.ts';
 import { snapshotNotes } from '../../service/snapshot_space.ts';
 import { type NodeLifecycle, START_STEPS, type StartStep } from './node_lifecycle.ts';
@@ -43,7 +43,11 @@ const PROBES: Readonly<Record<string, Checks>> = {
     data_corruption: requireService(corruptionProblem),
     disk: requireService((service) => {
       const status = service.status();
-      return standsAside(status) ? 'the disk does not answer' : snapshotNotes([status])[0];
+      const { candidacy, pace } = conditionOf(status);
+      if (candidacy === 'eligible') return snapshotNotes([status])[0];
+      return pace === 'slow'
+        ? "the disk or the processor is much slower than the other nodes'"
+        : 'the disk does not answer';
     }),
     serializable_read: serializableRead,
     linearizable_read: requireService((service) => readFailure(service, 'linearizable')),
@@ -88,8 +92,12 @@ function startFailure({ step, service }: NodeLifecycle, checkedStep: StartStep):
 
 /** Checks this node for corruption. An alarm for another node does not make this one unready. */
 function corruptionProblem(service: Service): string | undefined {
-  const { id, health, alarms } = service.status();
-  if (health === 'CORRUPT') return 'damaged files are being repaired from another node';
+  const status = service.status();
+  const { id, alarms } = status;
+  const { data } = conditionOf(status);
+  if (data === 'repairing') return 'damaged files are being repaired from another node';
+  if (data === 'damaged')
+    return 'a data file is damaged, and this node has no peer to repair it from: run "kvorum check"';
   const hasOwnAlarm = alarms.some(
     ({ type, member }) => type === 'corrupt' && (member === id || member === 0),
   );

@@ -322,9 +322,9 @@ export class ListenerConnection implements StreamOutput {
   /** Responds to a PING. An unsolicited PONG signals a membership change. */
   private writePong(requestId: number): void {
     const start = beginFrame(this.out, OPCODE.PONG, requestId);
-    const { leader, isLeftBehind } = this.context.service.summary();
+    const { leader, divertsClients } = this.context.service.summary();
     // Clients avoid a node that names no leader.
-    this.out.varint(isLeftBehind ? 0 : leader);
+    this.out.varint(divertsClients ? 0 : leader);
     endFrame(this.out, start);
   }
 

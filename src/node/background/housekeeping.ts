@@ -19,8 +19,9 @@
 import type { Clock } from '../../foundation/ports.ts';
 import type { AppliedState } from '../../foundation/record.ts';
 import type { StorageConfig } from '../../foundation/settings/config.ts';
-import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
+import type { Facts } from '../condition/facts.ts';
+import type { Policy } from '../condition/policy.ts';
 import type { Applier } from '../replication/applier.ts';
 import { LogSamples } from './log_samples.ts';
 
@@ -70,8 +71,7 @@ export interface HousekeepingOptions {
   readonly applier: Applier;
   readonly config: StorageConfig;
   readonly clock: Clock;
-  /** Whether the disk is full and the node is using its disk reserve to free space (disk_reserve.ts). */
-  readonly isLowOnSpace?: () => boolean;
+  readonly health: { readonly policy: Pick<Policy, 'freesSpace' | 'spendsSpace'> };
   /** Returns the bytes that can be written before disk space is low. */
   readonly spareBytes: () => number;
   /** Returns the lowest match index among active followers, or undefined if none depends on this log. */
@@ -119,10 +119,7 @@ export class Housekeeping {
       });
   }
 
-  /**
-   * True if a single node has flushed since the last round. An early round frees segments in time for the log
-   * to recycle them. Clusters keep the fixed interval, because `FollowerRetention` counts rounds as time.
-   */
+  /** True if a single node has flushed since the last round, and can free segments for recycling. */
   get isDueEarly(): boolean {
     return this.#isSingleNode && (this.#options.engine.durable?.index ?? 0) !== this.#durableIndex;
   }
@@ -139,8 +136,8 @@ export class Housekeeping {
 
   /** Whether `shrink` has anything to do. */
   get canShrink(): boolean {
-    const { engine, log, applier } = this.#options;
-    if (!this.#isSingleNode || !engine.spaceGate.hasAmpleSpace) return false;
+    const { engine, log, applier, health } = this.#options;
+    if (!this.#isSingleNode || !health.policy.spendsSpace) return false;
     if (this.#mayDropLog || this.#hasSpentSegment) return true;
     const durableIndex = engine.durable?.index ?? 0;
     const bytes = log.bytesAfter(durableIndex) + engine.history.unflushedBytes;
@@ -158,7 +155,7 @@ export class Housekeeping {
       bytes > config.memtableSizeBytes / SLOW_MEMTABLE_DIVISOR &&
       bytes > engine.stats().tree.sizeBytes / SLOW_TREE_DIVISOR &&
       this.#isSingleNode &&
-      engine.spaceGate.hasAmpleSpace
+      this.#options.health.policy.spendsSpace
     );
   }
 
@@ -210,7 +207,7 @@ export class Housekeeping {
       this.#hasRolled = false;
     }
     // Deletes and new compact revisions free no space until they are flushed.
-    const isUrgent = this.#options.isLowOnSpace?.() === true && applier.appliedIndex > durableIndex;
+    const isUrgent = this.#options.health.policy.freesSpace && applier.appliedIndex > durableIndex;
     const isDue = this.#hasRolled || bytes - this.#durableBytes > config.checkpointLogBytes;
     if (isUrgent || isDue || engine.history.unflushedBytes > RECLAIMED_MEMTABLES * config.memtableSizeBytes)
       this.#startCheckpoint();
@@ -239,7 +236,7 @@ export class Housekeeping {
 
   async #truncateLog(): Promise<void> {
     const { engine, log, config, followersNeedAfter } = this.#options;
-    const lowOnSpace = this.#options.isLowOnSpace?.() === true;
+    const lowOnSpace = this.#options.health.policy.freesSpace;
     const durable = engine.durable?.index ?? 0;
     let index = Math.min(durable, this.#retainedFrom());
     const needed = followersNeedAfter();
@@ -263,8 +260,8 @@ export class Housekeeping {
 
   /** Returns the newest index with at least `logRetainBytes` applied after it. */
   #retainedFrom(): number {
-    const { applier, isLowOnSpace } = this.#options;
-    if (this.#isSingleNode || isLowOnSpace?.() === true) {
+    const { applier, health } = this.#options;
+    if (this.#isSingleNode || health.policy.freesSpace) {
       this.#samples.dropOld();
       return applier.appliedIndex;
     }
@@ -272,34 +269,16 @@ export class Housekeeping {
   }
 }
 
+/** The entries of a follower that has been silent for longer are no longer retained. */
+const MAX_SILENCE_MS = 5_000;
+
 /**
- * Rounds that a follower may be inactive before its entries are no longer retained. One is too few, because
- * each quorum check resets Raft's activity flags.
+ * Returns the lowest index that a responsive follower has, or will have after the snapshot at
+ * `snapshotIndex`. Returns undefined if no follower depends on this log.
  */
-const MAX_SILENT_ROUNDS = 5;
-
-/** Tracks which log entries followers still need. */
-export class FollowerRetention {
-  readonly #silentRounds = new Map<NodeId, number>();
-
-  /**
-   * Returns the lowest index that a recently active follower has, or will have after the snapshot at
-   * `snapshotIndex`. Returns undefined if no follower depends on this log. Call once per round.
-   */
-  lowest(raft: RaftCore, snapshotIndex: number): number | undefined {
-    if (raft.role !== 'leader') {
-      this.#silentRounds.clear();
-      return undefined;
-    }
-    let lowest: number | undefined;
-    for (const peer of raft.status().progress) {
-      if (peer.id === raft.id) continue;
-      const silent = peer.recentlyActive ? 0 : (this.#silentRounds.get(peer.id) ?? 0) + 1;
-      this.#silentRounds.set(peer.id, silent);
-      if (silent > MAX_SILENT_ROUNDS) continue;
-      const matchIndex = peer.state === 'snapshot' ? Math.max(peer.match, snapshotIndex) : peer.match;
-      if (lowest === undefined || matchIndex < lowest) lowest = matchIndex;
-    }
-    return lowest;
-  }
+export function followersNeedAfter({ isLeader, peers }: Facts, snapshotIndex: number): number | undefined {
+  const indexes = peers
+    .filter(({ silentMs }) => isLeader && silentMs <= MAX_SILENCE_MS)
+    .map(({ state, match }) => (state === 'snapshot' ? Math.max(match, snapshotIndex) : match));
+  return indexes.length === 0 ? undefined : Math.min(...indexes);
 }

@@ -21,6 +21,8 @@ import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { TreeStats } from '../../storage/tree.ts';
 import { asCluster } from '../../wire/commands/as_user.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
+import type { SpaceAccount } from '../condition/assess.ts';
+import type { Health } from '../replication/health.ts';
 import { KeyExpiry, LeaseExpiry } from './expiry.ts';
 import type { HistoryLimits } from './history_limits.ts';
 import { OverdueExpiry, type OverdueExpiryOptions } from './overdue_expiry.ts';
@@ -33,10 +35,7 @@ export interface LeaderDutiesOptions extends OverdueExpiryOptions {
   /** Returns the applied index if this node leads and has applied its whole log. */
   readonly settledIndex: () => number | undefined;
   readonly history: HistoryLimits;
-  /** Whether the disk is full. History is then dropped to keep the store writable. */
-  readonly isLowOnSpace: () => boolean;
-  /** Returns the bytes that can be written before disk space is low. */
-  readonly spareBytes?: () => number;
+  readonly health: Pick<Health, 'policy' | 'assessment'>;
   /** Returns the lowest revision pinned by a reader, or Infinity if there is none. */
   readonly lowestPin: () => number;
 }
@@ -114,14 +113,12 @@ export class LeaderDuties {
   }
 
   #compactTargetUnder(history: CompactionRules): number {
-    const { engine, stateMachine, clock, storeClock, isLowOnSpace, lowestPin } = this.#options;
+    const { engine, stateMachine, clock, storeClock, health, lowestPin } = this.#options;
     if (keepsAllHistory(history)) return 0;
-    // Deletes free no space until their history is compacted.
-    const lowOnSpace = isLowOnSpace();
+    const lowOnSpace = health.policy.dropsHistory;
     this.#lowSpaceSinceMs = lowOnSpace ? (this.#lowSpaceSinceMs ?? clock.monotonicMs()) : undefined;
     const honorsPins =
       clock.monotonicMs() - (this.#lowSpaceSinceMs ?? Number.POSITIVE_INFINITY) < PIN_GRACE_MS;
-    const spareBytes = this.#options.spareBytes?.() ?? Number.POSITIVE_INFINITY;
     const nowMs = storeClock.nowMs();
     return compactTarget(
       stateMachine,
@@ -129,7 +126,7 @@ export class LeaderDuties {
       nowMs,
       lowOnSpace,
       honorsPins ? lowestPin() : Number.POSITIVE_INFINITY,
-      oldestRevisionWithinLimit(engine, stateMachine, history, nowMs, spareBytes),
+      oldestRevisionWithinLimit(engine, stateMachine, history, nowMs, health.assessment.space),
       (revision) => engine.history.bytesAfter(revision),
     );
   }
@@ -152,23 +149,21 @@ const FREE_SPACE_DIVISOR = 3;
  * but `node.historyBytes`. A delete takes no new space, and must not compact the history that undoes it.
  *
  * Returns the oldest revision that fits within the history size limit, or 0 if all revisions fit.
- * @param spareBytes bytes that can be written before disk space is low
  */
 export function oldestRevisionWithinLimit(
   engine: Engine,
   store: CompactableStore,
   rules: CompactionRules,
   nowMs: number,
-  spareBytes: number,
+  { spareBytes, state }: Pick<SpaceAccount, 'spareBytes' | 'state'>,
 ): number {
   const { history } = engine;
   const keptBytes = history.keptBytes;
   const diskShareBytes = spareBytes / FREE_SPACE_DIVISOR;
   // Fast path: most stores are far below every limit.
   if (keptBytes <= Math.min(rules.historyBytes ?? DEFAULT_BYTES, diskShareBytes)) return 0;
-  const deletedBytes = engine.spaceGate.hasAmpleSpace
-    ? history.shrunkBytesSince(store.revisionAt(nowMs - DELETE_GRACE_MS) ?? 0)
-    : 0;
+  const deletedBytes =
+    state === 'ample' ? history.shrunkBytesSince(store.revisionAt(nowMs - DELETE_GRACE_MS) ?? 0) : 0;
   if (rules.historyBytes !== undefined)
     return history.compactRevisionFor(Math.min(rules.historyBytes, diskShareBytes + deletedBytes));
   const oldestWithin = (bytes: number): number =>

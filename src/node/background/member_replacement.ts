@@ -17,13 +17,13 @@
  */
 
 import { KvError, messageOf } from '../../foundation/errors.ts';
-import { type Logger, weighty } from '../../foundation/observability/logger.ts';
-import type { Clock } from '../../foundation/ports.ts';
-import type { MembershipConfig } from '../../foundation/settings/config.ts';
-import type { Member, NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
+import { weighty } from '../../foundation/observability/logger.ts';
+import type { Member, NodeId } from '../../raft/types.ts';
+import { type Condition, isHealthy } from '../../service/condition.ts';
 import type { MemberHealth } from '../../service/member_metrics.ts';
-import type { MemberSilence, MemberStatuses } from './member_tracking.ts';
-import { isCaughtUp } from './member_tracking.ts';
+import type { PeerFacts } from '../condition/facts.ts';
+import { isCaughtUp } from '../condition/successor.ts';
+import type { Uses } from '../replication/replicator.ts';
 
 /** A member must be silent for longer than this to count as unresponsive. */
 const UNRESPONSIVE_AFTER_MS = 3_000;
@@ -31,164 +31,123 @@ const UNRESPONSIVE_AFTER_MS = 3_000;
 const MIN_SPARE_UPTIME_MS = 10_000;
 const RETRY_MS = 10_000;
 const WARN_INTERVAL_MS = 60_000;
-/** The health of a node whose tree is damaged, or emptied for a snapshot. */
-const WITHOUT_INTACT_DATA = ['CORRUPT', 'UNAVAILABLE'];
 
-/** The outcome of an automatic member replacement. */
-export interface MemberReplaced {
-  readonly member: Member;
-  readonly by: Member;
-  readonly silentMs: number;
-  /**
-   * Undefined on success. After an error with `maybeApplied`, another leader may have completed the change.
-   */
-  readonly error: KvError | undefined;
-}
+const isSound = (condition: Condition): boolean =>
+  isHealthy(condition.pace === 'slow' ? { ...condition, pace: 'prompt' } : condition);
 
-interface MemberReplacementOptions {
-  readonly raft: RaftCore;
-  readonly clock: Clock;
-  readonly config: Pick<MembershipConfig, 'replaceAfterMs' | 'newLeaderWaitMs'>;
-  /** The election timeout. Shorter silences do not indicate a failure. */
-  readonly electionMs: number;
-  readonly silence: MemberSilence;
-  readonly statuses: MemberStatuses;
-  /** Proposes the replacement immediately. Resolves when it is committed. */
-  readonly replace: (id: NodeId, by: NodeId) => Promise<void>;
-  readonly onReplaced: (change: MemberReplaced) => void;
-  readonly logger: Logger;
-}
+type Host = Uses<'health' | 'raft' | 'stateMachine'>;
+/** Proposes the replacement immediately. Resolves when it is committed. */
+type Replace = (id: NodeId, by: NodeId) => Promise<void>;
 
 export class MemberReplacement {
-  readonly #options: MemberReplacementOptions;
-  #replacing = false;
+  readonly #host: Host;
+  readonly #propose: Replace;
   #lastAttemptMs = Number.NEGATIVE_INFINITY;
   /** The last logged reason why a replacement is blocked. */
   #lastProblem = '';
   #lastWarnedMs = Number.NEGATIVE_INFINITY;
 
-  constructor(options: MemberReplacementOptions) {
-    this.#options = options;
+  constructor(host: Host, propose: Replace) {
+    this.#host = host;
+    this.#propose = propose;
   }
 
   /** Returns the conditions of unresponsive members and of spares. Empty unless this node is leader. */
   memberConditions(): MemberHealth[] {
-    const { raft, silence, config } = this.#options;
-    const status = raft.status();
-    if (status.role !== 'leader') return [];
-    const { voters, learners } = status.configuration;
-    const isReplacing = config.replaceAfterMs > 0;
-    const silent = [...voters, ...learners]
-      .filter((id) => this.#isSilent(id))
-      .map((id) => {
-        const silentMs = silence.silentMsOf(id);
-        const replacedInMs = isReplacing && voters.includes(id) ? this.#dueInMs(silentMs) : undefined;
-        return { id, silentMs, replacedInMs };
-      });
-    const spares = isReplacing ? this.#spares(status).map((id) => ({ id, isSpare: true })) : [];
-    return [...silent, ...spares];
+    const { isLeader, peers, configuration } = this.#host.health.facts;
+    if (!isLeader) return [];
+    const isReplacing = this.#host.config.membership.replaceAfterMs > 0;
+    const silent = peers.filter(this.#isSilent).map(({ id, silentMs }) => {
+      const isDue = isReplacing && configuration.voters.includes(id);
+      return { id, silentMs, replacedInMs: isDue ? this.#dueInMs(silentMs) : undefined };
+    });
+    return [...silent, ...(isReplacing ? this.#spares().map(({ id }) => ({ id, isSpare: true })) : [])];
   }
 
-  /** Called several times a second on the leader, after `silence` is updated. */
-  run(): void {
-    const { raft, clock, config, silence } = this.#options;
-    if (config.replaceAfterMs === 0 || this.#replacing) return;
-    const status = raft.status();
-    const dead = this.#longestSilent(status);
-    if (dead === undefined || this.#dueInMs(silence.silentMsOf(dead.id)) > 0) {
+  /** Called on the leader, right after the facts were sampled. */
+  run(): Promise<void> | undefined {
+    const { health, clock, config } = this.#host;
+    if (config.membership.replaceAfterMs === 0) return undefined;
+    const { peers, configuration } = health.facts;
+    const memberOf = (peer: PeerFacts | undefined) => configuration.members.find(({ id }) => id === peer?.id);
+    const [silent] = peers
+      .filter((peer) => configuration.voters.includes(peer.id) && this.#isSilent(peer))
+      .sort((a, b) => b.silentMs - a.silentMs);
+    const dead = memberOf(silent);
+    if (silent === undefined || dead === undefined || this.#dueInMs(silent.silentMs) > 0) {
       this.#lastProblem = '';
-      return;
+      return undefined;
     }
-    const nowMs = clock.monotonicMs();
-    if (nowMs - this.#lastAttemptMs < RETRY_MS) return;
-    const [spareId] = this.#spares(status);
-    const spare = status.configuration.members.find(({ id }) => id === spareId);
+    if (clock.monotonicMs() - this.#lastAttemptMs < RETRY_MS) return undefined;
+    const spare = memberOf(this.#spares()[0]);
     const problem =
-      this.#quorumProblem(status) ??
-      (spare === undefined
-        ? 'no learner has caught up with the leader'
-        : this.#dataProblem(status, dead, spare));
+      this.#quorumProblem() ??
+      (spare === undefined ? 'no learner has caught up with the leader' : this.#dataProblem(dead, spare));
     this.#warnBlocked(dead, problem);
-    if (spare === undefined || problem !== '') return;
-    this.#lastAttemptMs = nowMs;
-    this.#replacing = true;
-    void this.#replace(dead, spare).finally(() => {
-      this.#replacing = false;
-    });
+    if (spare === undefined || problem !== '') return undefined;
+    this.#lastAttemptMs = clock.monotonicMs();
+    return this.#replace(dead, spare, silent.silentMs);
   }
 
   #dueInMs(silentMs: number): number {
-    const { config, silence } = this.#options;
-    return Math.max(0, config.replaceAfterMs - silentMs, config.newLeaderWaitMs - silence.tenureMs);
+    const { replaceAfterMs, newLeaderWaitMs } = this.#host.config.membership;
+    return Math.max(0, replaceAfterMs - silentMs, newLeaderWaitMs - this.#host.health.facts.tenureMs);
   }
 
-  #isSilent(id: NodeId): boolean {
-    const { silence, electionMs } = this.#options;
-    return silence.silentMsOf(id) > Math.max(UNRESPONSIVE_AFTER_MS, 2 * electionMs);
+  readonly #isSilent = ({ silentMs }: PeerFacts): boolean =>
+    silentMs > Math.max(UNRESPONSIVE_AFTER_MS, 2 * this.#host.health.facts.electionTimeoutMs);
+
+  /** The peers among `ids` that respond and are caught up. */
+  #working(ids: readonly NodeId[]): PeerFacts[] {
+    const { facts } = this.#host.health;
+    return facts.peers.filter(
+      (peer) => ids.includes(peer.id) && !this.#isSilent(peer) && isCaughtUp(facts, peer),
+    );
   }
 
-  #longestSilent({ configuration }: RaftStatus): Member | undefined {
-    const { silence } = this.#options;
-    const silent = configuration.voters.filter((id) => this.#isSilent(id));
-    const [longest] = silent.toSorted((a, b) => silence.silentMsOf(b) - silence.silentMsOf(a));
-    return configuration.members.find(({ id }) => id === longest);
-  }
-
-  /** Returns the learners that are ready for promotion, highest match index first. */
-  #spares(status: RaftStatus): NodeId[] {
-    const { recent } = this.#options.statuses;
-    return status.progress
-      .filter((peer) => status.configuration.learners.includes(peer.id))
-      .filter((peer) => !this.#isSilent(peer.id) && isCaughtUp(status, peer))
-      .filter(({ id }) =>
-        recent.some((one) => one.id === id && one.health === 'ok' && one.uptimeMs >= MIN_SPARE_UPTIME_MS),
-      )
-      .toSorted((a, b) => b.match - a.match)
-      .map(({ id }) => id);
+  /** The learners that are ready for promotion, highest match first. A slow one beats a dead voter. */
+  #spares(): PeerFacts[] {
+    return this.#working(this.#host.health.facts.configuration.learners)
+      .filter(({ report }) => report && report.uptimeMs >= MIN_SPARE_UPTIME_MS && isSound(report.condition))
+      .sort((a, b) => b.match - a.match);
   }
 
   /** Returns the reason why a membership change is unsafe now, or undefined if it is safe. */
-  #quorumProblem(status: RaftStatus): string | undefined {
-    const { voters, votersOutgoing } = status.configuration;
+  #quorumProblem(): string | undefined {
+    const { voters, votersOutgoing } = this.#host.health.facts.configuration;
     if (votersOutgoing.length > 0) return 'another membership change is in progress';
-    const healthy = voters.filter((id) => {
-      const peer = status.progress.find((one) => one.id === id);
-      return id === status.id || (peer !== undefined && !this.#isSilent(id) && isCaughtUp(status, peer));
-    });
-    if (healthy.length > voters.length / 2) return undefined;
-    return `only ${healthy.length} of ${voters.length} voters are reachable and caught up`;
+    const working = this.#working(voters).length + Number(voters.includes(this.#host.raft.id));
+    if (working > voters.length / 2) return undefined;
+    return `only ${working} of ${voters.length} voters are reachable and caught up`;
   }
 
   /** Returns '' if enough of the new voters have the data. A node in repair may still acknowledge entries. */
-  #dataProblem({ configuration }: RaftStatus, dead: Member, spare: Member): string {
+  #dataProblem(dead: Member, spare: Member): string {
+    const { health, raft, stateMachine } = this.#host;
+    const { configuration, peers } = health.facts;
     const voters = [...configuration.voters.filter((id) => id !== dead.id), spare.id];
-    const intact = this.#options.statuses.recent.filter(
-      ({ id, health, alarms }) =>
-        voters.includes(id) &&
-        !WITHOUT_INTACT_DATA.includes(health) &&
-        !alarms.some(({ type, member }) => type === 'corrupt' && member === id),
-    );
+    const conditionOf = (id: NodeId) =>
+      id === raft.id ? health.condition : peers.find((peer) => peer.id === id)?.report?.condition;
+    const hasAlarm = (id: NodeId): boolean =>
+      stateMachine.alarms.list.some(({ type, member }) => type === 'corrupt' && member === id);
+    const intact = voters.filter((id) => conditionOf(id)?.data === 'whole' && !hasAlarm(id));
     if (intact.length > voters.length / 2) return '';
     return `only ${intact.length} of the ${voters.length} new voters report intact data`;
   }
 
   /** Logs a rate-limited warning, because an operator may need to intervene. */
   #warnBlocked({ id, peerAddress }: Member, problem: string): void {
-    const nowMs = this.#options.clock.monotonicMs();
+    const nowMs = this.#host.clock.monotonicMs();
     if (problem === '' || problem === this.#lastProblem || nowMs - this.#lastWarnedMs < WARN_INTERVAL_MS)
       return;
     this.#lastProblem = problem;
     this.#lastWarnedMs = nowMs;
     const fields = { node: id, address: peerAddress, reason: problem };
-    this.#options.logger.warn(
-      'cannot replace an unresponsive member',
-      weighty('KVORUM_DATA_AT_RISK', fields),
-    );
+    this.#host.logger.warn('cannot replace an unresponsive member', weighty('KVORUM_DATA_AT_RISK', fields));
   }
 
-  async #replace(member: Member, by: Member): Promise<void> {
-    const { replace, silence, logger, onReplaced } = this.#options;
-    const silentMs = silence.silentMsOf(member.id);
+  async #replace(member: Member, by: Member, silentMs: number): Promise<void> {
+    const { logger, options } = this.#host;
     const fields = {
       node: member.id,
       address: member.peerAddress,
@@ -199,7 +158,7 @@ export class MemberReplacement {
     logger.warn('replacing an unresponsive member with a learner', fields);
     let error: KvError | undefined;
     try {
-      await replace(member.id, by.id);
+      await this.#propose(member.id, by.id);
       logger.info('replaced the unresponsive member', fields);
     } catch (thrown) {
       error =
@@ -207,6 +166,6 @@ export class MemberReplacement {
       const outcome = error.maybeApplied ? 'may or may not have been replaced' : 'was not replaced';
       logger.warn(`the unresponsive member ${outcome}; retrying if needed`, { ...fields, error });
     }
-    onReplaced({ member, by, silentMs, error });
+    options.onReplaced?.({ member, by, silentMs, error });
   }
 }

@@ -1,22 +1,74 @@
 /**
- * Runs a node's periodic tasks, each at its own interval. While the node has nothing to do it may sleep: one
+ * Runs a node's background jobs (jobs.ts), with one timer for each interval.
+ * While the node has nothing to do it may sleep: one
  * slow timer then runs all the tasks, at the latest when something is due.
  *
  * Invariants:
+ * - A job that returns a promise does not run again before that has settled.
  * - Sleep only delays the tasks. It never leaves one out.
  * - Every timer is periodic, because the real ports take those from the timers that were in force at their
  *   creation. A node that wakes under a test's fake timers thus keeps running when they are removed.
  */
-import type { TimerHandle, Timers } from '../../foundation/ports.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Ports, TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 
 /** A shorter sleep saves too little. */
 const MIN_SLEEP_MS = 1_000;
 
-export interface PeriodicTask {
+export interface Job {
+  readonly everyMs: number;
+  readonly when: (() => boolean) | undefined;
+  readonly run: () => unknown;
+  /** The least time from the start of the node or the end of a run to the next run. */
+  readonly restMs?: number;
+  /** Whether an exception leaves the process alive (`NodeOptions.guardedTimers`). */
+  readonly isGuarded?: boolean;
+  /** The warning for a promise that rejects. */
+  readonly failure?: string;
+}
+
+interface Host {
+  readonly ports: Ports;
+  readonly guardedTimers?: Timers | undefined;
+  readonly logger: Logger;
+}
+
+/** The jobs of one timer. */
+interface PeriodicTask {
   readonly timers: Timers;
   readonly intervalMs: number;
   readonly run: () => void;
+}
+
+function tasksOf(
+  jobs: readonly Job[],
+  { ports, guardedTimers = ports.timers, logger }: Host,
+): PeriodicTask[] {
+  const runnerOf = ({ when, run, restMs = 0, failure = 'a background job failed; retrying' }: Job) => {
+    let dueMs = restMs && ports.clock.monotonicMs() + restMs;
+    return (): void => {
+      if (when?.() === false || (dueMs > 0 && ports.clock.monotonicMs() < dueMs)) return;
+      const result = run();
+      if (!(result instanceof Promise)) return;
+      dueMs = Number.POSITIVE_INFINITY;
+      void result
+        .catch((error: unknown) => logger.warn(failure, { error }))
+        .then(() => {
+          dueMs = restMs && ports.clock.monotonicMs() + restMs;
+        });
+    };
+  };
+  const sharesTimer = (a: Job) => (b: Job) => a.everyMs === b.everyMs && a.isGuarded === b.isGuarded;
+  return jobs
+    .filter((job) => jobs.find(sharesTimer(job)) === job)
+    .map((first) => {
+      const runners = jobs.filter(sharesTimer(first)).map(runnerOf);
+      const run = (): void => {
+        for (const runner of runners) runner();
+      };
+      return { timers: first.isGuarded ? guardedTimers : ports.timers, intervalMs: first.everyMs, run };
+    });
 }
 
 export interface Sleeper {
@@ -37,9 +89,9 @@ export class PeriodicTasks {
   #sleep: object | undefined;
 
   /** Starts the tasks. Without `sleeper` they never sleep. */
-  constructor(tasks: readonly PeriodicTask[], timers: Timers, sleeper?: Sleeper) {
-    this.#tasks = tasks;
-    this.#timers = timers;
+  constructor(jobs: readonly Job[], host: Host, sleeper?: Sleeper) {
+    this.#tasks = tasksOf(jobs, host);
+    this.#timers = host.ports.timers;
     this.#sleeper = sleeper;
     this.#wake();
   }

@@ -13,43 +13,37 @@
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
-import type { NodeId } from '../../raft/types.ts';
 import { encodeJson } from '../../wire/peer_codec.ts';
 import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
 import { askPeer } from '../peers/status_queries.ts';
-import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
+import type { Uses } from '../replication/replicator.ts';
 
 const REPORT_MS = 1_000;
 
 const querySchema = lazy(() => z.object({ pin: z.number().int().min(0) }));
 
-interface PinReportsOptions {
-  readonly pins: PinnedRevisions;
-  readonly rpc: PeerRpc;
-  readonly logger: Logger;
-  /** Returns the leader, or 0 unless this node follows one and applies its entries. */
-  readonly followedLeader: () => NodeId;
-}
+type Host = Uses<'health' | 'pinnedRevisions' | 'raft'>;
 
 export class PinReports {
-  readonly #options: PinReportsOptions;
+  readonly #host: Host;
+  readonly #rpc: PeerRpc;
   #last = { leader: 0, revision: 0, atMs: 0 };
 
-  constructor(options: PinReportsOptions) {
-    this.#options = options;
+  constructor(host: Host, rpc: PeerRpc) {
+    this.#host = host;
+    this.#rpc = rpc;
   }
 
   /** Call several times a second. Reports a lower pin or a change of leader at once. */
-  run(nowMs: number): void {
-    const { pins, rpc, logger, followedLeader } = this.#options;
-    const leader = followedLeader();
+  run(): void {
+    const { pinnedRevisions: pins, raft, health, clock, logger } = this.#host;
+    const leader = raft.role !== 'leader' && health.policy.pinsHistory ? raft.leader : 0;
     const revision = leader === 0 ? Number.POSITIVE_INFINITY : pins.lowestOwn();
     if (revision === Number.POSITIVE_INFINITY) return;
-    const last = this.#last;
+    const [last, nowMs] = [this.#last, clock.monotonicMs()];
     if (leader === last.leader && revision >= last.revision && nowMs - last.atMs < REPORT_MS) return;
     this.#last = { leader, revision, atMs: nowMs };
-    askPeer(rpc, leader, { pin: revision }, z.unknown(), REPORT_MS).catch((error: unknown) => {
+    askPeer(this.#rpc, leader, { pin: revision }, z.unknown(), REPORT_MS).catch((error: unknown) => {
       const level = error instanceof KvError ? 'debug' : 'warn';
       logger[level]('failed to report a pinned revision to the leader; retrying', { error });
     });
@@ -57,7 +51,7 @@ export class PinReports {
 
   /** Handles a follower's report. */
   async answer(body: Uint8Array): Promise<Uint8Array> {
-    this.#options.pins.report(parsePeerJson(querySchema(), body).pin);
+    this.#host.pinnedRevisions.report(parsePeerJson(querySchema(), body).pin);
     return encodeJson({ pin: true });
   }
 }

@@ -4,7 +4,7 @@
  * Reads of corrupt data fail with CORRUPT, and other reads continue. If apply hits the corruption, an entry
  * may be partly applied. Reads, flushes and apply then stop (`blocked`) until the snapshot is installed. A
  * leader transfers leadership first. A single node cannot be repaired: reads of the corrupt range keep
- * failing, and an entry that cannot be applied stops the node.
+ * failing until the damaged files have left the tree, and an entry that cannot be applied stops the node.
  *
  * The snapshot is fetched over peer RPC instead of Raft, because the local log is intact and keeps growing
  * (Alagappan et al., FAST '18: restore corrupt data from peers, never guess). The snapshot must cover the
@@ -36,7 +36,7 @@ import {
 } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 
 const CALL_TIMEOUT_MS = 5_000;
 /**
@@ -77,6 +77,8 @@ const statusSchema = lazy(() =>
   z.object({ metrics: z.object({ storage_tree_bytes: z.number().positive() }) }),
 );
 
+type Host = Uses<'engine' | 'applier' | 'fail' | 'health' | 'raft' | 'snapshots'>;
+
 interface RepairOptions {
   readonly rpc: PeerRpc;
   /** Transfers leadership to another node. */
@@ -84,17 +86,19 @@ interface RepairOptions {
 }
 
 export class Repair {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #options: RepairOptions;
   #running = false;
   #closed = false;
   #stuckIndex = 0;
+  /** Whether the tree has listed damaged files at each report, and so can tell when they are gone. */
+  #isInListedFiles = false;
   /** The number of installed snapshots when the state was last found wanting. */
   #installsAtReport = 0;
   #blocked: { readonly over: Promise<void>; readonly end: () => void } | undefined;
   readonly #sleep: InterruptibleSleep;
 
-  constructor(replicator: Replicator, options: RepairOptions) {
+  constructor(replicator: Host, options: RepairOptions) {
     this.#replicator = replicator;
     this.#options = options;
     this.#sleep = new InterruptibleSleep(replicator.timers);
@@ -124,6 +128,7 @@ export class Repair {
   /** Blocks reads until a snapshot is installed, and fetches one whenever the leader is not sending one. */
   replaceDiscardedTree(): void {
     this.markDataLost();
+    this.#replicator.health.note({ isEmptied: true });
     this.#installsAtReport = this.#replicator.snapshots.installedCount;
     if (!this.#running) void this.#run();
   }
@@ -163,8 +168,10 @@ export class Repair {
     if (stuck && this.#blocked === undefined) this.#block();
     // An install resumes apply, which may hit new corruption before the repair has ended.
     if (stuck || !this.#running) this.#installsAtReport = this.#replicator.snapshots.installedCount;
+    const isListed = !stuck && (this.#replicator.engine.stats().tree.damagedFiles ?? 0) > 0;
+    this.#isInListedFiles = isListed && (this.#isInListedFiles || !this.#running);
     if (this.#running) return;
-    this.#replicator.health.setDamaged(true);
+    this.#replicator.health.note({ isDamaged: true });
     logger.error(
       isSingleNode
         ? 'corrupt data file: reads of the corrupt part fail, other reads continue; there is no peer to repair it from'
@@ -221,9 +228,11 @@ export class Repair {
     return encodeJson({});
   }
 
-  /** Whether a snapshot, pulled or pushed, has replaced the state that was reported. */
+  /** Whether a snapshot, pulled or pushed, has replaced the state that was reported, or none is needed. */
   get #isRepaired(): boolean {
-    const { snapshots, applier } = this.#replicator;
+    const { snapshots, applier, engine, health } = this.#replicator;
+    if (health.condition.data === 'damaged' && this.#isInListedFiles)
+      return engine.stats().tree.damagedFiles === 0;
     return snapshots.installedCount > this.#installsAtReport && applier.appliedIndex >= this.#stuckIndex;
   }
 
@@ -231,7 +240,7 @@ export class Repair {
     const { logger, applier, snapshots, health } = this.#replicator;
     this.#running = true;
     for (let failures = 0; !this.#closed && !this.#isRepaired; ) {
-      if (snapshots.installing) {
+      if (snapshots.installing || health.condition.data === 'damaged') {
         await this.#sleep.start(POLL_MS);
         continue;
       }
@@ -245,7 +254,7 @@ export class Repair {
     if (this.#closed) return;
     this.#running = false;
     this.#stuckIndex = 0;
-    health.setDamaged(false);
+    health.note({ isDamaged: false, isEmptied: false });
     this.#unblock();
     if (!snapshots.installing) applier.resume();
   }
@@ -258,7 +267,6 @@ export class Repair {
       .configuration.members.map(({ id }) => id)
       .filter((id) => id !== raft.id)
       .sort((a, b) => Number(b === raft.leader) - Number(a === raft.leader));
-    if (peers.length === 0) return;
     await this.#tryTransferLeadership();
     await applier.pause();
     try {

@@ -1,7 +1,7 @@
 /** Decides when an embedded store's node may sleep (periodic_tasks.ts), and for how long. */
 import { hasNoPeers } from '../../raft/configuration.ts';
-import type { DiskReserve } from '../directory/disk_reserve.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { SpaceGauge } from '../directory/space_gauge.ts';
+import type { Uses } from '../replication/replicator.ts';
 import type { KeyExpiry } from './expiry.ts';
 import type { Sleeper } from './periodic_tasks.ts';
 
@@ -13,27 +13,36 @@ const MAX_SLEEP_MS = 10_000;
  */
 const MAX_WATCHED_SLEEP_MS = 2_000;
 
+type Host = Uses<
+  | 'applier'
+  | 'health'
+  | 'isSingleNode'
+  | 'log'
+  | 'proposals'
+  | 'raft'
+  | 'readyLoop'
+  | 'snapshots'
+  | 'stateMachine'
+  | 'storeClock'
+  | 'waiters'
+>;
+
 interface Watches {
   readonly count: number;
   onStart: (() => void) | undefined;
 }
 
-export function sleeperOf(
-  replicator: Replicator,
-  reserve: DiskReserve,
-  watches: Watches,
-  keys: KeyExpiry,
-): Sleeper {
-  const { raft, applier, readyLoop, proposals, waiters, health, engine, log, stateMachine } = replicator;
+export function sleeperOf(replicator: Host, gauge: SpaceGauge, watches: Watches, keys: KeyExpiry): Sleeper {
+  const { raft, applier, readyLoop, proposals, waiters, health, log, stateMachine } = replicator;
   let seenIndex = 0;
   const needsPolling = (): boolean =>
     proposals.pending ||
     waiters.pending ||
     !readyLoop.idle ||
-    health.state !== 'ok' ||
-    !engine.spaceGate.hasAmpleSpace ||
+    !health.policy.expectsRoom ||
+    !health.policy.spendsSpace ||
     log.diskFull ||
-    reserve.isGrowing ||
+    gauge.isGrowing ||
     replicator.snapshots.latest() !== undefined;
   return {
     isIdle() {

@@ -6,7 +6,8 @@
  *
  * Invariants:
  * - When a call returns a promise, the caller leaves the command's bytes unchanged.
- * - While a write waits for the feature level, disk space or its preflight, later ones queue behind it.
+ * - While a write waits for the feature level, disk space or its preflight, later ones queue behind it
+ *   (admission.ts).
  */
 
 import { KvError, messageOf } from '../../foundation/errors.ts';
@@ -22,24 +23,42 @@ import { maxCommandItems } from '../../wire/bytes/request_size.ts';
 import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
-import type { ClusterSpace } from '../background/cluster_space.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
 import type { HistoryLimits } from '../background/history_limits.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import { SPACE_REPLY_MS } from '../replication/log_room.ts';
+import type { Uses } from '../replication/replicator.ts';
 import { FEATURES, usesAtomicWrites } from '../upgrade/features.ts';
+import { Admission, type Awaited, type Place } from './admission.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
-import { OrderedQueue } from './ordered_queue.ts';
 import { Preflight } from './preflight.ts';
 import { SessionEviction } from './session_eviction.ts';
 
-/** A write stops waiting for space this long before its deadline, so that its caller learns the cause. */
-const SPACE_REPLY_MS = 250;
 /** Keeps a drawn lease id positive and 16 hex digits long, like a generated one. */
 const DRAWN_LEASE_BIT = 1n << 62n;
 const SPACE_REFUSALS: readonly string[] = ['QUOTA_EXCEEDED', 'NO_SPACE', 'ALARM_NO_SPACE'];
+
+type Host = Uses<
+  | 'applier'
+  | 'awaitOwnLog'
+  | 'checkOpen'
+  | 'deadline'
+  | 'encodeAsCluster'
+  | 'engine'
+  | 'health'
+  | 'isSingleNode'
+  | 'logRoom'
+  | 'pendingInstall'
+  | 'proposals'
+  | 'raft'
+  | 'readyLoop'
+  | 'stateMachine'
+  | 'storeClock'
+  | 'waiters'
+  | 'writer'
+>;
 
 interface CommandSubmitterOptions {
   readonly forwarding: Forwarding;
@@ -47,7 +66,6 @@ interface CommandSubmitterOptions {
   readonly features: Pick<FeatureGate, 'allows' | 'require' | 'isKnownActive'>;
   /** Resolves when this node has applied everything that the cluster had committed. */
   readonly barrier: () => Promise<void>;
-  readonly space: Pick<ClusterSpace, 'isShort' | 'isFull'>;
   readonly history: HistoryLimits;
   readonly expiry: ExpiryBacklog;
 }
@@ -60,30 +78,25 @@ interface Submission {
   readonly call: CallOptions | undefined;
   /** Set before the first wait. Most writes do not wait here, and so read no clock. */
   deadlineMs: number | undefined;
+  /** Set from its first wait on. */
+  readonly place: Place | undefined;
 }
 
 export class CommandSubmitter {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #options: CommandSubmitterOptions;
   readonly #maxItems: number;
   readonly #preflight: Preflight<Submission>;
   readonly #eviction: SessionEviction;
-  readonly #levelQueue = new OrderedQueue();
-  readonly #spaceQueue = new OrderedQueue();
-  readonly #preflightQueue = new OrderedQueue();
-  #awaitingSpaceBytes = 0;
+  readonly admission: Admission;
 
-  constructor(replicator: Replicator, options: CommandSubmitterOptions) {
+  constructor(replicator: Host, options: CommandSubmitterOptions) {
     this.#replicator = replicator;
     this.#options = options;
     this.#maxItems = maxCommandItems(replicator.config.limits);
     this.#preflight = new Preflight(replicator, options.expiry, (write) => this.#fixDeadline(write));
     this.#eviction = new SessionEviction(replicator);
-  }
-
-  /** Whether a write waits for its preflight. */
-  get isPreflighting(): boolean {
-    return this.#preflightQueue.tail !== undefined;
+    this.admission = new Admission(replicator.config.node.maxPendingBytes, replicator.proposals);
   }
 
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
@@ -97,8 +110,7 @@ export class CommandSubmitter {
       if (command.type === 'import') return this.#submitImport(submission, command);
       const needsLevel =
         this.#lacksAtomicWrites(command) || (command.type === 'txn' && this.#lacksEmptyRanges(submission));
-      if (needsLevel || this.#levelQueue.tail !== undefined) return this.#submitGated(submission, needsLevel);
-      return this.#submitUngated(submission);
+      return needsLevel ? this.#submitGated(submission) : this.#submitUngated(submission);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -122,11 +134,12 @@ export class CommandSubmitter {
     return allowing === decoded ? undefined : allowing;
   }
 
-  #submitGated(original: Submission, needsLevel: boolean): Promise<CommandResult> {
-    this.#fixDeadline(original);
-    const submission = withBytes(original, original.bytes);
-    const level = needsLevel ? this.#awaitLevel(submission) : undefined;
-    return this.#levelQueue.add(level, () => this.#submitUngated(submission));
+  #submitGated(submission: Submission): Promise<CommandResult> {
+    this.#fixDeadline(submission);
+    return this.#inLine(submission, 'level', async (held) => {
+      await this.#awaitLevel(held);
+      return this.#submitUngated(held);
+    });
   }
 
   #submitUngated(submission: Submission): MaybePromise<CommandResult> {
@@ -192,8 +205,8 @@ export class CommandSubmitter {
   }
 
   get isShortOfSpace(): boolean {
-    const { space } = this.#options;
-    return space.isShort || space.isFull || this.#replicator.stateMachine.alarms.has('nospace');
+    const { health, stateMachine } = this.#replicator;
+    return health.policy.growingWrites !== 'admit' || stateMachine.alarms.has('nospace');
   }
 
   /**
@@ -240,6 +253,7 @@ export class CommandSubmitter {
       shape: isPut ? undefined : shapeOf(command),
       call,
       deadlineMs: undefined,
+      place: undefined,
     };
   }
 
@@ -273,84 +287,99 @@ export class CommandSubmitter {
     return this.#propose(asUser(submission, decoded, author));
   }
 
-  #isReclaiming(): boolean {
-    const { raft } = this.#replicator;
-    const { space } = this.#options;
-    return raft.role === 'leader' && space.isShort && !space.isFull;
+  #propose(submission: Submission): MaybePromise<CommandResult> {
+    if (submission.shape?.hasLimitedGet) return this.#propose(withoutLimitedGets(submission));
+    const { raft, writer, checkOpen } = this.#replicator;
+    const { bytes, decoded, call, deadlineMs } = submission;
+    const needsSpace = this.#needsSpace(decoded);
+    if (needsSpace || this.admission.last !== undefined)
+      return this.#inLine(submission, needsSpace ? 'space' : 'reads', async (held, place) => {
+        if (needsSpace) await this.#awaitSpace(held);
+        this.admission.waitFor(place, 'reads');
+        // A follower checks nothing, and may lead by the write's turn.
+        if (raft.role !== 'leader') await place.earlier;
+        checkOpen();
+        return this.#proposeInTurn(held, place, raft.role === 'leader' ? this.#check(held) : undefined);
+      });
+    checkOpen();
+    if (raft.role !== 'leader') return this.#forward(submission);
+    const reading = this.#check(submission);
+    if (reading === undefined) return writer.propose(bytes, deadlineMs, call, decoded);
+    // If the queue refuses the write, nothing else awaits its check.
+    reading.catch(() => undefined);
+    return this.#inLine(submission, 'reads', (held, place) => this.#proposeInTurn(held, place, reading));
+  }
+
+  /** Gives the write a place in the queue, unless it has one, for as long as `proceed` takes. */
+  async #inLine(
+    submission: Submission,
+    waitsFor: Awaited,
+    proceed: (held: Submission, place: Place) => Promise<CommandResult>,
+  ): Promise<CommandResult> {
+    // The wait for a backlog is part of opening the store, and does not count against the write.
+    if (this.#options.expiry.backlog === undefined) this.#fixDeadline(submission);
+    const place = submission.place ?? this.admission.enter(submission.bytes.length, waitsFor);
+    try {
+      this.admission.waitFor(place, waitsFor);
+      if (place === submission.place) return await proceed(submission, place);
+      // Decoded anew, because `decoded` may refer to the caller's buffers.
+      const bytes = new Uint8Array(submission.bytes);
+      return await proceed({ ...submission, bytes, decoded: decodeCommand(bytes), place }, place);
+    } finally {
+      this.admission.leave(place);
+    }
+  }
+
+  /** A write that frees space waits too if an earlier one does, so that its timeout can name the cause. */
+  #needsSpace(command: Command): boolean {
+    const { health, raft } = this.#replicator;
+    if (health.policy.growingWrites !== 'wait' || raft.role !== 'leader') return false;
+    return this.admission.counts.space > 0 || !cannotGrowStore(command);
   }
 
   /** Waits until the store has reclaimed space or has given up. */
-  async #proposeWithSpace(submission: Submission): Promise<CommandResult> {
-    const { bytes } = submission;
-    const deadlineMs = this.#fixDeadline(submission);
-    const { waiters, config } = this.#replicator;
-    const waitingBytes = this.#awaitingSpaceBytes;
-    if (waitingBytes > 0 && waitingBytes + bytes.length > config.node.maxPendingBytes)
-      throw new KvError(
-        'OVERLOADED',
-        `too many writes are waiting for disk space (${waitingBytes} bytes, node.maxPendingBytes is ${config.node.maxPendingBytes}); try again`,
-      );
-    const copy = new Uint8Array(bytes);
-    const timeoutError = (): KvError =>
-      this.#replicator.health.spaceError(
-        'the disk is full, and the write timed out while the store was freeing space; try again',
-      );
-    this.#awaitingSpaceBytes += copy.length;
-    const space = waiters
-      .until(() => !this.#isReclaiming(), deadlineMs - SPACE_REPLY_MS, timeoutError)
-      .finally(() => {
-        this.#awaitingSpaceBytes -= copy.length;
-      });
-    const result = this.#spaceQueue.add(space, () => this.#propose(withBytes(submission, copy), true));
-    // A timeout does not wait for its turn.
-    return (await Promise.all([result, space]))[0];
+  #awaitSpace(submission: Submission): Promise<void> {
+    const { waiters, health, raft, logRoom } = this.#replicator;
+    return waiters.until(
+      () => health.policy.growingWrites !== 'wait' || raft.role !== 'leader',
+      this.#fixDeadline(submission) - SPACE_REPLY_MS,
+      logRoom.timeoutError,
+    );
   }
 
-  #propose(submission: Submission, hasWaitedForSpace = false): MaybePromise<CommandResult> {
-    if (submission.shape?.hasLimitedGet) return this.#propose(withoutLimitedGets(submission));
-    const needsSpace =
-      this.#spaceQueue.tail !== undefined || (this.#isReclaiming() && !cannotGrowStore(submission.decoded));
-    if (needsSpace && !hasWaitedForSpace) return this.#proposeWithSpace(submission);
-    const { raft, writer, engine, stateMachine, checkOpen } = this.#replicator;
-    const { forwarding } = this.#options;
-    const { bytes, decoded, call, deadlineMs } = submission;
-    checkOpen();
-    if (raft.role !== 'leader') {
-      // The earlier writes may be lost with this node's term, and their retries would follow this one.
-      if (followsPendingWrite(decoded) && this.#replicator.proposals.pendingCount > 0)
-        throw new KvError('NO_LEADER', 'this node has stepped down before earlier writes were committed', {
-          details: raft.leader === 0 ? {} : { leader: raft.leader },
-        });
-      return forwarding.write(bytes, this.#fixDeadline(submission), call);
-    }
-    if (this.#options.space.isFull && !cannotGrowStore(decoded))
-      throw this.#replicator.health.spaceError(
+  /** The leader's checks. Returns undefined if they have passed already. */
+  #check(submission: Submission): Promise<unknown> | undefined {
+    const { engine, stateMachine, health, logRoom } = this.#replicator;
+    const { decoded, shape, place } = submission;
+    if (health.policy.growingWrites === 'refuse' && !cannotGrowStore(decoded))
+      throw logRoom.spaceError(
         'the disk is full: only reads, deletes and compaction are accepted until space is freed',
       );
     if (decoded.type !== 'write' || decoded.id.session !== 0) this.#eviction.makeRoomFor(decoded);
-    const earlier = this.#preflightQueue.tail;
-    let reading: Promise<unknown> | undefined;
-    if (submission.shape !== undefined || this.#options.expiry.backlog !== undefined)
-      reading = this.#preflight.check(submission, earlier);
-    else if (this.#replicator.isSingleNode()) reading = engine.checkReadable(stateMachine.reads(decoded));
-    if (reading !== undefined || earlier !== undefined) return this.#proposeAfter(reading, submission);
-    return writer.propose(bytes, deadlineMs, call, decoded);
+    if (shape !== undefined || this.#options.expiry.backlog !== undefined)
+      return this.#preflight.check(submission, place?.earlier);
+    return this.#replicator.isSingleNode() ? engine.checkReadable(stateMachine.reads(decoded)) : undefined;
   }
 
-  #proposeAfter(reading: Promise<unknown> | undefined, submission: Submission): Promise<CommandResult> {
-    const { bytes, call } = submission;
-    // The wait for a backlog is part of opening the store, and does not count against the write.
-    if (this.#options.expiry.backlog === undefined) this.#fixDeadline(submission);
-    const copy = new Uint8Array(bytes);
-    return this.#preflightQueue.add(reading, () =>
-      this.#replicator.readyLoop.propose(copy, this.#fixDeadline(submission), call),
-    );
+  async #proposeInTurn(held: Submission, place: Place, reading: Promise<unknown> | undefined) {
+    const { raft, readyLoop } = this.#replicator;
+    await reading;
+    await place.earlier;
+    // The next write goes on only after this turn.
+    this.admission.leave(place);
+    if (raft.role !== 'leader') return this.#forward(held);
+    return readyLoop.propose(held.bytes, this.#fixDeadline(held), held.call, held.decoded);
   }
-}
 
-/** Decodes the command anew, because `decoded` may refer to the caller's buffers. */
-function withBytes(submission: Submission, bytes: Uint8Array): Submission {
-  return { ...submission, bytes, decoded: decodeCommand(bytes) };
+  #forward(submission: Submission): Promise<CommandResult> {
+    const { raft, proposals } = this.#replicator;
+    // The earlier writes may be lost with this node's term, and their retries would follow this one.
+    if (followsPendingWrite(submission.decoded) && proposals.pendingCount > 0)
+      throw new KvError('NO_LEADER', 'this node has stepped down before earlier writes were committed', {
+        details: raft.leader === 0 ? {} : { leader: raft.leader },
+      });
+    return this.#options.forwarding.write(submission.bytes, this.#fixDeadline(submission), submission.call);
+  }
 }
 
 /** Whether the command's client has sent it before it had the results of all its earlier writes. */
@@ -375,7 +404,7 @@ function withoutLimitedGets(submission: Submission): Submission {
 function asUser(submission: Submission, command: PlainCommand, author: Identity | undefined): Submission {
   if (author === undefined) return submission;
   const { user, generation } = author;
-  const { bytes, shape, call, deadlineMs } = submission;
+  const { bytes, shape, call, deadlineMs, place } = submission;
   const decoded: Command = { type: 'asUser', user, generation, command };
-  return { bytes: encodeAsUser(user, generation, bytes), decoded, shape, call, deadlineMs };
+  return { bytes: encodeAsUser(user, generation, bytes), decoded, shape, call, deadlineMs, place };
 }

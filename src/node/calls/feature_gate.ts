@@ -26,7 +26,7 @@ import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 import {
   FEATURES,
   type Feature,
@@ -64,8 +64,23 @@ const raiseResponseSchema = lazy(() =>
   }),
 );
 
+type Host = Uses<
+  | 'applier'
+  | 'checkOpen'
+  | 'deadline'
+  | 'encodeAsCluster'
+  | 'engine'
+  | 'pendingInstall'
+  | 'raft'
+  | 'readyLoop'
+  | 'stateMachine'
+  | 'storage'
+  | 'transport'
+  | 'waiters'
+>;
+
 export class FeatureGate {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #rpc: PeerRpc;
   readonly #own: ReleaseInfo;
   readonly #releases: MemberReleases;
@@ -81,7 +96,7 @@ export class FeatureGate {
   /** The levels that peers have reported since they connected. */
   readonly #connectedLevels = new Map<NodeId, number>();
 
-  constructor(replicator: Replicator, rpc: PeerRpc) {
+  constructor(replicator: Host, rpc: PeerRpc) {
     this.#replicator = replicator;
     this.#rpc = rpc;
     this.#own = {

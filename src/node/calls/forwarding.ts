@@ -45,7 +45,7 @@ import {
 } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
@@ -142,6 +142,8 @@ const statusSchema = lazy(() =>
   }),
 );
 
+type Host = Uses<'health' | 'raft' | 'stateMachine' | 'tracer' | 'waiters'>;
+
 /** The local service that handles calls forwarded by peers. */
 interface ForwardTarget extends Service {
   writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult>;
@@ -160,13 +162,13 @@ interface ForwardTarget extends Service {
 }
 
 export class Forwarding {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #rpc: PeerRpc;
   /** Number of forwarded writes in flight, and number that have failed since startup. */
   pendingWrites = 0;
   failedWrites = 0;
 
-  constructor(replicator: Replicator, rpc: PeerRpc) {
+  constructor(replicator: Host, rpc: PeerRpc) {
     this.#replicator = replicator;
     this.#rpc = rpc;
   }
@@ -197,7 +199,11 @@ export class Forwarding {
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', `timed out waiting for this node to apply revision ${revision}`);
     await waiters
-      .until(() => stateMachine.revision >= revision || health.isLeftBehind, deadlineMs, timeoutError)
+      .until(
+        () => stateMachine.revision >= revision || health.policy.divertsClients,
+        deadlineMs,
+        timeoutError,
+      )
       .catch((error: unknown) => {
         if (!(error instanceof KvError)) throw error;
       });
@@ -274,16 +280,16 @@ export class Forwarding {
     ).id;
   }
 
+  async statusOf(id: NodeId, deadlineMs: number): Promise<NodeStatus> {
+    const leftMs = deadlineMs - this.#replicator.clock.monotonicMs();
+    const timeoutMs = Math.max(1, Math.min(STATUS_TIMEOUT_MS, leftMs));
+    return parsePeerJson(statusSchema(), await this.#rpc.call(id, PEER_STATUS, EMPTY_BODY, timeoutMs));
+  }
+
   async clusterStatus(own: NodeStatus, deadlineMs: number): Promise<NodeStatus[]> {
-    const { raft, clock } = this.#replicator;
-    const rpc = this.#rpc;
-    const timeoutMs = Math.max(1, Math.min(STATUS_TIMEOUT_MS, deadlineMs - clock.monotonicMs()));
+    const { raft } = this.#replicator;
     const others = raft.status().configuration.members.filter((member) => member.id !== raft.id);
-    const answers = await Promise.allSettled(
-      others.map(async (member) =>
-        parsePeerJson(statusSchema(), await rpc.call(member.id, PEER_STATUS, EMPTY_BODY, timeoutMs)),
-      ),
-    );
+    const answers = await Promise.allSettled(others.map(({ id }) => this.statusOf(id, deadlineMs)));
     const reached = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
     return [own, ...reached].toSorted((a, b) => a.id - b.id);
   }
@@ -390,7 +396,7 @@ function withTrace(command: Uint8Array, trace: TraceContext): Uint8Array {
 
 /** Traces a forwarded write in a local span, as a child of the forwarding node's span. */
 export async function tracedWrite(
-  { tracer, clock, raft }: Replicator,
+  { tracer, clock, raft }: Host,
   trace: TraceContext,
   timeoutMs: number,
   write: (options: CallOptions) => Promise<CommandResult>,

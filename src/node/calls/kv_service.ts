@@ -53,7 +53,7 @@ import type {
 } from '../../wire/messages/messages.ts';
 import type { PeerOperation } from '../../wire/peer_codec.ts';
 import type { Repair } from '../background/repair.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import { NodeAuthService } from './auth_service.ts';
@@ -76,6 +76,25 @@ import type { ReclaimService } from './reclaim/reclaim_service.ts';
 /** A normal election ends within this many election timeouts: two rounds of the longest randomized wait. */
 const ELECTION_TIMEOUTS = 4;
 const MIN_ELECTION_MS = 3_000;
+
+type Host = Uses<
+  | 'applier'
+  | 'checkOpen'
+  | 'deadline'
+  | 'electionTimeoutMs'
+  | 'engine'
+  | 'health'
+  | 'isSingleNode'
+  | 'pendingInstall'
+  | 'raft'
+  | 'readyLoop'
+  | 'stateMachine'
+  | 'status'
+  | 'storage'
+  | 'storeClock'
+  | 'tracer'
+  | 'waiters'
+>;
 
 interface KvServiceOptions {
   readonly gate: AuthGate;
@@ -103,13 +122,13 @@ export class KvService implements LocalService {
   readonly write: Service['write'];
   readonly range: Service['range'];
   readonly rangePage: Service['rangePage'];
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #options: KvServiceOptions;
   readonly #reads: KeyReads;
   readonly quotas: NodeQuotaService;
   readonly upgrade: UpgradeService;
 
-  constructor(replicator: Replicator, options: KvServiceOptions) {
+  constructor(replicator: Host, options: KvServiceOptions) {
     this.#replicator = replicator;
     this.#options = options;
     const { config, ports, stateMachine } = replicator;
@@ -243,8 +262,9 @@ export class KvService implements LocalService {
       term: raft.term,
       leader: raft.leader,
       isElecting: raft.leader === 0 && ports.clock.monotonicMs() - readyLoop.leaderSeenMs < electionMs,
-      isDiskStalled: health.isDiskStalled,
-      isLeftBehind: health.isLeftBehind,
+      isDiskStalled: health.condition.pace === 'stalled',
+      isLeftBehind: health.policy.isLeftBehind,
+      divertsClients: health.policy.divertsClients,
       revision: stateMachine.revision,
     };
   }

@@ -17,7 +17,7 @@ import type {
   LeasesResponse,
   LeaseTimeToLiveResponse,
 } from '../../wire/messages/messages.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 import { readLatest } from './reads/latest_read.ts';
@@ -27,6 +27,18 @@ const PAGE_BYTES = 1024 * 1024;
 /** Most leases have so few keys that one such page holds them all. */
 const CHECK_PAGE_KEYS = 4;
 
+type Host = Uses<
+  | 'checkOpen'
+  | 'deadline'
+  | 'engine'
+  | 'isSingleNode'
+  | 'pendingInstall'
+  | 'raft'
+  | 'readyLoop'
+  | 'stateMachine'
+  | 'storeClock'
+>;
+
 interface LeaseServiceOptions {
   readonly forwarding: Forwarding;
   readonly gate: AuthGate;
@@ -35,11 +47,11 @@ interface LeaseServiceOptions {
 }
 
 export class NodeLeaseService implements LeaseService {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #options: LeaseServiceOptions;
   readonly #renewals: LeaseRenewals;
 
-  constructor(replicator: Replicator, options: LeaseServiceOptions) {
+  constructor(replicator: Host, options: LeaseServiceOptions) {
     this.#replicator = replicator;
     this.#options = options;
     this.#renewals = new LeaseRenewals({

@@ -11,6 +11,7 @@ import { nextTurn } from '../../foundation/turns.ts';
 import type { Alarm, AlarmCommand, CommandResult } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
+import { lacksSpace } from '../../service/condition.ts';
 import type { CallOptions, SnapshotStream } from '../../service/service.ts';
 import { throwIfFailed } from '../../service/service.ts';
 import type { SnapshotClaim } from '../../storage/snapshot/outgoing_snapshot.ts';
@@ -28,7 +29,7 @@ import { encodeJson, PEER_HASH } from '../../wire/peer_codec.ts';
 import { decodeNodeState } from '../node_state.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
 import type { Forwarding } from './forwarding.ts';
 import { hashRange } from './reads/key_hash.ts';
@@ -46,6 +47,23 @@ const hashSchema = lazy(() =>
   requestSchema().extend({ hash: z.string().regex(/^[0-9a-f]{64}$/), versions: uintSchema() }),
 );
 
+type Host = Uses<
+  | 'applier'
+  | 'checkOpen'
+  | 'deadline'
+  | 'encodeAsCluster'
+  | 'engine'
+  | 'health'
+  | 'isSingleNode'
+  | 'pendingInstall'
+  | 'pinnedRevisions'
+  | 'raft'
+  | 'readyLoop'
+  | 'snapshots'
+  | 'stateMachine'
+  | 'waiters'
+>;
+
 interface MaintenanceOptions {
   readonly rpc: PeerRpc;
   readonly forwarding: Forwarding;
@@ -53,11 +71,11 @@ interface MaintenanceOptions {
 }
 
 export class MaintenanceService {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #options: MaintenanceOptions;
   #activeHashes = 0;
 
-  constructor(replicator: Replicator, options: MaintenanceOptions) {
+  constructor(replicator: Host, options: MaintenanceOptions) {
     this.#replicator = replicator;
     this.#options = options;
   }
@@ -155,11 +173,12 @@ export class MaintenanceService {
   }
 
   /** A snapshot begins with a flush, which may never end. The caller is then sent to another node. */
-  async #claimSnapshot(): ReturnType<Replicator['snapshots']['claim']> {
+  async #claimSnapshot(): ReturnType<Host['snapshots']['claim']> {
     const { snapshots, raft, engine, health, waiters } = this.#replicator;
     if (this.#replicator.isSingleNode()) return snapshots.claim();
     const isStuck = (): boolean =>
-      raft.standsAside || (raft.role !== 'leader' && engine.noSpace && health.state === 'NO_SPACE');
+      (raft.standsAside && health.condition.pace === 'stalled') ||
+      (raft.role !== 'leader' && engine.noSpace && lacksSpace(health.condition));
     const stuckError = (): KvError =>
       new KvError('UNAVAILABLE', 'cannot create a snapshot on a full or stalled disk; use another node');
     if (isStuck()) throw stuckError();

@@ -28,8 +28,9 @@ import type {
   MemberInfo,
   MembersResponse,
 } from '../../wire/messages/messages.ts';
+import { successors } from '../condition/successor.ts';
 import type { Applier } from '../replication/applier.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 import { type AuthGate, resolveAdminIdentity } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
@@ -38,12 +39,24 @@ import { awaitMajorities, describeShortfall } from './working_voters.ts';
 /** Longer than an election timeout, within which Raft completes or aborts a transfer. */
 const TRANSFER_ATTEMPT_MS = 2_000;
 
-export class Membership {
-  readonly #replicator: Replicator;
-  /** Scores a voter as the next leader when the caller specifies no target (leader_placement.ts). */
-  rankSuccessor: (id: NodeId) => number = () => 0;
+type Host = Uses<
+  | 'applier'
+  | 'checkOpen'
+  | 'deadline'
+  | 'electionTimeoutMs'
+  | 'health'
+  | 'raft'
+  | 'readyLoop'
+  | 'storage'
+  | 'waiters'
+>;
 
-  constructor(replicator: Replicator) {
+export class Membership {
+  readonly #replicator: Host;
+  readonly #refreshFacts: () => void;
+
+  constructor(replicator: Host, refreshFacts: () => void) {
+    this.#refreshFacts = refreshFacts;
     this.#replicator = replicator;
   }
 
@@ -177,10 +190,7 @@ export class Membership {
     await this.#awaitApplied(change, result.index, deadlineMs);
   }
 
-  /**
-   * Transfers leadership and returns the new leader's ID. If `to` is 0, picks the best-ranked voter, breaking
-   * ties by match index.
-   */
+  /** Transfers leadership and returns the new leader's ID. If `to` is 0, picks the best-ranked voter. */
   async moveLeader(to: NodeId, deadlineMs: number): Promise<NodeId> {
     const { raft, waiters, clock } = this.#replicator;
     const target = to === 0 ? this.#bestSuccessor() : to;
@@ -224,11 +234,8 @@ export class Membership {
   }
 
   #bestSuccessor(): NodeId {
-    const { raft } = this.#replicator;
-    const { configuration, progress } = raft.status();
-    const voters = progress.filter((peer) => configuration.voters.includes(peer.id) && peer.recentlyActive);
-    const rank = this.rankSuccessor;
-    const best = voters.toSorted((a, b) => rank(b.id) - rank(a.id) || b.match - a.match)[0];
+    this.#refreshFacts();
+    const best = successors(this.#replicator.health.facts).find(({ isActive }) => isActive);
     if (best === undefined)
       throw new KvError('UNAVAILABLE', 'cannot transfer leadership: no other voter is reachable');
     return best.id;
@@ -390,10 +397,10 @@ interface MembershipCallsOptions {
 
 /** Authorizes membership calls, then runs them locally on the leader or forwards them to it. */
 export class MembershipCalls {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #options: MembershipCallsOptions;
 
-  constructor(replicator: Replicator, options: MembershipCallsOptions) {
+  constructor(replicator: Host, options: MembershipCallsOptions) {
     this.#replicator = replicator;
     this.#options = options;
   }

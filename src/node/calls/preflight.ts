@@ -21,13 +21,26 @@ import { tooManyDeletes } from '../../kv/txn_plan.ts';
 import type { LoadRequest } from '../../storage/engine/engine_port.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 
 /**
  * Each range may also visit what the writes in flight add. A command with more ranges waits for those writes,
  * so that their cost is not multiplied.
  */
 const MAX_RANGES_BESIDE_WRITES = 16;
+
+type Host = Uses<
+  | 'applier'
+  | 'awaitOwnLog'
+  | 'checkOpen'
+  | 'engine'
+  | 'isSingleNode'
+  | 'pendingInstall'
+  | 'proposals'
+  | 'raft'
+  | 'stateMachine'
+  | 'storeClock'
+>;
 
 export interface PendingWrite {
   /** Stays unchanged if the check returns a promise. `decoded` may not. */
@@ -40,11 +53,11 @@ export interface PendingWrite {
 type OnRefusal = (refusal: unknown, mayPass: boolean) => Promise<void>;
 
 export class Preflight<W extends PendingWrite> {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #expiry: ExpiryBacklog;
   readonly #deadlineOf: (write: W) => number;
 
-  constructor(replicator: Replicator, expiry: ExpiryBacklog, deadlineOf: (write: W) => number) {
+  constructor(replicator: Host, expiry: ExpiryBacklog, deadlineOf: (write: W) => number) {
     this.#replicator = replicator;
     this.#expiry = expiry;
     this.#deadlineOf = deadlineOf;

@@ -8,19 +8,21 @@ import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Command } from '../../kv/model/command.ts';
 import type { SessionUsage } from '../../kv/sessions.ts';
 import { heapShareBytes } from '../../storage/process_memory.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 
 /** An eviction frees this share of the results' memory, so that evictions are rare. */
 const FREED_SHARE = 0.1;
 
+type Host = Uses<'deadline' | 'encodeAsCluster' | 'readyLoop' | 'stateMachine'>;
+
 export class SessionEviction {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #warnings: BoundedWarnings;
   readonly #maxHeapBytes: number;
   /** Sessions whose close is proposed and not yet applied. */
   readonly #closing = new Set<number>();
 
-  constructor(replicator: Replicator, maxHeapBytes = heapShareBytes('sessions')) {
+  constructor(replicator: Host, maxHeapBytes = heapShareBytes('sessions')) {
     this.#replicator = replicator;
     this.#warnings = new BoundedWarnings(replicator.logger, replicator.clock);
     this.#maxHeapBytes = maxHeapBytes;

@@ -9,13 +9,15 @@ import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import type { NodeId } from '../../raft/types.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 
 /** Long enough for a member that has just restarted to connect. */
 const MIN_PATIENCE_MS = 3_000;
 /** The share of a call's time that the check may use, so that a refusal arrives before the timeout. */
 const TIME_SHARE = 0.75;
 const MAX_POLL_MS = 50;
+
+type Host = Uses<'checkOpen' | 'electionTimeoutMs' | 'raft' | 'readyLoop'>;
 
 /** The voters of a set that do not work. */
 export interface Shortfall {
@@ -31,7 +33,7 @@ export interface Shortfall {
  * @throws KvError NOT_LEADER, UNAVAILABLE
  */
 export async function awaitMajorities(
-  replicator: Replicator,
+  replicator: Host,
   sets: readonly (readonly NodeId[])[],
   index: number,
   deadlineMs: number,

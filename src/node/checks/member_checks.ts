@@ -9,10 +9,23 @@ import { FRAME_RAFT, FRAME_TIME } from '../../wire/peer_codec.ts';
 import type { EpochRecord } from '../directory/epoch_record.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { StatusResponders } from '../peers/status_queries.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 import { ForkCheck } from './fork_check.ts';
 import { HashCheck, type HashCheckOptions } from './hash_check.ts';
 import { StartCheck } from './start_check.ts';
+
+type Host = Uses<
+  | 'applier'
+  | 'checkOpen'
+  | 'engine'
+  | 'fail'
+  | 'pendingInstall'
+  | 'raft'
+  | 'readyLoop'
+  | 'stateMachine'
+  | 'storage'
+  | 'waiters'
+>;
 
 export class MemberChecks {
   readonly start: StartCheck;
@@ -22,7 +35,7 @@ export class MemberChecks {
   readonly responders: StatusResponders;
 
   constructor(
-    replicator: Replicator,
+    replicator: Host,
     rpc: PeerRpc,
     record: EpochRecord,
     raiseAlarm: HashCheckOptions['raiseAlarm'],

@@ -60,11 +60,11 @@ import {
   withRecoveryAdvice,
   withTreeSetAside,
 } from './damaged_storage.ts';
-import { releaseDiskReserve } from './disk_reserve.ts';
 import { type Identity, readIdentity, writeIdentity } from './identity.ts';
 import { type ReleaseRecord, recordRelease, withReleaseHint } from './last_release.ts';
 import { LevelMark } from './level_mark.ts';
 import { LineageRecord } from './lineage_record.ts';
+import { releaseDiskReserve } from './space_gauge.ts';
 import { chooseTree } from './tree_choice.ts';
 
 /** Holds the new cluster's node.json while `kvorum recover` installs its files (recover.ts). */

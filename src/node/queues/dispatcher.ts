@@ -21,7 +21,7 @@ import type { WatchHandle } from '../../service/service.ts';
 import { rulesOf } from '../../wire/queue/job_notes.ts';
 import type { WorkRequest, WorkResponse } from '../../wire/queue/work_codec.ts';
 import type { Watches } from '../calls/reads/watches.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 import { DueMoves, isRefusal } from './due_moves.ts';
 import { settleLostClaims } from './lost_claims.ts';
 import { type EndedCalls, PendingCall, WorkerCalls } from './pending_call.ts';
@@ -42,8 +42,10 @@ const MAX_SHORT_KEY_BYTES = 16;
 const MAX_TIMER_MS = 10_000;
 const NO_RULES = {};
 
+type Host = Uses<'awaitOwnLog' | 'checkOpen' | 'deadline' | 'pendingInstall'>;
+
 export interface DispatcherOptions {
-  readonly replicator: Replicator;
+  readonly replicator: Host;
   readonly watches: Watches;
   /** Resolves when a quorum has confirmed that this node leads. */
   readonly barrier: () => Promise<void>;

@@ -49,7 +49,7 @@ import type { CommandSubmitter } from '../calls/command_submitter.ts';
 import type { Watches } from '../calls/reads/watches.ts';
 import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
 import { askPeer } from '../peers/status_queries.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 import { QueueActivity } from './activity.ts';
 import { Dispatcher, maybeApplied } from './dispatcher.ts';
@@ -86,6 +86,20 @@ const clocksAnswerSchema = lazy(() =>
 );
 const base64Of = (bytes: Uint8Array): string => bufferOf(bytes).toString('base64');
 
+type Host = Uses<
+  | 'awaitOwnLog'
+  | 'checkOpen'
+  | 'deadline'
+  | 'electionTimeoutMs'
+  | 'engine'
+  | 'pendingInstall'
+  | 'raft'
+  | 'readyLoop'
+  | 'stateMachine'
+  | 'storeClock'
+  | 'waiters'
+>;
+
 /** A worker needs the rights to read and write all keys of its queue. */
 function accessOf({ prefix }: WorkRequest): PlainCommand {
   const { start: key, end } = new QueueKeys(prefix).all;
@@ -108,7 +122,7 @@ interface QueueServiceOptions {
 }
 
 export class QueueService {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #options: QueueServiceOptions;
   readonly #warnings: BoundedWarnings;
   readonly #dispatchers = new Map<string, Dispatcher>();
@@ -121,7 +135,7 @@ export class QueueService {
   readonly #waiting = new Set<WaitingCall>();
   readonly #budget = new WaitBudget();
 
-  constructor(replicator: Replicator, options: QueueServiceOptions) {
+  constructor(replicator: Host, options: QueueServiceOptions) {
     this.#replicator = replicator;
     this.#options = options;
     this.#warnings = new BoundedWarnings(replicator.logger, replicator.clock);

@@ -26,12 +26,14 @@ import { fitsSection } from '../../wire/queue/record_sizes.ts';
 import { MAX_SCHEDULE_BYTES, runOfId } from '../../wire/queue/schedule_rule.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
 import { readLatest } from '../calls/reads/latest_read.ts';
-import type { Replicator } from '../replication/replicator.ts';
+import type { Uses } from '../replication/replicator.ts';
 import { Attempts, type QueueActivity } from './activity.ts';
 
 const FIRST_PAGE_RECORDS = 4;
 const PAGE_RECORDS = 256;
 const PAGE_BYTES = 256 * 1024;
+type Host = Uses<'checkOpen' | 'engine' | 'pendingInstall' | 'raft' | 'stateMachine' | 'storeClock'>;
+
 export const MAX_BATCH_MOVES = 512;
 const MAX_BATCH_BYTES = 256 * 1024;
 /** With the times that the leader adds. */
@@ -84,15 +86,10 @@ export class QueueStore {
   readonly keys: QueueKeys;
   readonly moves: JobMoves;
   readonly attempts: Attempts;
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #submitter: CommandSubmitter;
 
-  constructor(
-    replicator: Replicator,
-    submitter: CommandSubmitter,
-    prefix: Uint8Array,
-    activity: QueueActivity,
-  ) {
+  constructor(replicator: Host, submitter: CommandSubmitter, prefix: Uint8Array, activity: QueueActivity) {
     this.attempts = new Attempts(activity);
     this.keys = new QueueKeys(new Uint8Array(prefix));
     this.moves = new JobMoves(this.keys);

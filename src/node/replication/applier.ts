@@ -81,6 +81,7 @@ export class Applier {
   #head = 0;
   #backlogBytes = 0;
   #appliedBytes = 0;
+  #alarm: { readonly atBytes: number; readonly call: () => void } | undefined;
   #busy = false;
   #paused = false;
   #failed = false;
@@ -122,6 +123,11 @@ export class Applier {
   /** Bytes of entries applied since this node was started. */
   get appliedBytes(): number {
     return this.#appliedBytes;
+  }
+
+  /** Calls `call` once, with the entry that brings `appliedBytes` to `atBytes`. Replaces an earlier call. */
+  whenApplied(atBytes: number, call: () => void): void {
+    this.#alarm = { atBytes, call };
   }
 
   /** Serializes the node state as of the applied index (node_state.ts). */
@@ -343,6 +349,10 @@ export class Applier {
     this.#term = term;
     this.#appliedBytes += data.length;
     this.#options.engine.afterEntry(index, term, this.capture);
+    const alarm = this.#alarm;
+    if (alarm === undefined || this.#appliedBytes < alarm.atBytes) return;
+    this.#alarm = undefined;
+    alarm.call();
   }
 
   #shift(entry: Entry): void {

@@ -11,6 +11,7 @@
 import type { Config, StorageConfig } from '../../foundation/settings/config.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { bytesOfFilesIn, fileBytes } from '../../storage/disk/file_sizes.ts';
+import { freeBytesOf } from '../directory/space_gauge.ts';
 
 const MIB = 1024 * 1024;
 const MIN_UNITS_PER_DISK = 32;
@@ -50,7 +51,7 @@ export function largestUnitBytes(storage: StorageConfig): number {
 async function freeBytesAt(disk: Disk, path: string): Promise<number> {
   for (let at = path; ; at = parentOf(at)) {
     try {
-      return await disk.spaceLeftBytes(at);
+      return await freeBytesOf(disk, at);
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
       // Other problems with the directory are reported when the store opens it.

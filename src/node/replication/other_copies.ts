@@ -10,10 +10,12 @@
  * - A node asks only while it installs a snapshot, and proves nothing meanwhile (repair.ts). So of two nodes
  *   that delete their data at the same time, the later one has not counted the earlier.
  */
+
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
+import { conditionOf, lacksSpace } from '../../service/condition.ts';
 import { encodeJson, PEER_SNAPSHOT, PEER_STATUS } from '../../wire/peer_codec.ts';
 import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
 
@@ -28,6 +30,7 @@ const statusSchema = lazy(() =>
   z.object({
     version: z.string(),
     health: z.string(),
+    metrics: z.record(z.string(), z.number()).default({}),
     appliedIndex: z.number(),
     alarms: z.array(z.object({ type: z.string(), member: z.number() })).default([]),
   }),
@@ -82,8 +85,10 @@ export async function askForCopies(
 async function askForCopy(rpc: PeerRpc, peer: NodeId, index: number): Promise<string> {
   try {
     const status = await rpc.call(peer, PEER_STATUS, new Uint8Array(0), TIMEOUT_MS);
-    const { version, health, appliedIndex, alarms } = parsePeerJson(statusSchema(), status);
-    if (health !== 'ok' && health !== 'NO_SPACE') return `its health is ${health}`;
+    const { version, health, metrics, appliedIndex, alarms } = parsePeerJson(statusSchema(), status);
+    const condition = conditionOf({ health, metrics });
+    const { life, data, pace } = condition;
+    if (life !== 'running' || data !== 'whole' || pace === 'stalled') return `its health is ${health}`;
     if (alarms.some(({ type, member }) => type === 'corrupt' && member === peer))
       return 'it has a CORRUPT alarm';
     if (appliedIndex < index) return `it has applied entry ${appliedIndex} of ${index}`;
@@ -91,7 +96,7 @@ async function askForCopy(rpc: PeerRpc, peer: NodeId, index: number): Promise<st
     const answer = await rpc.call(peer, PEER_SNAPSHOT, encodeJson({ minIndex: index }), TIMEOUT_MS);
     if (parsePeerJson(snapshotSchema(), answer).made !== undefined) return INTACT;
     // On a full disk the flush may never end.
-    return health === 'ok' ? VERIFYING : `its health is ${health}`;
+    return lacksSpace(condition) ? `its health is ${health}` : VERIFYING;
   } catch (error) {
     if (error instanceof KvError) return error.message;
     throw error;

@@ -28,9 +28,9 @@ import {
   EntryBuilder,
   encodeLimits,
 } from '../../wire/commands/entry_codec.ts';
-import type { Health } from '../health.ts';
 import { STOPPING, type StopReason } from '../stop_reason.ts';
 import type { CatchUpThrottle } from './catch_up_throttle.ts';
+import { type LogRoom, SPACE_REPLY_MS } from './log_room.ts';
 
 interface Waiter {
   readonly command: Uint8Array;
@@ -69,7 +69,7 @@ interface ProposalsOptions {
   /** Encoded into each entry that contains a command which depends on these limits. */
   readonly limits: StateMachineLimits;
   readonly raft: Pick<RaftCore, 'propose'>;
-  readonly health: Pick<Health, 'hasSpace' | 'isStalled' | 'spaceError'>;
+  readonly logRoom: Pick<LogRoom, 'hasSpace' | 'isStalled' | 'isFull' | 'spaceError' | 'timeoutError'>;
   readonly clock: Clock;
   readonly slowWrites: SlowWrites;
   /** Given if the callers run on this thread. See `#endsLockstep`. */
@@ -215,7 +215,7 @@ export class Proposals {
     this.#turnMs = 0;
     if (this.#queue.length === 0) return;
     if (this.#renewalQueued) this.#flushRenewals(timeMs);
-    if (this.#queue.length === 0 || this.delayMs > 0 || this.#options.health.isStalled(this.#queuedBytes))
+    if (this.#queue.length === 0 || this.delayMs > 0 || this.#options.logRoom.isStalled(this.#queuedBytes))
       return;
     const queue = this.#queue;
     this.#queue = [];
@@ -228,11 +228,11 @@ export class Proposals {
 
   /** Proposes the queued lease renewals in an entry of their own, if the other commands must wait. */
   #flushRenewals(timeMs: number): void {
-    const { health } = this.#options;
-    if (this.delayMs === 0 && !health.isStalled(this.#queuedBytes)) return;
+    const { logRoom } = this.#options;
+    if (this.delayMs === 0 && !logRoom.isStalled(this.#queuedBytes)) return;
     const renewals = this.#queue.filter(isRenewal);
     const bytes = renewals.reduce((sum, { command }) => sum + command.length, 0);
-    if (health.isStalled(bytes, true)) return;
+    if (logRoom.isStalled(bytes, true)) return;
     this.#queue = this.#queue.filter((waiter) => !isRenewal(waiter));
     this.#queuedBytes -= bytes;
     for (let from = 0; from < renewals.length; ) from = this.#proposeBatch(renewals, from, timeMs);
@@ -244,7 +244,7 @@ export class Proposals {
    * left over.
    */
   #proposeBatch(queue: Waiter[], from: number, timeMs: number): number {
-    const { maxEntryBytes, health, raft } = this.#options;
+    const { maxEntryBytes, logRoom, raft } = this.#options;
     let to = from;
     let bytes = 0;
     let hasLimits = false;
@@ -260,10 +260,10 @@ export class Proposals {
     } while (to < queue.length && bytes + queue[to]!.command.length <= maxEntryBytes);
     const waiters = from === 0 && to === queue.length ? queue : queue.slice(from, to);
     const entry = this.#builder.finish(timeMs);
-    if (!health.hasSpace(entry.length)) {
+    if (!logRoom.hasSpace(entry.length)) {
       this.#rejectAll(
         waiters,
-        health.spaceError('the disk is full: writes are rejected until space is freed; reads continue'),
+        logRoom.spaceError('the disk is full: writes are rejected until space is freed; reads continue'),
       );
       return to;
     }
@@ -419,16 +419,20 @@ export class Proposals {
 
   /** Rejects waiters whose deadline has passed. An entry already proposed may still be applied. */
   sweep(nowMs: number): void {
+    const { logRoom } = this.#options;
+    const isFull = this.#queue.length > 0 && logRoom.isFull;
     let remaining: Waiter[] | undefined;
     for (let i = 0; i < this.#queue.length; i++) {
       const waiter = this.#queue[i]!;
-      if (waiter.deadlineMs <= nowMs) {
+      if (waiter.deadlineMs <= (isFull ? nowMs + SPACE_REPLY_MS : nowMs)) {
         remaining ??= this.#queue.slice(0, i);
         this.#queuedBytes -= waiter.command.length;
         this.failed++;
         this.#reportTimings(waiter, nowMs, 0, undefined, 0);
         waiter.reject(
-          new KvError('TIMEOUT', 'the write timed out before it was proposed; it did not take effect'),
+          isFull
+            ? logRoom.timeoutError()
+            : new KvError('TIMEOUT', 'the write timed out before it was proposed; it did not take effect'),
         );
       } else remaining?.push(waiter);
     }

@@ -1,6 +1,6 @@
 /**
  * One copy of the replicated store: Raft, the ready loop, proposals, the applier and snapshots over a node's
- * storage. Calls and background tasks take the replicator and find its parts here by name.
+ * storage. Each call and background job lists the parts that it needs (`Uses`).
  *
  * Invariant: a part that takes the replicator as its options is constructed after the fields that it reads.
  */
@@ -22,14 +22,17 @@ import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { clockMetrics } from '../../wire/messages/clock_status.ts';
 import { MARK_BYTES } from '../../wire/messages/lineage.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
+import { initialFacts } from '../condition/facts.ts';
 import type { NodeStorage } from '../directory/node_storage.ts';
-import { Health } from '../health.ts';
-import type { NodeOptions } from '../node_options.ts';
+import type { MetricsSource, NodeOptions } from '../node_options.ts';
 import { GuardedTransport } from '../upgrade/guarded_transport.ts';
 import { Waiters } from '../waiters.ts';
 import type { Applier } from './applier.ts';
 import { CatchUpThrottle } from './catch_up_throttle.ts';
 import { ClockCheck } from './clock_check.ts';
+import { Health } from './health.ts';
+import { LogRoom } from './log_room.ts';
+import { statusOf } from './node_status.ts';
 import { PinnedRevisions } from './pinned_revisions.ts';
 import { Proposals, SlowWrites } from './proposals.ts';
 import { ReadBarrier } from './read_barrier.ts';
@@ -41,6 +44,12 @@ import { StoreClock } from './store_clock.ts';
 
 /** The node, as its replicator sees it. */
 type ReplicatorListener = LoopListener & SnapshotListener;
+
+/** The named parts of the replicator, and the settings, ports and logger that all may use. */
+export type Uses<Part extends keyof Replicator> = Pick<
+  Replicator,
+  Part | 'options' | 'config' | 'ports' | 'clock' | 'timers' | 'logger'
+>;
 
 export class Replicator {
   readonly options: NodeOptions;
@@ -61,6 +70,12 @@ export class Replicator {
   readonly snapshots: Snapshots;
   readonly raft: Raft;
   readonly health: Health;
+  /** Throws if the node is stopping, has failed or was removed. */
+  readonly checkOpen: () => void;
+  readonly logRoom: LogRoom;
+  /** What other parts add to the status. */
+  readonly metrics: MetricsSource[] = [];
+  readonly startedMs: number;
   readonly catchUpThrottle: CatchUpThrottle;
   readonly proposals: Proposals;
   readonly reads: ReadBarrier;
@@ -71,8 +86,6 @@ export class Replicator {
   readonly applier: Applier;
   /** Proposes the commands of clients. Only an embedded store without `fsync` writes within the call. */
   readonly writer: SingleNodeWriter | ReadyLoop;
-  /** Set when the node begins to close its parts. */
-  closed = false;
 
   constructor(options: NodeOptions, storage: NodeStorage, listener: ReplicatorListener) {
     const { config, ports, logger } = options;
@@ -123,13 +136,20 @@ export class Replicator {
       random: () => ports.random.next(),
       termMark: () => ports.random.bytes(MARK_BYTES),
     });
-    this.health = new Health(options, storage, this.raft);
+    const { electionTimeoutMs } = this;
+    const { configuration } = this.raft.status();
+    this.health = new Health(
+      initialFacts({ priority: config.membership.priority, electionTimeoutMs, configuration }),
+    );
+    this.checkOpen = this.health.checkOpen;
+    this.logRoom = new LogRoom(this);
+    this.startedMs = clock.monotonicMs();
     this.catchUpThrottle = new CatchUpThrottle({
       raft: this.raft,
       log,
       levelBytes: config.raft.maxInflightBytes,
     });
-    this.health.metrics.push(() => {
+    this.metrics.push(() => {
       const { delayMs } = this.catchUpThrottle;
       return delayMs > 0 ? { catch_up_write_delay_ms: delayMs } : {};
     });
@@ -139,7 +159,7 @@ export class Replicator {
       maxPendingBytes: config.node.maxPendingBytes,
       limits: config.limits,
       raft: this.raft,
-      health: this.health,
+      logRoom: this.logRoom,
       clock,
       slowWrites: new SlowWrites(config.log.slowCallMs, new BoundedWarnings(logger, clock)),
     });
@@ -159,8 +179,8 @@ export class Replicator {
     const { disk, path } = options;
     this.storeClock = storeClock;
     this.clockCheck = new ClockCheck({ disk, path, clock, logger, storeClock, store: stateMachine });
-    this.health.metrics.push(() => clockMetrics(this.clockCheck.status));
-    this.health.metrics.push(() => shortageMetrics(this.snapshots.installer.space.shortage));
+    this.metrics.push(() => clockMetrics(this.clockCheck.status));
+    this.metrics.push(() => shortageMetrics(this.snapshots.installer.space.shortage));
     this.readyLoop = new ReadyLoop(this);
     this.applier = this.readyLoop.applier;
     const writesWithinCall = options.batching === 'turn' && log.supportsSyncAppend;
@@ -202,9 +222,7 @@ export class Replicator {
   }
 
   status(): NodeStatus {
-    const status = this.health.status(this.applier.appliedIndex);
-    const { health } = this.snapshots.installer;
-    return health === undefined || status.health !== 'ok' ? status : { ...status, health };
+    return statusOf(this);
   }
 
   /** Encodes a command under the cluster's identity, which needs no permissions. */
@@ -213,14 +231,6 @@ export class Replicator {
   }
 
   readonly fail = (error: unknown): void => this.readyLoop.fail(error);
-
-  /** Throws if the node is stopping, has failed or was removed. */
-  readonly checkOpen = (): void => {
-    if (this.closed) throw new KvError('UNAVAILABLE', 'the node is stopping');
-    if (this.health.state === 'REMOVED')
-      throw new KvError('UNAVAILABLE', 'this node was removed from the cluster');
-    if (this.readyLoop.failed) throw this.health.endReason(false);
-  };
 
   /** Returns a promise for the end of the running repair or snapshot install, if any. No read runs before. */
   readonly pendingInstall = (): Promise<void> | undefined =>

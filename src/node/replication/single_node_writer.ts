@@ -15,9 +15,9 @@ import type { RaftCore } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { dependsOnLimits, ReusedEntry } from '../../wire/commands/entry_codec.ts';
-import type { Health } from '../health.ts';
 import type { Waiters } from '../waiters.ts';
 import type { Applier } from './applier.ts';
+import type { Health } from './health.ts';
 import type { Proposals } from './proposals.ts';
 import type { ReadyLoop } from './ready_loop.ts';
 import type { StoreClock } from './store_clock.ts';
@@ -65,7 +65,9 @@ export class SingleNodeWriter {
 
   #isIdle(): boolean {
     const { applier, proposals, health, readyLoop } = this.#options;
-    return !this.#isWriting && !proposals.pending && applier.idle && health.state === 'ok' && readyLoop.idle;
+    return (
+      !this.#isWriting && !proposals.pending && applier.idle && health.policy.expectsRoom && readyLoop.idle
+    );
   }
 
   /** Returns undefined, with no effect, if the entry is too large or Raft or the log cannot take it now. */

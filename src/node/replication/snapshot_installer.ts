@@ -77,12 +77,6 @@ export class SnapshotInstaller {
     return this.#switchover?.over;
   }
 
-  /** The error code that says why the node cannot serve, if a snapshot is the reason. */
-  get health(): string | undefined {
-    if (this.space.shortage !== undefined) return 'NO_SPACE';
-    return this.#host.engine.isDiscarded ? 'UNAVAILABLE' : undefined;
-  }
-
   /**
    * Whether entries must be dropped. A node that has emptied its tree acknowledges none, so that the newest
    * committed entry is always on a majority that has all data. The exception is a new leader that must commit

@@ -20,6 +20,7 @@ import type { IncomingSnapshot, SnapshotKey } from '../../storage/snapshot/incom
 import { removeSnapshotFiles, snapshotFileBytes } from '../../storage/snapshot/snapshot_files.ts';
 import { backUpAppliedState } from '../directory/applied_state_backup.ts';
 import { damagedTrees } from '../directory/damaged_storage.ts';
+import { freeBytesOf } from '../directory/space_gauge.ts';
 import type { SnapshotHost } from './snapshot_host.ts';
 
 /** Tables add filters and indexes to the records. */
@@ -222,7 +223,7 @@ export class SnapshotSpace {
 
   #freeBytes(): Promise<number> {
     const { disk, path } = this.#host.options;
-    return disk.spaceLeftBytes(path);
+    return freeBytesOf(disk, path);
   }
 
   #refuse(shortage: SnapshotShortage, reasons?: readonly string[]): KvError {

@@ -12,10 +12,11 @@ import type { CountedMethod, GrpcCounts } from '../../api/etcd/grpc_counts.ts';
 import { CODE, goNameOf } from '../../api/etcd/status.ts';
 import type { Labels, Metrics, Sample } from '../../foundation/observability/metrics/registry.ts';
 import type { NodeParts } from '../../node/node.ts';
+import { dataBytesOf } from '../../node/replication/node_status.ts';
 
 export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
   const { storage, replication, forwarding } = parts;
-  const { raft, readyLoop, applier, proposals, health } = replication;
+  const { raft, readyLoop, applier, proposals } = replication;
   metrics.gauge('etcd_server_has_leader', '1 while the node knows a leader.', () =>
     Number(raft.leader !== 0),
   );
@@ -47,7 +48,7 @@ export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
     'Index of the last applied entry.',
     () => applier.appliedIndex,
   );
-  const dataBytes = metrics.perScrape(() => health.dataBytes);
+  const dataBytes = metrics.perScrape(() => dataBytesOf(storage));
   metrics.gauge('etcd_mvcc_db_total_size_in_bytes', 'Size of the store in bytes.', dataBytes);
   metrics.gauge(
     'etcd_mvcc_db_total_size_in_use_in_bytes',

@@ -4,7 +4,8 @@ import type { Metrics, Sample } from '../../foundation/observability/metrics/reg
 import type { AlarmType } from '../../kv/model/command.ts';
 import type { NodeParts } from '../../node/node.ts';
 import type { TlsCredentials } from '../../security/tls/tls_credentials.ts';
-import { DISK_STALLED, DISK_WAIT_METRIC } from '../../service/member_metrics.ts';
+import { conditionOf, PARTS, STATES } from '../../service/condition.ts';
+import { DISK_WAIT_METRIC } from '../../service/member_metrics.ts';
 import { hasUnfinishedImport } from '../../service/unfinished_import.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 
@@ -18,12 +19,18 @@ export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): vo
   ]);
   metrics.gauge(
     'kvorum_healthy',
-    '1 while the node accepts writes; 0 while its disk is full, stalled or damaged, or once removed.',
+    '0 while the node is full, stalled, damaged, slow or behind, or once it is removed; otherwise 1.',
     () => Number(status().health === 'ok'),
   );
   metrics.gauge('kvorum_disk_stalled', "1 while the node's disk does not answer.", () =>
-    Number(status().health === DISK_STALLED),
+    Number(conditionOf(status()).pace === 'stalled'),
   );
+  metrics.gauge('kvorum_condition', "1 for the current state of each part of the node's condition.", () => {
+    const condition = conditionOf(status());
+    return PARTS.flatMap((part) =>
+      STATES[part].map((state) => ({ labels: { part, state }, value: Number(condition[part] === state) })),
+    );
+  });
   metrics.gauge(
     'kvorum_disk_wait_seconds',
     'How long the node has been waiting for its disk.',
@@ -56,7 +63,7 @@ export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): vo
 
 export function addStateMetrics(
   metrics: Metrics,
-  { storage, watches, diskReserve, checks, replication }: NodeParts,
+  { storage, watches, checks, replication }: NodeParts,
 ): void {
   const { stateMachine } = storage;
   metrics.counter(
@@ -72,12 +79,12 @@ export function addStateMetrics(
   metrics.gauge(
     'kvorum_disk_free_bytes',
     'Free disk space for the data directory.',
-    () => diskReserve.freeBytes,
+    () => replication.health.facts.space?.freeBytes,
   );
   metrics.gauge(
     'kvorum_disk_reserve_in_use',
     '1 while the node uses its reserved disk space because the disk is full.',
-    () => Number(diskReserve.isExhausted),
+    () => Number(replication.health.condition.space === 'full'),
   );
   metrics.gauge('kvorum_watches', 'Open watches.', () => watches.count);
   metrics.gauge(

@@ -60,7 +60,8 @@ export function addQueueMetrics(metrics: Metrics, node: KvorumNode, ports: Ports
     const startMs = clock.monotonicMs();
     nextCountMs = Number.POSITIVE_INFINITY;
     figures = await countQueues(node, ports).catch((error: unknown) => {
-      if (!node.parts.replication.closed) logger.warn('the queues could not be counted', { error });
+      if (!node.parts.replication.health.facts.isStopping)
+        logger.warn('the queues could not be counted', { error });
       return [];
     });
     nextCountMs = clock.monotonicMs() + PAUSE_FACTOR * (clock.monotonicMs() - startMs);

@@ -322,7 +322,7 @@ async function convergedMembers(
       members = nodes.filter((node) => node?.isUp === true) as SimNode[];
       return members.every((member) => {
         const { applier, health } = partsOf(member).replication;
-        return applier.appliedIndex === commit && health.state === 'ok';
+        return applier.appliedIndex === commit && health.policy.expectsRoom;
       });
     },
     withinMs,

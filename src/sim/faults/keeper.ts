@@ -229,7 +229,7 @@ export class Keeper {
     const { nowMs } = this.#world;
     if (nowMs < (this.#lastScrubMs.get(id) ?? 0) + SCRUB_MS || node.isPaused) return;
     this.#lastScrubMs.set(id, nowMs);
-    if (node.node?.service.status().health === 'CORRUPT') return;
+    if (node.node?.parts.replication.health.facts.isDamaged) return;
     const { lives } = node;
     const upTo = this.#budget.count;
     findDamage(node.disk.memory, node.path)

@@ -290,7 +290,7 @@ class NodeMonitor {
   look(nowMs: number): void {
     const { replication } = this.parts;
     const { raft, applier, readyLoop, health } = replication;
-    if (readyLoop.failed || health.state === 'REMOVED') return;
+    if (readyLoop.failed || health.facts.isRemoved) return;
     const { term, role, commitIndex } = raft;
     if (this.contact.hasTicked(readyLoop.sinceTickMs, nowMs))
       this.contact.ticked({ role, term, leader: raft.leader, quorums: this.#quorums });
@@ -352,7 +352,7 @@ class NodeMonitor {
     this.#reportCommitted(appliedIndex, term);
     if (appliedIndex > this.#progress.applied) this.#progress.applied = appliedIndex;
     // Until a corrupt store is repaired, its memory may hold a partly applied entry.
-    if (replication.health.state === 'CORRUPT') return;
+    if (replication.health.facts.isDamaged) return;
     const { revision, compactRevision, timeMs, sessionCount: sessions } = storage.stateMachine;
     this.#quotas.inspect(storage.stateMachine.quotas.list);
     this.#checks.state.at(this.id, appliedIndex, { revision, compactRevision, timeMs, sessions });

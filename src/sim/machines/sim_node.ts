@@ -13,10 +13,10 @@ import type { LogFields, Logger } from '../../foundation/observability/logger.ts
 import { VERSION } from '../../foundation/version.ts';
 import { ReclaimService } from '../../node/calls/reclaim/reclaim_service.ts';
 import type { Identity } from '../../node/directory/identity.ts';
-import { startAutoPromotion } from '../../node/directory/joining.ts';
 import { KvorumNode } from '../../node/node.ts';
 import type { Configuration, Member } from '../../raft/types.ts';
 import { ScryptPasswords } from '../../security/passwords.ts';
+import { startAutoPromotion } from '../../server/joining.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import type { LossRule } from '../../storage/disk/memory_disk.ts';
 import type { Scheduler } from '../core/scheduler.ts';

@@ -401,6 +401,7 @@ export class TablesTree implements Tree {
       largestFileBytes: levels.files().reduce((most, info) => Math.max(most, info.fileBytes), 0),
       compactionTempBytes: this.#compactor.compactionTempBytes,
       isCompacting: this.#compactor.running,
+      damagedFiles: stats.damagedTables,
       commitSeconds: this.#store.commitSeconds,
       metrics: treeMetrics(stats),
     };

@@ -52,6 +52,8 @@ const HEALTHY_METRICS: Values = {
   kvorum_disk_free_bytes: steady(50 * GB),
   kvorum_disk_reserve_in_use: steady(0),
   kvorum_disk_stalled: steady(0),
+  kvorum_healthy: steady(1),
+  kvorum_revision: growing(6_000),
   kvorum_data_bytes: steady(10 * GB),
   'kvorum_certificate_expiry_time_seconds{use="clients"}': steady(300 * DAY),
   kvorum_audit_failing: steady(0),
@@ -113,6 +115,14 @@ const ALERT_CASES: readonly AlertCase[] = [
     values: { 'kvorum_queue_oldest_job_seconds{queue="q"}': growing(60) },
   },
   { alert: 'KvorumDiskStalled', on: 'one node', values: { kvorum_disk_stalled: steady(1) } },
+  { alert: 'KvorumNodeUnhealthy', on: 'one node', values: { kvorum_healthy: steady(0) } },
+  {
+    alert: 'KvorumNodeUnhealthy',
+    on: 'one node',
+    values: { kvorum_healthy: '0 0 0 1 '.repeat(MINUTES / 4) },
+  },
+  { alert: 'KvorumFollowerBehind', on: 'one node', values: { kvorum_revision: steady(100) } },
+  { alert: 'KvorumFollowerBehind', on: 'one node', values: { kvorum_revision: growing(5_000) } },
   { alert: 'KvorumApplyBacklog', on: 'one node', values: { kvorum_apply_backlog_bytes: steady(60e6) } },
   {
     alert: 'KvorumWritesThrottled',
@@ -168,6 +178,9 @@ const NO_ALERT_CASES: readonly Omit<AlertCase, 'alert'>[] = [
   { on: 'all nodes', values: { kvorum_raft_proposals_failed_total: `0x30 200x${MINUTES}` } },
   // An import from etcd that takes ten minutes.
   { on: 'all nodes', values: { kvorum_import_unfinished: '0x48 1x11' } },
+  // A follower is scraped before the others, or catches up for three minutes.
+  { on: 'one node', values: { kvorum_revision: `0 1000+6000x${MINUTES - 1}` } },
+  { on: 'one node', values: { kvorum_healthy: '1x53 0x2 1x3' } },
   // A paused queue.
   {
     on: 'one node',

@@ -1012,11 +1012,11 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'outage-hung-leader-stays',
     what: 'A leader whose disk hangs keeps sending heartbeats: no other node is elected, and every write times out.',
-    file: 'disk_watch.ts',
+    file: 'assess.ts',
     settings: ONLY_THE_OUTAGE,
     ops: 20,
     by: ['liveness'],
-    edits: [{ find: 'raft.standAside(successors.map(({ id }) => id));', replace: ';' }],
+    edits: [{ find: 'isSlow || yieldsToQuorum ||', replace: 'isSlow ||' }],
   },
   {
     name: 'outage-new-cluster-needs-all',

@@ -9,8 +9,8 @@ import type { ByteStream, StreamListener } from '../../../src/foundation/streams
 import { VACANT_RETRY_MS } from '../../../src/node/checks/fork_check.ts';
 import { initialMemberIdentity, singleNodeIdentity } from '../../../src/node/directory/bootstrap.ts';
 import type { Identity } from '../../../src/node/directory/identity.ts';
-import { joinedConfiguration } from '../../../src/node/directory/joining.ts';
 import type { Member } from '../../../src/raft/types.ts';
+import { joinedConfiguration } from '../../../src/server/joining.ts';
 import type { SimProcess } from '../../../src/sim/core/sim_process.ts';
 import { emptyDirectory } from '../../../src/sim/faults/disk_damage.ts';
 import { type SimConfig, simConfig } from '../../../src/sim/machines/sim_config.ts';

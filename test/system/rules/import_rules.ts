@@ -4,7 +4,7 @@
  */
 
 import { isBuiltin } from 'node:module';
-import { FOLDERS, isAmong, isProduct, packageOf, packageProblem } from './modules.ts';
+import { FOLDERS, isAmong, isProduct, NODE_ORDER, packageOf, packageProblem } from './modules.ts';
 import { resolveImport, type SourceFile } from './source_file.ts';
 
 /** Returns forbidden imports of packages and Node modules, and relative imports of missing files. */
@@ -49,6 +49,22 @@ export function upwardImports(product: readonly SourceFile[]): string[] {
     heightOf(path) < 0
       ? [`${path}: its folder has no place in FOLDERS of test/system/rules/modules.ts`]
       : targets.filter((target) => heightOf(target) > heightOf(path)).map((target) => `${path} -> ${target}`),
+  );
+}
+
+/** Returns the imports that run upward in `NODE_ORDER`, and the files of folders that it lacks. */
+export function upwardNodeImports(product: readonly SourceFile[]): string[] {
+  const heightOf = (path: string): number => {
+    const height = NODE_ORDER.findIndex((place) => isAmong(path, [place]));
+    return height < 0 && /^src\/node\/[^/]+$/.test(path) ? NODE_ORDER.length : height;
+  };
+  return [...edgesOf(product.filter(({ path }) => path.startsWith('src/node/')))].flatMap(
+    ([path, targets]) =>
+      heightOf(path) < 0
+        ? [`${path}: its folder has no place in NODE_ORDER of test/system/rules/modules.ts`]
+        : targets
+            .filter((target) => heightOf(target) > heightOf(path))
+            .map((target) => `${path} -> ${target}`),
   );
 }
 

@@ -12,6 +12,7 @@ import {
   unreachableFolders,
   unshippedImports,
   upwardImports,
+  upwardNodeImports,
 } from './import_rules.ts';
 import { FOLDERS } from './modules.ts';
 import { projectRoot, readSources, type SourceFile, sourceFile } from './source_file.ts';
@@ -97,6 +98,21 @@ test('the import checker detects an upward import, also of an entry point, and a
     'src/server/a.ts -> src/index.ts',
     'src/node/b.ts -> src/server/a.ts',
     'src/new/c.ts: its folder has no place in FOLDERS of test/system/rules/modules.ts',
+  ]);
+});
+
+test('no import runs upward within the node', () => {
+  assert.equal(upwardNodeImports(product), []);
+  const files = sample({
+    'src/node/node.ts': "import './calls/a.ts';",
+    'src/node/calls/a.ts': "import type { N } from '../node.ts';\nimport '../waiters.ts';",
+    'src/node/waiters.ts': "import './calls/a.ts';",
+    'src/node/new/c.ts': '',
+  });
+  assert.equal(upwardNodeImports(files), [
+    'src/node/calls/a.ts -> src/node/node.ts',
+    'src/node/waiters.ts -> src/node/calls/a.ts',
+    'src/node/new/c.ts: its folder has no place in NODE_ORDER of test/system/rules/modules.ts',
   ]);
 });
 

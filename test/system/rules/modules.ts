@@ -16,8 +16,14 @@ export const FOLDERS = [
   ...['embedded', 'server', 'sim', 'cli', 'console'].map((name) => `src/${name}/`),
 ];
 
+/** The order within src/node/, lowest first. Its other files stand above all. */
+export const NODE_ORDER = [
+  ...['stop_reason.ts', 'waiters.ts', 'node_state.ts', 'condition/', 'upgrade/', 'peers/', 'directory/'],
+  ...['node_options.ts', 'replication/', 'background/', 'calls/', 'checks/', 'queues/', 'offline/'],
+].map((name) => `src/node/${name}`);
+
 /** These use no Node modules, clocks, randomness, timers or promises. */
-const PURE = ['src/raft/', 'src/kv/', 'src/foundation/settings/', 'src/sim/history/'];
+const PURE = ['src/raft/', 'src/kv/', 'src/node/condition/', 'src/foundation/settings/', 'src/sim/history/'];
 
 /** Where the product may import each package. */
 export const PACKAGES: Readonly<Record<string, readonly string[]>> = {

@@ -14,6 +14,7 @@ import {
   noHiddenTests,
   noObjectCast,
   noSilentCatch,
+  oneAccount,
   oneWayToWarn,
   opensWithComment,
   portsOnly,
@@ -127,6 +128,18 @@ test('lint flags a cast with Object', () => {
 test('lint flags a warning that bypasses emitWarning', () => {
   assertFlags(oneWayToWarn, 'src/layers/x.ts', ["process.emitWarning('x');"]);
   assertAllows(oneWayToWarn, 'src/foundation/warnings.ts', ["process.emitWarning('x');"]);
+});
+
+test("lint flags a second account of the node's condition, and a part that takes the whole replicator", () => {
+  assertFlags(oneAccount, 'src/node/calls/x.ts', [
+    'await disk.spaceLeftBytes(path);',
+    "if (status.health === 'NO_SPACE') return;",
+    "import type { Replicator } from '../replication/replicator.ts';",
+  ]);
+  assertAllows(oneAccount, 'src/node/calls/x.ts', [
+    "import type { Uses } from '../replication/replicator.ts';",
+  ]);
+  assertAllows(oneAccount, 'src/storage/x.ts', ['await disk.spaceLeftBytes(path);']);
 });
 
 test('lint flags time and randomness that bypass the injected interfaces', () => {

@@ -134,6 +134,33 @@ export const oneWayToWarn: Rule = (file) =>
       )
     : [];
 
+/** What only some places may do, with those places and what to do elsewhere. */
+const RESERVED: readonly [pattern: RegExp, places: readonly string[], instead: string][] = [
+  [
+    /\.spaceLeftBytes\(/g,
+    ['src/storage/', 'src/sim/', 'src/node/directory/space_gauge.ts'],
+    'ask src/node/directory/space_gauge.ts',
+  ],
+  [
+    /\bhealth [!=]== '[A-Z_]+'/g,
+    ['src/service/condition.ts', 'src/sim/', 'src/console/'],
+    'read the condition with src/service/condition.ts',
+  ],
+  [
+    /\bimport\b[^;]*\bReplicator\b[^;]*;/g,
+    ['src/node/node.ts', 'src/node/maintenance_parts.ts'],
+    'list the parts that are needed, with `Uses`',
+  ],
+];
+
+/** Keeps one account of a node's condition, and keeps the parts of a node from depending on all of it. */
+export const oneAccount: Rule = (file) =>
+  RESERVED.flatMap(([pattern, places, instead]) =>
+    isProduct(file.path) && !isAmong(file.path, places)
+      ? findAll(file, file.text, pattern, (match) => `${match}: ${instead}`)
+      : [],
+  );
+
 /** `Object(x)` has the type `any`, so nothing checks what is read from it. */
 export const noObjectCast: Rule = (file) =>
   isProduct(file.path)
@@ -260,6 +287,7 @@ export const SOURCE_RULES: readonly Rule[] = [
   pureFolders,
   portsOnly,
   oneWayToWarn,
+  oneAccount,
   noAny,
   noObjectCast,
   noBarrel,

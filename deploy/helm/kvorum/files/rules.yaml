@@ -138,6 +138,29 @@ groups:
           summary: The disk of {{ $labels.instance }} does not answer
           description: "{{ $labels.instance }} has been waiting for its disk for a minute. The cluster takes writes only while a majority has working disks."
           runbook_url: docs/operations/alerts.md#kvorumdiskstalled
+      - alert: KvorumNodeUnhealthy
+        # A share of the time, so that a node that recovers for a moment does not reset the alert.
+        expr: avg_over_time(kvorum_healthy[5m]) < 0.5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} of {{ $labels.job }} is not healthy
+          description: For five minutes, {{ $labels.instance }} has mostly been full, slow, stalled, damaged or behind.
+          runbook_url: docs/operations/alerts.md#kvorumnodeunhealthy
+      - alert: KvorumFollowerBehind
+        # It lacks what another node had two minutes ago. This needs no report of the node that is behind.
+        expr: |
+          kvorum_revision
+            < ignoring (instance, pod) group_left ()
+          max without (instance, pod) (kvorum_revision offset 2m)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} of {{ $labels.job }} stays behind
+          description: For five minutes, {{ $labels.instance }} has lacked writes that are over two minutes old.
+          runbook_url: docs/operations/alerts.md#kvorumfollowerbehind
       - alert: KvorumFsyncSlow
         expr: instance:kvorum_log_fsync_duration_seconds:p99_rate5m > 0.5
         for: 10m

@@ -27,10 +27,27 @@ import type {
   ScanPageResponse,
 } from '../../../wire/messages/messages.ts';
 import type { OverdueExpiry } from '../../background/overdue_expiry.ts';
-import type { Replicator } from '../../replication/replicator.ts';
+import type { Uses } from '../../replication/replicator.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
 import { ReadMemory } from './read_memory.ts';
+
+type Host = Uses<
+  | 'checkOpen'
+  | 'clockCheck'
+  | 'deadline'
+  | 'electionTimeoutMs'
+  | 'engine'
+  | 'isSingleNode'
+  | 'pendingInstall'
+  | 'pinnedRevisions'
+  | 'raft'
+  | 'reads'
+  | 'readyLoop'
+  | 'stateMachine'
+  | 'storeClock'
+  | 'waiters'
+>;
 
 interface KeyReadsOptions {
   readonly gate: AuthGate;
@@ -56,14 +73,14 @@ const LARGE_SHORT_PAGE_BYTES = SHORT_PAGE_BYTES + LARGE_PAGE_BYTES + 128 * 1024;
 const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
 
 export class KeyReads {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #options: KeyReadsOptions;
   /** Thousands of readers that wait for one read index, or for one lock, would all scan in one turn. */
   readonly #scans: TurnShare;
   /** The stall count at the last quorum confirmation. */
   #confirmedStalls = 0;
 
-  constructor(replicator: Replicator, options: KeyReadsOptions) {
+  constructor(replicator: Host, options: KeyReadsOptions) {
     this.#replicator = replicator;
     this.#options = options;
     this.#scans = new TurnShare(replicator.ports);

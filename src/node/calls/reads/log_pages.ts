@@ -15,17 +15,29 @@ import {
   MAX_READER_LENGTH,
   REPLICA_READER,
 } from '../../../wire/client/log_page_codec.ts';
-import type { Replicator } from '../../replication/replicator.ts';
+import type { Uses } from '../../replication/replicator.ts';
 
 /** Page size limit. A single larger entry may exceed it. */
 const MAX_PAGE_BYTES = 1024 * 1024;
 const MAX_WAIT_MS = 30_000;
 
+type Host = Uses<
+  | 'applier'
+  | 'checkOpen'
+  | 'log'
+  | 'pendingInstall'
+  | 'raft'
+  | 'stateMachine'
+  | 'storage'
+  | 'storeClock'
+  | 'waiters'
+>;
+
 export class LogPages {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #hold: ArchiveHold;
 
-  constructor(replicator: Replicator, hold: ArchiveHold) {
+  constructor(replicator: Host, hold: ArchiveHold) {
     this.#replicator = replicator;
     this.#hold = hold;
   }

@@ -7,21 +7,23 @@
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise, ReadMeter } from '../../../foundation/record.ts';
 import type { CallOptions, ResponseReservation } from '../../../service/service.ts';
-import type { Replicator } from '../../replication/replicator.ts';
+import type { Uses } from '../../replication/replicator.ts';
 
 /** Unwinds a read that has no memory. `restart` catches it. */
 const MUST_WAIT = new KvError('OVERLOADED', 'the read waits for response memory');
 
+type Host = Uses<'deadline'>;
+
 export class ReadMemory implements ReadMeter {
   readonly isForMemory = true;
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #options: CallOptions;
   readonly #freeBytes: number;
   #hold: ResponseReservation | undefined;
   #reserved: Promise<void> | undefined;
 
   /** @param freeBytes Up to this size, a read needs no reservation. */
-  constructor(replicator: Replicator, options: CallOptions, freeBytes: number) {
+  constructor(replicator: Host, options: CallOptions, freeBytes: number) {
     this.#replicator = replicator;
     this.#options = options;
     this.#freeBytes = freeBytes;

@@ -8,7 +8,7 @@
 import { KvError } from '../../../foundation/errors.ts';
 import type { KeyRange, StoredRecord } from '../../../foundation/record.ts';
 import { allExpiryRows, dueKeysRange } from '../../../kv/expiry.ts';
-import type { Replicator } from '../../replication/replicator.ts';
+import type { Uses } from '../../replication/replicator.ts';
 import { readLatest } from '../reads/latest_read.ts';
 import { waitUpTo } from './reclaim_job.ts';
 
@@ -16,14 +16,28 @@ import { waitUpTo } from './reclaim_job.ts';
 const PATIENCE_MS = 30_000;
 const PAGE_BYTES = 1024 * 1024;
 
+type Host = Uses<
+  | 'applier'
+  | 'checkOpen'
+  | 'electionTimeoutMs'
+  | 'engine'
+  | 'log'
+  | 'pendingInstall'
+  | 'raft'
+  | 'snapshots'
+  | 'stateMachine'
+  | 'storage'
+  | 'waiters'
+>;
+
 /** Whether any lease, or any key with a TTL, exists. */
-export async function canExpire(replicator: Replicator): Promise<boolean> {
+export async function canExpire(replicator: Host): Promise<boolean> {
   return (
     replicator.stateMachine.leases.size > 0 || (await firstRow(replicator, allExpiryRows())) !== undefined
   );
 }
 
-async function firstRow(replicator: Replicator, rows: KeyRange): Promise<StoredRecord | undefined> {
+async function firstRow(replicator: Host, rows: KeyRange): Promise<StoredRecord | undefined> {
   const page = await readLatest(replicator, (revision) =>
     replicator.engine.scan({
       ...rows,
@@ -41,7 +55,7 @@ async function firstRow(replicator: Replicator, rows: KeyRange): Promise<StoredR
  * @param dueMs A store time that this node has applied, so that no later write can expire before it.
  * @throws KvError TIMEOUT
  */
-export async function awaitExpiry(replicator: Replicator, dueMs: number): Promise<void> {
+export async function awaitExpiry(replicator: Host, dueMs: number): Promise<void> {
   const { stateMachine, applier, clock, electionTimeoutMs } = replicator;
   const { end, start: first } = dueKeysRange(dueMs);
   let start = first;

@@ -21,8 +21,8 @@ import {
   type ReclaimStatus,
 } from '../../../wire/client/reclaim_codec.ts';
 import { backUpAppliedState } from '../../directory/applied_state_backup.ts';
-import type { DiskReserve } from '../../directory/disk_reserve.ts';
-import type { Replicator } from '../../replication/replicator.ts';
+import type { SpaceGauge } from '../../directory/space_gauge.ts';
+import type { Uses } from '../../replication/replicator.ts';
 import type { CommandSubmitter } from '../command_submitter.ts';
 import type { ArchiveHold } from '../reads/log_pages.ts';
 import { directoryBytes, removeEntries, setAsideEntries } from './directory_files.ts';
@@ -40,9 +40,23 @@ const REPLICA_MS = 1_000;
 const SNAPSHOT_CHECK_MS = 200;
 const STALL_MINUTES = 10;
 
+type Host = Uses<
+  | 'applier'
+  | 'checkOpen'
+  | 'electionTimeoutMs'
+  | 'engine'
+  | 'log'
+  | 'pendingInstall'
+  | 'raft'
+  | 'snapshots'
+  | 'stateMachine'
+  | 'storage'
+  | 'waiters'
+>;
+
 export interface JobParts {
   readonly submitter: CommandSubmitter;
-  readonly reserve: DiskReserve;
+  readonly gauge: SpaceGauge;
   readonly hold: ArchiveHold;
 }
 
@@ -51,7 +65,7 @@ export interface JobParts {
  * @throws KvError UNAVAILABLE when the node stops
  */
 export async function waitUpTo(
-  { waiters, clock }: Replicator,
+  { waiters, clock }: Host,
   limitMs: number,
   isDone: () => boolean,
   position = (): number => 0,
@@ -70,7 +84,7 @@ export async function waitUpTo(
 
 export class ReclaimJob {
   status: ReclaimStatus = { ...NO_PROGRESS, step: 'waiting' };
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #parts: JobParts;
   readonly #request: ReclaimPoll;
   readonly #erases: boolean;
@@ -79,7 +93,7 @@ export class ReclaimJob {
   #progressedAtMs: number;
   #installedCount = 0;
 
-  constructor(replicator: Replicator, parts: JobParts, request: ReclaimPoll) {
+  constructor(replicator: Host, parts: JobParts, request: ReclaimPoll) {
     this.#replicator = replicator;
     this.#parts = parts;
     this.#request = request;
@@ -143,7 +157,7 @@ export class ReclaimJob {
     });
     await this.#step('tables', () => this.#rewriteTables());
     await this.#step('log', async () => this.#dropLog(segment ?? (await log.seal())));
-    await this.#step('files', () => this.#parts.reserve.trim());
+    await this.#step('files', () => this.#parts.gauge.trim());
     this.#update({ afterBytes: await directoryBytes(disk, path) });
     if (this.#erases && this.#hasInstalled) this.#problems.add('it has installed a snapshot meanwhile');
   }

@@ -29,7 +29,7 @@ import { encodeJson } from '../../../wire/peer_codec.ts';
 import type { LeaderDuties } from '../../background/leader_duties.ts';
 import { type PeerRpc, parsePeerJson } from '../../peers/peer_rpc.ts';
 import { askPeer } from '../../peers/status_queries.ts';
-import type { Replicator } from '../../replication/replicator.ts';
+import type { Uses } from '../../replication/replicator.ts';
 import { awaitExpiry, canExpire } from './expired_keys.ts';
 import { type JobParts, ReclaimJob, waitUpTo } from './reclaim_job.ts';
 
@@ -61,6 +61,22 @@ const answerSchema = lazy(() =>
   }),
 );
 
+type Host = Uses<
+  | 'applier'
+  | 'checkOpen'
+  | 'electionTimeoutMs'
+  | 'engine'
+  | 'health'
+  | 'isSingleNode'
+  | 'log'
+  | 'pendingInstall'
+  | 'raft'
+  | 'snapshots'
+  | 'stateMachine'
+  | 'storage'
+  | 'waiters'
+>;
+
 interface ReclaimParts extends JobParts {
   readonly rpc: PeerRpc;
   readonly duties: Pick<LeaderDuties, 'expireAllDue'>;
@@ -68,13 +84,13 @@ interface ReclaimParts extends JobParts {
 }
 
 export class ReclaimService {
-  readonly #replicator: Replicator;
+  readonly #replicator: Host;
   readonly #parts: ReclaimParts;
   /** Oldest first. */
   readonly #jobs = new Map<string, ReclaimJob>();
   readonly #turns = new SerialLock();
 
-  constructor(replicator: Replicator, parts: ReclaimParts) {
+  constructor(replicator: Host, parts: ReclaimParts) {
     this.#replicator = replicator;
     this.#parts = parts;
   }
@@ -113,7 +129,7 @@ export class ReclaimService {
     if (this.#replicator.isSingleNode()) {
       await duties.expireAllDue(raft.term);
       // It cannot delete unreadable keys. Its job frees what it can, and reports the damaged table.
-      if (health.state === 'CORRUPT') return;
+      if (health.facts.isDamaged) return;
     }
     if (!(await canExpire(this.#replicator))) return;
     // Only the leader's clock decides what has expired. This command does nothing, but has its timestamp.

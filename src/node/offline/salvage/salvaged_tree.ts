@@ -28,8 +28,8 @@ import {
 } from '../../../storage/tables/format/manifest.ts';
 import { type MendedTree, mendTree } from '../../../storage/tables/salvage/mended_tree.ts';
 import { TABLES_DIRECTORY } from '../../../storage/tables/table_store.ts';
-import { releaseDiskReserve } from '../../directory/disk_reserve.ts';
 import { LevelMark } from '../../directory/level_mark.ts';
+import { releaseDiskReserve } from '../../directory/space_gauge.ts';
 import { asStorageError } from '../../stop_reason.ts';
 import { type OfflineConfig, OfflineStore } from '../offline_store.ts';
 import { DEFAULT_BUMP_REVISION } from '../raised_revision.ts';

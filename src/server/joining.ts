@@ -1,12 +1,12 @@
 /** Initial configuration and automatic promotion for a node that joins a running cluster. */
-import { KvError } from '../../foundation/errors.ts';
-import type { Logger } from '../../foundation/observability/logger.ts';
-import type { Ports } from '../../foundation/ports.ts';
-import { isLearnerOrJoining } from '../../raft/configuration.ts';
-import type { Configuration } from '../../raft/types.ts';
-import { INTERNAL_IDENTITY } from '../../service/identity.ts';
-import type { MemberAddResponse } from '../../wire/messages/messages.ts';
-import type { KvorumNode } from '../node.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { KvorumNode } from '../node/node.ts';
+import { isLearnerOrJoining } from '../raft/configuration.ts';
+import type { Configuration } from '../raft/types.ts';
+import { INTERNAL_IDENTITY } from '../service/identity.ts';
+import type { MemberAddResponse } from '../wire/messages/messages.ts';
 
 const PROMOTE_RETRY_MS = 500;
 

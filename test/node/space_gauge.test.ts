@@ -1,10 +1,14 @@
 /**
- * Tests the disk reserve in isolation on an in-memory disk. A crash at any point while the reserve is created
- * must not cause writes to be rejected when space is available.
+ * Tests the gauge of disk space and its reserve file on an in-memory disk. A crash at any point while the
+ * reserve is created must not cause writes to be rejected when space is available.
  */
 
+import { randomBytes } from 'node:crypto';
+import { deflateSync } from 'node:zlib';
 import * as assert from 'uvu/assert';
-import { DiskReserve, type DiskReserveOptions } from '../../src/node/directory/disk_reserve.ts';
+import { initialFacts } from '../../src/node/condition/facts.ts';
+import { SpaceGauge, type SpaceGaugeOptions } from '../../src/node/directory/space_gauge.ts';
+import { Health } from '../../src/node/replication/health.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { SpaceGate } from '../../src/storage/engine/write_throttle.ts';
@@ -14,46 +18,52 @@ const MIB = 1024 * 1024;
 const PATH = 'data';
 const RESERVE = `${PATH}/reserve`;
 
-interface Fixture {
-  readonly diskReserve: DiskReserve;
-  /** Each change of `isExhausted`. */
-  readonly changes: boolean[];
-  readonly warnings: string[];
-}
-
 function createReserve(
   disk: MemoryDisk,
   full: { is: boolean } = { is: false },
   dataBytes = 64 * MIB,
-  some: Partial<DiskReserveOptions> = {},
-): Fixture {
+  some: Partial<SpaceGaugeOptions> = {},
+) {
+  /** Whether the disk is full, at each change. */
   const changes: boolean[] = [];
   const warnings: string[] = [];
   let nowMs = 0;
-  const diskReserve = new DiskReserve({
-    disk,
-    path: PATH,
+  const configuration = { voters: [1], votersOutgoing: [], learners: [], members: [], lastId: 1 };
+  const health = new Health(initialFacts({ priority: 1, electionTimeoutMs: 1_000, configuration }));
+  health.onAssessed = (before) => {
+    const isFull = health.condition.space === 'full';
+    if (isFull !== (before.condition.space === 'full')) changes.push(isFull);
+  };
+  let alarm: { atBytes: number; call: () => void } | undefined;
+  const applier = {
+    appliedBytes: 0,
+    whenApplied: (atBytes: number, call: () => void) => (alarm = { atBytes, call }),
+  };
+  const applyUpTo = (bytes: number): void => {
+    applier.appliedBytes = bytes;
+    const due = alarm;
+    if (due === undefined || bytes < due.atBytes) return;
+    alarm = undefined;
+    due.call();
+  };
+  const gate = new SpaceGate();
+  const gauge = new SpaceGauge({
+    ...{ disk, path: PATH, health, applier, gate },
+    ports: {
+      clock: { monotonicMs: () => (nowMs += 1_000), wallMs: () => 0 },
+      random: { next: Math.random, bytes: randomBytes },
+    },
     maxBytes: 6 * MIB,
     dataBytes: () => dataBytes,
-    neededBytes: () => 5 * MIB,
-    compactionTempBytes: () => 0,
-    applier: { appliedBytes: 0 },
-    gate: new SpaceGate(),
-    isFull: () => full.is,
-    isBusy: () => false,
-    nowMs: () => (nowMs += 1_000),
-    onExhausted: (isExhausted) => changes.push(isExhausted),
+    demand: () => ({ neededBytes: 5 * MIB, temporaryBytes: 0, hasFailedWrite: full.is, isFreeing: false }),
     warn: (message) => warnings.push(message),
     ...some,
   });
-  return { diskReserve, changes, warnings };
+  return { gauge, health, gate, applyUpTo, changes, warnings };
 }
 
-async function runRounds({ diskReserve }: Pick<Fixture, 'diskReserve'>, count: number): Promise<void> {
-  for (let round = 0; round < count; round++) {
-    diskReserve.run();
-    await diskReserve.idle();
-  }
+async function runRounds({ gauge }: { gauge: SpaceGauge }, count: number): Promise<void> {
+  for (let round = 0; round < count; round++) await gauge.run();
 }
 
 async function newDisk(): Promise<MemoryDisk> {
@@ -136,75 +146,46 @@ test('leaves no partial disk reserve file when writing it fails', async () => {
   assert.equal(life.changes, []);
 });
 
-test('rejects growing writes while space remains for compaction, and resumes when more is free', async () => {
-  const disk = await newDisk();
-  const life = createReserve(disk, { is: false }, 0);
-  disk.capacityBytes = 5.5 * MIB;
-  await runRounds(life, 1);
-  assert.equal(life.changes, []);
-  assert.is(life.diskReserve.spareBytes, 0.5 * MIB);
-  disk.capacityBytes = 5 * MIB;
-  await runRounds(life, 1);
-  assert.ok(life.diskReserve.isReclaiming);
-  await runRounds(life, 1);
-  assert.equal(life.changes, [true]);
-  disk.capacityBytes = 6 * MIB;
-  await runRounds(life, 1);
-  assert.equal(life.changes, [true], 'not to and fro');
-  disk.capacityBytes = 6.5 * MIB;
-  await runRounds(life, 1);
-  assert.equal(life.changes, [true, false]);
-  assert.equal(await names(disk), []);
+test('fills the reserve with bytes that do not compress, and replaces the zeros of an older release', async () => {
+  for (const hasZeros of [false, true]) {
+    const disk = await newDisk();
+    if (hasZeros) {
+      const file = await disk.open(RESERVE, 'open');
+      await file.write([new Uint8Array(6 * MIB)], 0);
+      await file.close();
+    }
+    await runRounds(createReserve(disk), 2);
+    const reserve = await disk.readFile(RESERVE);
+    assert.is(reserve.length, 6 * MIB);
+    assert.ok(deflateSync(reserve, { level: 1 }).length > reserve.length);
+  }
 });
 
-test('keeps reclaiming disk space in a busy store until ten seconds free nothing', async () => {
+test('rechecks free disk space by the bytes written', async () => {
   const disk = await newDisk();
-  const life = createReserve(disk, { is: false }, 0, { isBusy: () => true });
-  disk.capacityBytes = 2 * MIB;
-  await runRounds(life, 8);
-  disk.capacityBytes = 4 * MIB;
-  await runRounds(life, 10);
-  assert.equal([life.diskReserve.isReclaiming, life.changes], [true, []]);
-  await runRounds(life, 1);
-  assert.equal([life.diskReserve.isReclaiming, life.changes], [false, [true]]);
-});
-
-test('rechecks free disk space by the bytes written, and holds writes when the check is late', async () => {
-  const disk = await newDisk();
-  const written = { appliedBytes: 0 };
-  const gate = new SpaceGate();
-  const diskReserve = createReserve(disk, { is: false }, 0, {
-    gate,
-    applier: written,
-  }).diskReserve;
-  assert.is(diskReserve.released, false);
-  await diskReserve.idle();
-  assert.is(diskReserve.spareBytes, 95 * MIB);
+  const { gauge, health, gate, applyUpTo } = createReserve(disk, { is: false }, 0);
+  applyUpTo(1);
+  await gauge.idle();
+  assert.is(health.assessment.space.spareBytes, 95 * MIB);
   disk.capacityBytes = 3 * MIB;
-  written.appliedBytes = 10 * MIB;
-  assert.is(diskReserve.released, false);
-  await diskReserve.idle();
-  assert.is(diskReserve.released, false, 'not looked at yet');
-  written.appliedBytes = 12 * MIB;
-  assert.is(diskReserve.released, false);
+  applyUpTo(10 * MIB);
+  await gauge.idle();
+  assert.is(health.policy.freesSpace, false, 'not looked at yet');
+  applyUpTo(12 * MIB);
   assert.is(gate.held, undefined);
-  await diskReserve.idle();
-  assert.is(diskReserve.released, true);
+  await gauge.idle();
+  assert.is(health.policy.freesSpace, true);
 });
 
 test('holds writes for a new disk space check when they exceed the last measured space', async () => {
-  const written = { appliedBytes: 0 };
-  const gate = new SpaceGate();
-  const { diskReserve } = createReserve(await newDisk(), { is: false }, 0, {
-    gate,
-    applier: written,
-  });
-  await runRounds({ diskReserve }, 1);
-  written.appliedBytes = 50 * MIB;
-  assert.is(diskReserve.released, false);
-  assert.ok(gate.held !== undefined);
-  await gate.held;
-  assert.is(gate.held, undefined);
+  const life = createReserve(await newDisk(), { is: false }, 0);
+  await runRounds(life, 1);
+  life.applyUpTo(12 * MIB);
+  assert.is(life.gate.held, undefined);
+  life.applyUpTo(50 * MIB);
+  assert.ok(life.gate.held !== undefined);
+  await life.gate.held;
+  assert.is(life.gate.held, undefined);
 });
 
 test.run();

@@ -13,15 +13,15 @@ import {
   isWildcard,
   parseAddress,
   splitPeerAddress,
-} from '../../foundation/address.ts';
-import { KvError } from '../../foundation/errors.ts';
-import { type Logger, weighty } from '../../foundation/observability/logger.ts';
-import type { Ports } from '../../foundation/ports.ts';
-import type { Member } from '../../raft/types.ts';
-import { INTERNAL_IDENTITY } from '../../service/identity.ts';
-import type { Service } from '../../service/service.ts';
-import type { MemberAddRequest } from '../../wire/messages/messages.ts';
-import type { KvorumNode } from '../node.ts';
+} from '../foundation/address.ts';
+import { KvError } from '../foundation/errors.ts';
+import { type Logger, weighty } from '../foundation/observability/logger.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { KvorumNode } from '../node/node.ts';
+import type { Member } from '../raft/types.ts';
+import { INTERNAL_IDENTITY } from '../service/identity.ts';
+import type { Service } from '../service/service.ts';
+import type { MemberAddRequest } from '../wire/messages/messages.ts';
 
 /** Long enough for an election and a typical log replay. */
 const LEADER_WAIT_MS = 10_000;

@@ -1,12 +1,12 @@
 /** Tests a new node while it catches up through configurations that are older than its own membership. */
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import { startAutoPromotion } from '../../src/node/directory/joining.ts';
+import { startAutoPromotion } from '../../src/server/joining.ts';
 import type { Service } from '../../src/service/service.ts';
+import { ClusterLab } from '../node/cluster_lab.ts';
 import { test } from '../support/suite.ts';
 import { useVirtualTime } from '../support/virtual_time.ts';
 import { sleep, until } from '../support/waiting.ts';
-import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();
 

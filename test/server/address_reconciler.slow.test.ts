@@ -3,15 +3,15 @@
  * record. A node with peers logs the mismatch.
  */
 import * as assert from 'uvu/assert';
-import { AddressReconciler } from '../../src/node/directory/address_reconciler.ts';
+import { AddressReconciler } from '../../src/server/address_reconciler.ts';
 import type { Service } from '../../src/service/service.ts';
 import type { MemberAddRequest } from '../../src/wire/messages/messages.ts';
+import { type ClusterLab, type LabNode, withLab } from '../node/cluster_lab.ts';
 import { codeOf, failureOf } from '../support/outcomes.ts';
 import { RecordedLogger } from '../support/recorded_logger.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { until } from '../support/waiting.ts';
-import { type ClusterLab, type LabNode, withLab } from './cluster_lab.ts';
 
 useVirtualTime();
 

@@ -1,0 +1,238 @@
+/**
+ * Measures the node's free disk space, and keeps its reserve file. It decides nothing: each reading goes to
+ * the node's facts, and the policy says when to spend the reserve (condition/).
+ *
+ * Other programs may fill the disk too, so the file holds a part of the space that freeing space needs. Its
+ * bytes are random, because zeros take no space on a disk that compresses.
+ *
+ *     reserve      := any bytes      an empty file means that the reserve was spent
+ *     reserve.new  := any bytes      a reserve being created, so that a new `reserve` is never empty
+ *
+ * Invariants:
+ * - The file takes only a small share of the free space.
+ * - An error on the file costs only the reserve and never fails the store.
+ * - After a crash at any point, the store accepts writes if there is space.
+ */
+import type { Ports } from '../../foundation/ports.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import type { SpaceGate } from '../../storage/engine/write_throttle.ts';
+import type { Assessment } from '../condition/assess.ts';
+import type { Facts, SpaceReading } from '../condition/facts.ts';
+import type { Policy } from '../condition/policy.ts';
+
+const MIB = 1024 * 1024;
+const NAME = 'reserve';
+const NEW_NAME = 'reserve.new';
+/** A smaller reserve file would be useless. */
+const MIN_BYTES = MIB;
+/** Maximum growth of the file per round. */
+const STEP_BYTES = 4 * MIB;
+/** The file's target size is the data size divided by this, capped at `maxBytes`. */
+const DATA_SIZE_DIVISOR = 8;
+/** The file grows only while free space is at least this multiple of its target size. */
+const FREE_FACTOR = 4;
+/**
+ * Remeasure after writing the spare space divided by `REMEASURE_DIVISOR`. After the spare space divided by
+ * `BLOCK_DIVISOR`, writes wait for the result: each byte goes into the log and into a table.
+ */
+const REMEASURE_DIVISOR = 8;
+const BLOCK_DIVISOR = 3;
+const MIN_MEASURE_INTERVAL_BYTES = MIB;
+/** Bytes that may be written before the first measurement. */
+const MAX_UNMEASURED_BYTES = 8 * MIB;
+
+export interface SpaceGaugeOptions {
+  readonly disk: Disk;
+  /** The data directory. */
+  readonly path: string;
+  readonly ports: Pick<Ports, 'clock' | 'random'>;
+  readonly maxBytes: number;
+  readonly dataBytes: () => number;
+  /** Returns the store's part of a reading. */
+  readonly demand: () => Pick<
+    SpaceReading,
+    'neededBytes' | 'temporaryBytes' | 'hasFailedWrite' | 'isFreeing'
+  >;
+  readonly health: { assessment: Assessment; policy: Policy; note(news: Partial<Facts>): void };
+  readonly applier: { readonly appliedBytes: number; whenApplied(bytes: number, call: () => void): void };
+  /** Blocks writes while a measurement is overdue. */
+  readonly gate: Pick<SpaceGate, 'hold'>;
+  readonly warn: (message: string, error: unknown) => void;
+}
+
+export class SpaceGauge {
+  readonly #options: SpaceGaugeOptions;
+  /** Size of the reserve file. Undefined until it is first checked. */
+  #bytes: number | undefined;
+  #isSpent = false;
+  #currentRound: Promise<void> | undefined;
+
+  constructor(options: SpaceGaugeOptions) {
+    this.#options = options;
+    this.#remeasureAt(0, MAX_UNMEASURED_BYTES);
+  }
+
+  /** Whether the file is well below its target size, or has not been looked at. */
+  get isGrowing(): boolean {
+    const target = this.#target();
+    return this.#bytes === undefined || (target >= MIN_BYTES && this.#bytes < target - MIN_BYTES / 2);
+  }
+
+  /** Measures the disk, and brings the file in line. Joins the round that is running. Never rejects. */
+  run(): Promise<void> {
+    return this.#start(() => this.#round());
+  }
+
+  /** Shrinks the file to its target at once, which a round does only from twice that. */
+  async trim(): Promise<void> {
+    while (this.#currentRound !== undefined) await this.#currentRound;
+    await this.#start(async () => {
+      await this.#round();
+      if ((this.#bytes ?? 0) > this.#target()) await this.#shrink(this.#target());
+    });
+  }
+
+  /** Resolves when the current round, if any, has finished. */
+  async idle(): Promise<void> {
+    await this.#currentRound;
+  }
+
+  #start(round: () => Promise<void>): Promise<void> {
+    this.#currentRound ??= round()
+      .catch((error: unknown) => this.#options.warn('failed to maintain the disk space reserve', error))
+      .finally(() => {
+        this.#currentRound = undefined;
+      });
+    return this.#currentRound;
+  }
+
+  async #round(): Promise<void> {
+    const { disk, path, health } = this.#options;
+    this.#bytes ??= await this.#load();
+    const { freeBytes, hasFailedWrite } = await this.#measure(this.#bytes);
+    // The policy has restricted writes by now, so they cannot consume the released space.
+    if (health.policy.freesSpace) {
+      if (this.#isSpent) return;
+      this.#isSpent = true;
+      await resize(disk, path, 0);
+      this.#bytes = 0;
+      return;
+    }
+    if (this.#isSpent) await this.#remove();
+    this.#isSpent = false;
+    // The log's full flag may be stale. It clears the next time the log allocates space.
+    if (!hasFailedWrite) await this.#grow(this.#bytes, freeBytes);
+  }
+
+  async #measure(reserveBytes: number): Promise<SpaceReading> {
+    const { disk, path, ports, applier, demand, health } = this.#options;
+    const before = applier.appliedBytes;
+    const freeBytes = await freeBytesOf(disk, path);
+    const atMs = ports.clock.monotonicMs();
+    const space = { atMs, freeBytes, reserveBytes, isReserveSpent: this.#isSpent, ...demand() };
+    health.note({ space });
+    const after = (divisor: number): number =>
+      before + Math.max(MIN_MEASURE_INTERVAL_BYTES, health.assessment.space.writableBytes / divisor);
+    this.#remeasureAt(after(REMEASURE_DIVISOR), after(BLOCK_DIVISOR));
+    return space;
+  }
+
+  #remeasureAt(bytes: number, holdAtBytes: number): void {
+    const { applier, gate } = this.#options;
+    applier.whenApplied(bytes, () => {
+      void this.run();
+      applier.whenApplied(holdAtBytes, () => gate.hold(this.run()));
+    });
+  }
+
+  /** Recovers the state that the previous process left, and returns the reserve file's size. */
+  async #load(): Promise<number> {
+    const { disk, path } = this.#options;
+    if (await disk.exists(`${path}/${NEW_NAME}`)) await disk.remove(`${path}/${NEW_NAME}`);
+    const { sizeBytes, isZeros } = await inspect(disk, path);
+    this.#isSpent = sizeBytes === 0;
+    // Releases before 0.7.0 wrote zeros. Such a file is made anew once there is space for that.
+    if (!sizeBytes || !isZeros || (await freeBytesOf(disk, path)) < FREE_FACTOR * sizeBytes)
+      return sizeBytes ?? 0;
+    await this.#remove();
+    return 0;
+  }
+
+  async #remove(): Promise<void> {
+    const { disk, path } = this.#options;
+    // The file is missing if the disk was too full even to create it.
+    if (await disk.exists(`${path}/${NAME}`)) await disk.remove(`${path}/${NAME}`);
+  }
+
+  #target(): number {
+    return Math.min(this.#options.maxBytes, Math.floor(this.#options.dataBytes() / DATA_SIZE_DIVISOR));
+  }
+
+  async #grow(bytes: number, freeBytes: number): Promise<void> {
+    const { disk, path, ports } = this.#options;
+    const target = this.#target();
+    if (bytes > 2 * target) return this.#shrink(target);
+    if (!this.isGrowing || freeBytes < FREE_FACTOR * target) return;
+    const step = ports.random.bytes(Math.min(STEP_BYTES, target - bytes));
+    const name = `${path}/${bytes === 0 ? NEW_NAME : NAME}`;
+    const file = await disk.open(name, 'open');
+    try {
+      await file.write([step], bytes);
+      await file.sync();
+    } catch (error) {
+      if (bytes === 0) await disk.remove(name);
+      throw error;
+    } finally {
+      await file.close();
+    }
+    if (bytes === 0) await disk.rename(name, `${path}/${NAME}`);
+    this.#bytes = bytes + step.length;
+  }
+
+  async #shrink(target: number): Promise<void> {
+    // Remove the file instead of emptying it, because an empty file means "spent".
+    if (target < MIN_BYTES) await this.#remove();
+    else await resize(this.#options.disk, this.#options.path, target);
+    this.#bytes = target < MIN_BYTES ? 0 : target;
+  }
+}
+
+/** The one place where a node asks its disk for the free space. */
+export const freeBytesOf = (disk: Disk, path: string): Promise<number> => disk.spaceLeftBytes(path);
+
+/** Releases the reserve before the node starts. Returns false if there was none. */
+export async function releaseDiskReserve(disk: Disk, path: string): Promise<boolean> {
+  if (!(await inspect(disk, path)).sizeBytes) return false;
+  await resize(disk, path, 0);
+  return true;
+}
+
+/**
+ * Truncates the reserve, because unlinking needs free space on some file systems. Creates the file if it is
+ * missing, so that low-space mode survives a restart.
+ */
+async function resize(disk: Disk, path: string, bytes: number): Promise<void> {
+  const file = await disk.open(`${path}/${NAME}`, 'open');
+  try {
+    await file.truncate(bytes);
+  } finally {
+    await file.close();
+  }
+}
+
+/** Returns the size of the reserve file, unless it is missing, and whether it begins with zeros. */
+async function inspect(disk: Disk, path: string): Promise<{ sizeBytes?: number; isZeros?: boolean }> {
+  try {
+    const file = await disk.open(`${path}/${NAME}`, 'read');
+    try {
+      const head = new Uint8Array(16);
+      await file.read(head, 0);
+      return { sizeBytes: file.sizeBytes(), isZeros: head.every((byte) => byte === 0) };
+    } finally {
+      await file.close();
+    }
+  } catch (error) {
+    if (error instanceof DiskError && error.code === 'NOT_FOUND') return {};
+    throw error;
+  }
+}

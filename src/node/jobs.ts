@@ -1,0 +1,73 @@
+/** The table of a node's background jobs. background/periodic_tasks.ts runs them, in this order. */
+
+import { SAMPLE_MS } from './background/monitor.ts';
+import type { Job } from './background/periodic_tasks.ts';
+import type { MaintenanceParts } from './maintenance_parts.ts';
+import type { Uses } from './replication/replicator.ts';
+
+const SWEEP_MS = 100;
+const SECOND_MS = 1_000;
+
+type Host = Uses<'clockCheck' | 'health' | 'logRoom' | 'raft' | 'snapshots' | 'updateThrottle'>;
+
+/** The work of the parts that only the node knows. */
+interface NodeWork {
+  tick(): void;
+  /** Ends the calls whose deadlines have passed. */
+  sweep(): void;
+  sendStoreTime(): void;
+  checkMembers(): void;
+  checkFeatures(): void;
+  /** Runs a round of housekeeping, if the state may be flushed. */
+  keepHouse(): void;
+}
+
+export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork): Job[] {
+  const { config, raft, health, snapshots, logRoom, clockCheck } = replicator;
+  const { monitor, gauge, housekeeping, duties, alarms, quotas, replacement, pinReports } = parts;
+  const { tickMs } = config.raft;
+  const { hashIntervalMs } = config.node;
+  const isAlive = (): boolean => health.condition.life !== 'failed';
+  const leads = (): boolean => raft.role === 'leader' && isAlive();
+  const reclaims = (): boolean => health.condition.space === 'reclaiming';
+  const isRefusing = (): boolean => health.facts.hasRefusedWrite && isAlive();
+  const each = (everyMs: number, when: Job['when'], run: Job['run'], more?: Partial<Job>): Job => ({
+    everyMs,
+    when,
+    run,
+    ...more,
+  });
+  const duty = (run: Job['run'], more?: Partial<Job>): Job =>
+    each(SAMPLE_MS, leads, run, { isGuarded: true, ...more });
+  return [
+    each(tickMs, undefined, node.tick),
+    // Writes wait while the store reclaims space, so its steps follow each other at once.
+    each(tickMs, reclaims, () => snapshots.freeSpace()),
+    each(tickMs, reclaims, () => gauge.run()),
+    each(tickMs, () => reclaims() || housekeeping.isDueEarly, node.keepHouse),
+
+    each(SWEEP_MS, undefined, node.sweep),
+    each(SWEEP_MS, undefined, () => pinReports.run()),
+
+    each(SAMPLE_MS, isAlive, () => monitor.run(), { isGuarded: true }),
+    duty(node.sendStoreTime),
+    duty(() => duties.run(raft.term)),
+    duty(() => alarms.syncSpaceAlarm(), { failure: 'failed to raise or clear an alarm; retrying' }),
+    duty(() => quotas.run()),
+    duty(() => replacement.run()),
+    duty(() => alarms.compareHashes(), {
+      restMs: hashIntervalMs || Number.POSITIVE_INFINITY,
+      failure: 'corruption check failed to compare the hashes of the nodes; retrying',
+    }),
+
+    each(SECOND_MS, isAlive, () => clockCheck.run()),
+    each(SECOND_MS, isAlive, () => replicator.updateThrottle()),
+    each(SECOND_MS, isAlive, () => gauge.run()),
+    each(SECOND_MS, isAlive, node.checkMembers),
+    each(SECOND_MS, isAlive, node.checkFeatures),
+    // So that NO_SPACE ends even without writes.
+    each(SECOND_MS, isRefusing, () => logRoom.hasSpace(0)),
+    each(SECOND_MS, isAlive, () => snapshots.sweep(health.policy.freesSpace)),
+    each(SECOND_MS, isAlive, node.keepHouse),
+  ];
+}

@@ -1,0 +1,48 @@
+/** Holds the node's one record of facts, and the condition and policy that follow from it (condition/). */
+import { KvError } from '../../foundation/errors.ts';
+import type { Condition } from '../../service/condition.ts';
+import { type Assessment, assess, UNASSESSED } from '../condition/assess.ts';
+import type { Facts } from '../condition/facts.ts';
+import { type Policy, policyOf } from '../condition/policy.ts';
+import { failureReason, STOPPING, type StopReason } from '../stop_reason.ts';
+
+export class Health {
+  facts: Facts;
+  assessment: Assessment = UNASSESSED;
+  policy: Policy = policyOf(UNASSESSED);
+  /** Builds the error for aborted calls. Changes once, when the node fails. */
+  endReason: StopReason = STOPPING;
+  /** Called after each assessment, with the one before it. */
+  onAssessed: ((before: Assessment) => void) | undefined;
+
+  constructor(facts: Facts) {
+    this.facts = facts;
+  }
+
+  get condition(): Condition {
+    return this.assessment.condition;
+  }
+
+  note(news: Partial<Facts>): void {
+    const before = this.assessment;
+    this.facts = { ...this.facts, ...news };
+    this.assessment = assess(this.facts, before);
+    this.policy = policyOf(this.assessment);
+    this.onAssessed?.(before);
+  }
+
+  noteFailure(error: KvError, isEmbedded: boolean): void {
+    this.endReason = failureReason(error, isEmbedded);
+    this.note({ failureCode: error.code });
+  }
+
+  /** Throws if the node is stopping, has failed or was removed. */
+  readonly checkOpen = (): void => {
+    const { life } = this.assessment.condition;
+    if (life === 'running') return;
+    if (this.facts.isStopping) throw STOPPING(false);
+    throw life === 'removed'
+      ? new KvError('UNAVAILABLE', 'this node was removed from the cluster')
+      : this.endReason(false);
+  };
+}

@@ -1,0 +1,73 @@
+/** Tells whether the log and the memtables have room for the next entry, and whether to wait for some. */
+import { KvError } from '../../foundation/errors.ts';
+import type { Clock } from '../../foundation/ports.ts';
+import type { Config } from '../../foundation/settings/config.ts';
+import type { NodeStorage } from '../directory/node_storage.ts';
+import type { Health } from './health.ts';
+
+/** A write stops waiting for space this long before its deadline, so that its caller learns the cause. */
+export const SPACE_REPLY_MS = 250;
+/** Longer than the log's retry interval and than an idle attempt to reclaim space (condition/assess.ts). */
+const FULL_DISK_WAIT_MS = 3_000;
+/** An upper bound on the size of an entry excluding its commands. */
+const ENTRY_OVERHEAD_BYTES = 64 * 1024;
+
+interface LogRoomOptions extends Pick<NodeStorage, 'log' | 'engine'> {
+  readonly config: Config;
+  readonly clock: Clock;
+  readonly health: Health;
+}
+
+export class LogRoom {
+  readonly #options: LogRoomOptions;
+  /** When proposals began to wait for a full disk. */
+  #fullSinceMs: number | undefined;
+
+  constructor(options: LogRoomOptions) {
+    this.#options = options;
+  }
+
+  /** Whether the log or a flush has run out of space. */
+  get isFull(): boolean {
+    return this.#options.log.diskFull || this.#options.engine.noSpace;
+  }
+
+  /** The error of a write that has waited for space until `SPACE_REPLY_MS` before its deadline. */
+  readonly timeoutError = (): KvError =>
+    this.spaceError('the disk is full, and the write timed out while the store was freeing space; try again');
+
+  /** Whether the log can append `bytes` and memtables can flush. The answer becomes a fact. */
+  hasSpace(bytes: number): boolean {
+    const { log, engine, health } = this.#options;
+    const hasSpace = log.hasSpace(bytes) && !engine.noSpace;
+    if (hasSpace === health.facts.hasRefusedWrite) health.note({ hasRefusedWrite: !hasSpace });
+    if (hasSpace) this.#fullSinceMs = undefined;
+    return hasSpace;
+  }
+
+  /**
+   * Whether queued proposals must wait, because flushes are behind or the log may yet get space for them.
+   * @param writesNoKeys The proposals add nothing to a memtable, and need not wait for flushes.
+   */
+  isStalled(queuedBytes: number, writesNoKeys = false): boolean {
+    const { config, clock, log, engine, health } = this.#options;
+    const largestEntry = Math.max(config.raft.maxAppendBytes, config.limits.maxCommandBytes);
+    const bytes = Math.min(queuedBytes, largestEntry) + ENTRY_OVERHEAD_BYTES;
+    const awaitsEngine = engine.behind && !engine.noSpace && !(writesNoKeys && engine.hasHeadroom);
+    if (awaitsEngine || (!log.diskFull && !log.hasSpace(bytes))) return true;
+    if (!health.policy.expectsRoom || !(engine.noSpace || (log.diskFull && !log.hasSpace(bytes))))
+      return false;
+    // A merge or a log cut may free space. On a disk that stays full, proposals are rejected instead.
+    const nowMs = clock.monotonicMs();
+    this.#fullSinceMs ??= nowMs;
+    return nowMs - this.#fullSinceMs < FULL_DISK_WAIT_MS;
+  }
+
+  /** Returns the error for a write that lacks space. Its message is `onFullDisk` unless memory is short. */
+  spaceError(onFullDisk: string): KvError {
+    const cause = this.#options.engine.memoryShortage;
+    if (cause === undefined) return new KvError('NO_SPACE', onFullDisk);
+    const message = `the memory for tables is exhausted, so writes are rejected: ${cause.message}`;
+    return new KvError('NO_SPACE', message, { cause });
+  }
+}
