@@ -61,7 +61,7 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     }),
 
     each(SECOND_MS, isAlive, () => clockCheck.run()),
-    each(SECOND_MS, isAlive, () => replicator.updateThrottle()),
+    each(SECOND_MS, isAlive, () => replicator.updateThrottle(SECOND_MS)),
     each(SECOND_MS, isAlive, () => gauge.run()),
     each(SECOND_MS, isAlive, node.checkMembers),
     each(SECOND_MS, isAlive, node.checkFeatures),

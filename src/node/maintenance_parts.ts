@@ -75,7 +75,7 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
       config: config.storage,
       archivedUpTo: () => hold.retainAfterIndex(),
       hasReplicas: () => hold.hasReplicas,
-      followersNeedAfter: () => followersNeedAfter(health.facts, replicator.snapshots.latest()?.index ?? 0),
+      followersNeedAfter: () => followersNeedAfter(health.facts, replicator.snapshots.neededIndex),
       beforeCut: (index, applied) =>
         backUpAppliedState(storage.stateBackup, applier.appliedConfiguration, index, applied),
       onFailure: services.onHousekeepingFailure,

@@ -12,7 +12,7 @@ import type { AppendResponse, Entry, EntryKind, SnapshotChunkResponse, SnapshotM
 
 const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
 const NO_DATA = new Uint8Array(0);
-/** The window of a follower that has dropped entries. */
+/** The window of a follower that has dropped entries, or has yet to make room for them after a snapshot. */
 const RESTART_WINDOW_BYTES = 64 * 1024;
 
 /**
@@ -197,6 +197,7 @@ const SILENT_TIMEOUTS = 5;
  */
 function startSnapshot(state: RaftState, progress: Progress): void {
   progress.becomeSnapshot();
+  progress.windowBytes = RESTART_WINDOW_BYTES;
   sendChunk(state, progress);
 }
 

@@ -47,6 +47,8 @@ export interface TreeSpace {
   /** Adds to `hiddenBytes`. */
   count(bytes: number): void;
   setNeed(need: SpaceNeed): void;
+  /** While set, merges wait until writes or a `reclaim` need them: their inputs would stay on disk. */
+  setPinned(isPinned: boolean): void;
   /** If `isOverdue`, merges at full speed, and begins no merge after `forMs`. Only `close` may follow. */
   catchUp(forMs: number): Promise<void>;
 }
@@ -84,6 +86,8 @@ export interface TreeStats {
   readonly sizeBytes: number;
   /** The part of `sizeBytes` that holds no version any more, and is freed once that is worthwhile. */
   readonly garbageBytes?: number;
+  /** The size of the compacted versions that the tables still list. */
+  readonly hiddenBytes?: number;
   /** Size of the largest file. Compaction may need to write this much before it frees any space. */
   readonly largestFileBytes?: number;
   /** Disk space that running compactions use temporarily and release when they finish. */

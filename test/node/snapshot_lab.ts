@@ -34,14 +34,16 @@ export async function cutLog(node: LabNode): Promise<void> {
 interface Setup {
   readonly count?: number;
   readonly storage?: ConfigInput['storage'];
+  readonly raft?: ConfigInput['raft'];
+  readonly speedup?: number;
   readonly value?: () => Uint8Array;
   readonly cutsLogs?: boolean;
 }
 
 export async function startWith(dataBytes: number, setup: Setup = {}) {
-  const { count = 3, value = () => randomBytes(VALUE_BYTES), cutsLogs = true } = setup;
+  const { count = 3, value = () => randomBytes(VALUE_BYTES), cutsLogs = true, raft = {} } = setup;
   const storage = { tableSizeBytes: MIB, ...setup.storage };
-  const lab = await ClusterLab.start(count, { storage }, new Map(), SPEEDUP);
+  const lab = await ClusterLab.start(count, { storage, raft }, new Map(), setup.speedup ?? SPEEDUP);
   labs.push(lab);
   const logged: string[] = [];
   lab.logger = { ...silentLogger, error: (message) => void logged.push(message) };

@@ -230,7 +230,7 @@ const raft = {
     4 * KIB,
     16 * MIB,
     512 * KIB,
-    'Chunk size for sending a snapshot to another node.',
+    'Maximum size of a chunk of a snapshot that the leader sends.',
   ),
 };
 

@@ -20,7 +20,7 @@
 
 import * as z from 'zod';
 import { backoffMs } from '../../foundation/backoff.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import { withSalvageAdvice } from '../../foundation/salvage_advice.ts';
 import { InterruptibleSleep } from '../../foundation/sleep.ts';
@@ -296,7 +296,7 @@ export class Repair {
   }
 
   async #repairFromOneOf(peers: readonly NodeId[]): Promise<void> {
-    const { raft, logger, snapshots } = this.#replicator;
+    const { raft, logger, snapshots, engine } = this.#replicator;
     const wasLeader = raft.role === 'leader';
     const { installedCount } = snapshots;
     for (const peer of peers) {
@@ -306,7 +306,9 @@ export class Repair {
         if (this.#closed) return;
         logger.warn("failed to repair the store from a peer's snapshot", { peer, error });
         // Another peer's snapshot would not fit either.
-        if (error instanceof KvError && error.code === 'NO_SPACE') return;
+        if (hasCode(error, 'NO_SPACE')) return;
+        // The leader has dropped its snapshot for space, but only it can slow the writes for the next.
+        if (hasCode(error, 'NOT_FOUND') && peer === raft.leader && engine.isDiscarded) return;
       }
       if (this.#shouldAbort(wasLeader) || snapshots.installing || snapshots.installedCount > installedCount)
         return;

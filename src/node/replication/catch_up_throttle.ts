@@ -15,17 +15,17 @@
 import type { NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
 
 const MAX_FACTOR = 3;
-const FACTOR_RISE = 1;
+const FACTOR_RISE_PER_S = 1;
 /** Smaller than the rise, because a follower acknowledges in bursts. */
-const FACTOR_FALL = 0.5;
+const FACTOR_FALL_PER_S = 0.5;
 const MAX_DELAY_MS = 100;
 const SMOOTHING = 0.1;
-/** A follower was away after this many silent rounds. One is too few: quorum checks reset Raft's flags. */
-const AWAY_ROUNDS = 2;
-/** A follower has caught up after this many level rounds. Until then it may have entries left to apply. */
-const LEVEL_ROUNDS = 10;
-/** A follower is given up after this many rounds without a new lowest lag. */
-const PATIENCE_ROUNDS = 30;
+/** A follower was away after this much silence. One update is too few: quorum checks reset Raft's flags. */
+const AWAY_MS = 1_500;
+/** A follower has caught up once it was level for this long. Until then it may have entries left to apply. */
+const LEVEL_MS = 10_000;
+/** A follower is given up after this long without a new lowest lag. */
+const PATIENCE_MS = 30_000;
 
 interface CatchUpThrottleOptions {
   readonly raft: Pick<RaftCore, 'status'>;
@@ -34,18 +34,18 @@ interface CatchUpThrottleOptions {
   readonly levelBytes: number;
 }
 
-/** The progress of a returning follower as of the last round. */
+/** The progress of a returning follower as of the last update. */
 interface CatchUp {
   match: number;
   lagBytes: number;
   lowestLagBytes: number;
-  levelRounds: number;
-  futileRounds: number;
+  levelMs: number;
+  futileMs: number;
 }
 
 export class CatchUpThrottle {
   readonly #options: CatchUpThrottleOptions;
-  readonly #silentRounds = new Map<NodeId, number>();
+  readonly #silentMs = new Map<NodeId, number>();
   readonly #returning = new Map<NodeId, CatchUp>();
   #term = 0;
   #appliedBytes = 0;
@@ -70,8 +70,8 @@ export class CatchUpThrottle {
     this.#commitMs += SMOOTHING * (Math.min(ms, MAX_DELAY_MS) - this.#commitMs);
   }
 
-  /** Runs one round. Called about once a second, with the bytes applied since startup. */
-  update(appliedBytes: number): void {
+  /** Called about once a second, with the bytes applied since startup. */
+  update(elapsedMs: number, appliedBytes: number): void {
     const { raft, log } = this.#options;
     const { term, commit, progress } = raft.status();
     const writtenBytes = appliedBytes - this.#appliedBytes;
@@ -79,40 +79,44 @@ export class CatchUpThrottle {
     if (term !== this.#term || progress.length === 0) {
       this.#term = term;
       this.#factor = 0;
-      this.#silentRounds.clear();
+      this.#silentMs.clear();
       this.#returning.clear();
     }
     let needsHelp = false;
     for (const peer of progress) {
       const lagBytes = Math.max(0, log.bytesAfter(peer.match) - log.bytesAfter(commit));
-      if (this.#track(peer, lagBytes, writtenBytes)) needsHelp = true;
+      if (this.#track(peer, elapsedMs, lagBytes, writtenBytes)) needsHelp = true;
     }
-    const factor = this.#factor + (needsHelp ? FACTOR_RISE : -FACTOR_FALL);
+    const factor = this.#factor + ((needsHelp ? FACTOR_RISE_PER_S : -FACTOR_FALL_PER_S) * elapsedMs) / 1_000;
     this.#factor = Math.max(0, Math.min(MAX_FACTOR, factor));
   }
 
   /** Returns whether the follower is catching up, but too slowly. */
-  #track(peer: RaftStatus['progress'][number], lagBytes: number, writtenBytes: number): boolean {
+  #track(
+    peer: RaftStatus['progress'][number],
+    elapsedMs: number,
+    lagBytes: number,
+    writtenBytes: number,
+  ): boolean {
     const { id, match } = peer;
-    const isNew = !this.#silentRounds.has(id);
-    const silentRounds = peer.recentlyActive ? 0 : (this.#silentRounds.get(id) ?? 0) + 1;
-    this.#silentRounds.set(id, silentRounds);
-    if (isNew || silentRounds >= AWAY_ROUNDS || peer.state === 'snapshot') {
+    const isNew = !this.#silentMs.has(id);
+    const silentMs = peer.recentlyActive ? 0 : (this.#silentMs.get(id) ?? 0) + elapsedMs;
+    this.#silentMs.set(id, silentMs);
+    if (isNew || silentMs >= AWAY_MS || peer.state === 'snapshot') {
       const lowestLagBytes = Number.POSITIVE_INFINITY;
-      this.#returning.set(id, { match, lagBytes, lowestLagBytes, levelRounds: 0, futileRounds: 0 });
+      this.#returning.set(id, { match, lagBytes, lowestLagBytes, levelMs: 0, futileMs: 0 });
       return false;
     }
     const catchUp = this.#returning.get(id);
     if (catchUp === undefined) return false;
     const isLevel = lagBytes <= this.#options.levelBytes;
     const isSlow = match > catchUp.match && catchUp.lagBytes - lagBytes < writtenBytes;
-    if (isLevel) catchUp.levelRounds++;
-    else catchUp.futileRounds = lagBytes < catchUp.lowestLagBytes ? 0 : catchUp.futileRounds + 1;
+    if (isLevel) catchUp.levelMs += elapsedMs;
+    else catchUp.futileMs = lagBytes < catchUp.lowestLagBytes ? 0 : catchUp.futileMs + elapsedMs;
     catchUp.lowestLagBytes = Math.min(catchUp.lowestLagBytes, lagBytes);
     catchUp.match = match;
     catchUp.lagBytes = lagBytes;
-    if (catchUp.levelRounds >= LEVEL_ROUNDS || catchUp.futileRounds >= PATIENCE_ROUNDS)
-      this.#returning.delete(id);
+    if (catchUp.levelMs >= LEVEL_MS || catchUp.futileMs >= PATIENCE_MS) this.#returning.delete(id);
     return isSlow && !isLevel;
   }
 }

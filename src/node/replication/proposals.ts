@@ -63,6 +63,15 @@ const NO_COMMAND = new Uint8Array(0);
 /** Half of a smaller batch does not pay for a sync of its own. */
 const MIN_HALVED_COMMANDS = 64;
 
+/** A rate limit delays a write by at most this, and only a write that has more time than this. */
+const MAX_PACE_MS = 1_500;
+/** It leaves the write this much of its time, and a multiple of the time that the last commit took. */
+const SPARED_MS = 500;
+const SPARED_COMMITS = 4;
+/** It holds no more than this: behind such a backlog, further writes may time out in their client. */
+const MAX_PACED_COMMANDS = 256;
+const MAX_PACED_BYTES = 4 * 1024 * 1024;
+
 interface ProposalsOptions {
   readonly maxEntryBytes: number;
   readonly maxPendingBytes: number;
@@ -98,6 +107,10 @@ export class Proposals {
   renewalIndex = 0;
   /** Set while writes are delayed for a follower that is catching up. */
   throttle: Pick<CatchUpThrottle, 'delayMs' | 'recordCommit'> | undefined;
+  /** Limited while a follower takes a snapshot (condition/snapshot_pace.ts). */
+  maxBytesPerMs = Number.POSITIVE_INFINITY;
+  #lastProposedMs = 0;
+  #commitMs = 0;
   readonly #builder = new EntryBuilder();
   /**
    * Command counters since startup: `committed` counts applied commands, `failed` rejected or timed-out ones.
@@ -203,8 +216,26 @@ export class Proposals {
 
   /** How much longer the queued commands wait for a follower that is catching up. */
   get delayMs(): number {
-    if (this.throttle === undefined || this.#queue.length === 0) return 0;
-    return Math.max(0, this.#queue[0]!.queuedMs + this.throttle.delayMs - this.#options.clock.monotonicMs());
+    const isPaced = this.maxBytesPerMs !== Number.POSITIVE_INFINITY;
+    if ((this.throttle === undefined && !isPaced) || this.#queue.length === 0) return 0;
+    const untilMs = this.#queue[0]!.queuedMs + (this.throttle?.delayMs ?? 0);
+    return Math.max(
+      0,
+      Math.max(untilMs, isPaced ? this.#pacedUntilMs() : 0) - this.#options.clock.monotonicMs(),
+    );
+  }
+
+  #pacedUntilMs(): number {
+    const maxBytes = Math.min(MAX_PACED_BYTES, this.#options.maxPendingBytes / 8);
+    if (this.#queue.length > MAX_PACED_COMMANDS || this.#queuedBytes > maxBytes) return 0;
+    const sparedMs = SPARED_MS + SPARED_COMMITS * this.#commitMs;
+    let untilMs = this.#lastProposedMs + this.#queuedBytes / this.maxBytesPerMs;
+    for (const { queuedMs, deadlineMs } of this.#queue)
+      untilMs =
+        deadlineMs > queuedMs + MAX_PACE_MS
+          ? Math.min(untilMs, queuedMs + MAX_PACE_MS, deadlineMs - sparedMs)
+          : 0;
+    return untilMs;
   }
 
   /**
@@ -274,11 +305,12 @@ export class Proposals {
     }
     this.#rejectOverwritten(result.index);
     if (this.#renewalQueued && waiters.some(isRenewal)) this.renewalIndex = result.index;
+    this.#lastProposedMs = this.#options.clock.monotonicMs();
     this.#inFlight.set(result.index, {
       term: result.term,
       waiters,
       bytes,
-      proposedMs: this.#options.clock.monotonicMs(),
+      proposedMs: this.#lastProposedMs,
       loggedMs: 0,
       committedMs: 0,
       acknowledged: this.#tracedQueued ? [] : undefined,
@@ -348,7 +380,8 @@ export class Proposals {
     const { waiters } = batch;
     this.committed += waiters.length;
     const nowMs = this.#options.clock.monotonicMs();
-    this.throttle?.recordCommit(nowMs - batch.proposedMs);
+    this.#commitMs = nowMs - batch.proposedMs;
+    this.throttle?.recordCommit(this.#commitMs);
     if (this.#heldHalf !== undefined) this.#releaseHalf();
     const count = this.#endsLockstep(batch) ? waiters.length >> 1 : waiters.length;
     this.#lastCommittedMs = batch.committedMs;

@@ -23,6 +23,7 @@ import { clockMetrics } from '../../wire/messages/clock_status.ts';
 import { MARK_BYTES } from '../../wire/messages/lineage.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 import { initialFacts } from '../condition/facts.ts';
+import { SnapshotPace } from '../condition/snapshot_pace.ts';
 import type { NodeStorage } from '../directory/node_storage.ts';
 import type { MetricsSource, NodeOptions } from '../node_options.ts';
 import { GuardedTransport } from '../upgrade/guarded_transport.ts';
@@ -77,6 +78,7 @@ export class Replicator {
   readonly metrics: MetricsSource[] = [];
   readonly startedMs: number;
   readonly catchUpThrottle: CatchUpThrottle;
+  readonly #snapshotPace = new SnapshotPace();
   readonly proposals: Proposals;
   readonly reads: ReadBarrier;
   readonly pinnedRevisions: PinnedRevisions;
@@ -151,7 +153,11 @@ export class Replicator {
     });
     this.metrics.push(() => {
       const { delayMs } = this.catchUpThrottle;
-      return delayMs > 0 ? { catch_up_write_delay_ms: delayMs } : {};
+      const limit = Math.round(1_000 * this.proposals.maxBytesPerMs);
+      return {
+        ...(delayMs > 0 && { catch_up_write_delay_ms: delayMs }),
+        ...(Number.isFinite(limit) && { catch_up_write_limit_bytes_per_second: limit }),
+      };
     });
     this.proposals = new Proposals({
       timers: options.batching === 'turn' && config.storage.durability === 'fsync' ? ports.timers : undefined,
@@ -215,9 +221,18 @@ export class Replicator {
   }
 
   /** Adjusts the delay of writes to the followers' progress. Called about once a second. */
-  updateThrottle(): void {
-    const { catchUpThrottle, proposals, applier } = this;
-    catchUpThrottle.update(applier.appliedBytes);
+  updateThrottle(elapsedMs: number): void {
+    const { catchUpThrottle, proposals, applier, health, raft, log } = this;
+    proposals.maxBytesPerMs = this.#snapshotPace.update({
+      ...this.snapshots.takeProgress(),
+      elapsedMs,
+      peers: raft.role === 'leader' ? health.facts.peers : [],
+      commit: raft.commitIndex,
+      logBytesAfter: (index) => log.bytesAfter(index),
+      spareBytes: health.assessment.space.spareBytes,
+    });
+    this.engine.spaceGate.isPinned = Number.isFinite(proposals.maxBytesPerMs);
+    catchUpThrottle.update(elapsedMs, applier.appliedBytes);
     proposals.throttle = catchUpThrottle.isActive ? catchUpThrottle : undefined;
   }
 

@@ -8,6 +8,7 @@ import type { Disk } from '../../storage/disk/disk.ts';
 import type { NodeStorage } from '../directory/node_storage.ts';
 import type { NodeState } from '../node_state.ts';
 import type { Applier } from './applier.ts';
+import type { Health } from './health.ts';
 import type { Copies } from './other_copies.ts';
 
 export interface SnapshotListener {
@@ -39,6 +40,7 @@ export interface SnapshotHost {
   readonly engine: NodeStorage['engine'];
   readonly log: NodeStorage['log'];
   readonly raft: Raft;
+  readonly health: Pick<Health, 'assessment'>;
   readonly applier: Applier;
   readonly proposals: { rejectUpToSnapshot(index: number): void };
   readonly readyLoop: {

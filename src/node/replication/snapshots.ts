@@ -6,7 +6,7 @@
  * - A snapshot keeps no deleted table while disk space is low.
  */
 
-import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import { hasCode, isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { SnapshotMeta, SnapshotSource } from '../../raft/types.ts';
 import { OutgoingSnapshot, type SnapshotClaim } from '../../storage/snapshot/outgoing_snapshot.ts';
 import { decodeNodeState } from '../node_state.ts';
@@ -36,6 +36,22 @@ export class Snapshots implements SnapshotSource {
 
   get isSending(): boolean {
     return this.#snapshots.some(({ isBeingSent }) => isBeingSent);
+  }
+
+  /** The index after which followers need the log: that of the oldest snapshot being read, or the newest. */
+  get neededIndex(): number {
+    return (this.#snapshots.find(({ isBeingSent }) => isBeingSent) ?? this.find())?.applied.index ?? 0;
+  }
+
+  /** Returns the bytes that peers have taken since the last call, and those that they still lack. */
+  takeProgress(): { sentBytes: number; unsentBytes: number } {
+    const progress = { sentBytes: 0, unsentBytes: 0 };
+    for (const snapshot of this.#snapshots) {
+      progress.sentBytes += snapshot.sentBytes;
+      progress.unsentBytes = Math.max(progress.unsentBytes, snapshot.unsentBytes);
+      snapshot.sentBytes = 0;
+    }
+    return progress;
   }
 
   /** The number of snapshots installed since startup. */
@@ -93,7 +109,7 @@ export class Snapshots implements SnapshotSource {
   /** Starts creating a snapshot of the current state for a peer, unless one is already in progress. */
   createInBackground(): void {
     if (this.#creating !== undefined || !this.#isComplete) return;
-    this.#create().then(
+    this.#create(this.#host.raft.role === 'leader').then(
       (snapshot) => snapshot.touch(),
       (error: unknown) => {
         // The peer's next request retries.
@@ -127,8 +143,8 @@ export class Snapshots implements SnapshotSource {
     );
   }
 
-  #create(): Promise<OutgoingSnapshot> {
-    this.#creating ??= this.#pinAndMeasure()
+  #create(makesRoom = false): Promise<OutgoingSnapshot> {
+    this.#creating ??= this.#pinAndMeasure(makesRoom)
       .catch((error: unknown) => {
         if (isCorruptionError(error)) this.#host.listener.damaged(error, false);
         if (!(error instanceof KvError && error.code === 'CLOSED')) throw error;
@@ -141,10 +157,27 @@ export class Snapshots implements SnapshotSource {
     return this.#creating;
   }
 
-  async #pinAndMeasure(): Promise<OutgoingSnapshot> {
+  /** Frees the garbage that a snapshot would pin, if the writes during its transfer need that space. */
+  async #makeRoom(): Promise<void> {
+    const { engine, health, logger } = this.#host;
+    const { garbageBytes = 0, hiddenBytes = 0 } = engine.stats().tree;
+    if (garbageBytes + hiddenBytes <= health.assessment.space.spareBytes / 2) return;
+    // Merges would copy the tables of a running transfer.
+    if (this.#snapshots.some((one) => one.isClaimed || one.unsentBytes > 0)) return;
+    this.#dropAll();
+    try {
+      await engine.reclaim(0);
+    } catch (error) {
+      if (!hasCode(error, 'NO_SPACE')) throw error;
+      logger.warn('no disk space to free the garbage before a snapshot', { error });
+    }
+  }
+
+  async #pinAndMeasure(makesRoom: boolean): Promise<OutgoingSnapshot> {
     const { engine, applier, logger, listener } = this.#host;
     this.#checkComplete();
     await engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
+    if (makesRoom) await this.#makeRoom();
     this.#checkComplete();
     const newest = this.find();
     if (newest?.acceptsReaders === true && newest.applied.index === engine.durable?.index) return newest;

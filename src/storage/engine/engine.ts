@@ -422,7 +422,7 @@ export class StorageEngine implements Engine {
   }
 
   tidy(): void {
-    this.space.tidy(this.spaceGate.isShort);
+    this.space.tidy(this.spaceGate);
   }
 
   releaseIdleMemory(): void {

@@ -11,6 +11,7 @@ import { nextTurn } from '../../foundation/turns.ts';
 import { type Tree, VERSION_OVERHEAD_BYTES } from '../tree.ts';
 import type { CountsFile } from './counts_file.ts';
 import { EarlierHistory, HistoryCounts, type SavedHistory } from './history_counts.ts';
+import type { SpaceGate } from './write_throttle.ts';
 
 /** A tree that has not been flushed to for this long has time to spare. */
 const QUIET_MS = 10_000;
@@ -82,9 +83,10 @@ export class SpaceKeeper {
     this.#tree.compact(revision);
   }
 
-  tidy(isShort: boolean): void {
+  tidy({ isShort, isPinned }: SpaceGate): void {
     const isQuiet = this.#ports.clock.monotonicMs() - this.#flushedAtMs >= QUIET_MS;
     this.#tree.space?.setNeed(isShort ? 'short' : isQuiet ? 'quiet' : 'busy');
+    this.#tree.space?.setPinned(isPinned && !isShort);
     void this.#count();
   }
 

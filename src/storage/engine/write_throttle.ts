@@ -100,6 +100,8 @@ export class SpaceGate {
   pressure = 0;
   /** True if space has run out and only writes that free space are accepted. */
   isShort = false;
+  /** True while space must last for a snapshot, whose tables a merge would only copy. */
+  isPinned = false;
   #held: Promise<void> | undefined;
 
   /** True if there is enough free space to defer reclaiming it. */

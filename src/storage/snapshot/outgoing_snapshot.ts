@@ -50,7 +50,7 @@ export class OutgoingSnapshot {
   /** 0 until `measure` has finished. */
   sizeBytes = 0;
   isDropped = false;
-  /** How far peers have advanced, in sum. */
+  /** How far peers have advanced, in sum, since the owner last reset it. */
   sentBytes = 0;
   readonly #view: TreeSnapshot;
   readonly #spareViews: TreeSnapshot[];

@@ -110,6 +110,7 @@ export class Compactor implements TreeSpace {
   #retry: TimerHandle | undefined;
   /** No compaction starts while this is above 0. */
   #pauseCount = 0;
+  #isPinned = false;
   #blocked = false;
   #pressure = 0;
   /**
@@ -185,8 +186,15 @@ export class Compactor implements TreeSpace {
     if (need !== 'busy') this.wake();
   }
 
+  setPinned(isPinned: boolean): void {
+    if (isPinned === this.#isPinned) return;
+    this.#isPinned = isPinned;
+    this.wake();
+  }
+
   async catchUp(forMs: number): Promise<void> {
     if (!this.isOverdue) return;
+    this.#isPinned = false;
     if (this.#reclaimer.need === 'busy') this.#reclaimer.need = 'quiet';
     this.#catchUpEndMs = this.#options.ports.clock.monotonicMs() + forMs;
     this.wake();
@@ -265,6 +273,7 @@ export class Compactor implements TreeSpace {
     await nextTurn(this.#options.ports.timers);
     const { store, pickerOptions, damaged } = this.#options;
     while (this.#pauseCount === 0 && store.failure === undefined && !this.#hasCaughtUpEnough) {
+      if (this.#isPinned && this.#pressure === 0 && !this.#reclaimer.isAwaited) break;
       if (store.levels.values.size > 0 && !(await this.#measureSpace())) break;
       const next =
         pickCompaction(store.levels, store.compactRevision, pickerOptions, damaged) ??

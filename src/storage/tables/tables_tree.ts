@@ -398,6 +398,7 @@ export class TablesTree implements Tree {
       recordCount: stats.levels.reduce((sum, level) => sum + level.recordCount, 0),
       sizeBytes: stats.sizeBytes,
       garbageBytes: stats.values.garbageBytes,
+      hiddenBytes: this.#compactor.hiddenBytes,
       largestFileBytes: levels.files().reduce((most, info) => Math.max(most, info.fileBytes), 0),
       compactionTempBytes: this.#compactor.compactionTempBytes,
       isCompacting: this.#compactor.running,
