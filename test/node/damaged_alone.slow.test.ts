@@ -6,9 +6,13 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';
+import { probePage } from '../../src/api/probes/probe_pages.ts';
 import { open } from '../../src/embedded/open.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
+import { ClusterLab, health } from './cluster_lab.ts';
 
 const MIB = 1024 * 1024;
 const textOf = (i: number): string => `<value ${i}>`.padEnd(2_000, '.');
@@ -61,5 +65,37 @@ for (const durability of ['os', 'fsync'] as const) {
     }
   });
 }
+
+test('names no peer for its repair, and is healthy again once a reclaim has removed the damaged file', async () => {
+  const lab = await ClusterLab.start(1);
+  try {
+    for (let i = 0; i < 60; i++) await lab.node(1).store.put(`k${i}`, textOf(i).repeat(20));
+    await lab.stopNode(1);
+    const disk = lab.disks.get(1)!;
+    for (const name of await disk.list('node-1/tree/tables')) {
+      const path = `node-1/tree/tables/${name}`;
+      const at = Buffer.from(await disk.readFile(path)).indexOf('<value 20>');
+      if (at < 0) continue;
+      const file = await disk.open(path, 'open');
+      await file.write([Buffer.from('?')], at);
+      await file.close();
+    }
+    const node = await lab.startNode(1);
+    await lab.leader();
+    const { store } = node;
+    assert.is(await codeOf(store.get('k20')), 'CORRUPT');
+    const page = await probePage(NodeLifecycle.of(node.node.service), '/readyz', new URLSearchParams());
+    assert.match(page!.body, 'this node has no peer to repair it from');
+    await store.put('k19', 'anew');
+    assert.is((await store.maintenance.reclaim()).complete, false, 'a live value is still damaged');
+    assert.is(health(node), 'CORRUPT');
+    for (let i = 0; i < 59; i++) await store.put(`k${i}`, 'anew');
+    assert.is((await store.maintenance.reclaim()).complete, true);
+    await until(() => health(node) === 'ok', 'the node to be healthy');
+    assert.is((await store.get('k59'))?.length, 40_000);
+  } finally {
+    await lab.stop();
+  }
+});
 
 test.run();

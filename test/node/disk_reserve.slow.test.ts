@@ -114,7 +114,7 @@ test('starts a node on a full disk by releasing its reserved disk space', async 
   }
 });
 
-test('reserves no disk space when the store is small', async () => {
+test('reserves no disk space for a small store that closes at once', async () => {
   const lab = await ClusterLab.start(1, CONFIG, new Map(), SPEEDUP);
   try {
     for (let i = 0; i < 20; i++) await lab.node(1).store.put(keyOf(i), 'x'.repeat(40 * KIB));

@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Housekeeping } from '../../src/node/background/housekeeping.ts';
 import type { Applier } from '../../src/node/replication/applier.ts';
+import type { Health } from '../../src/node/replication/health.ts';
 import type { Engine } from '../../src/storage/engine/engine_port.ts';
 import { test } from '../support/suite.ts';
 
@@ -39,7 +40,7 @@ async function retains(gib: { tree: number; log: number; spare: number }): Promi
     },
     config: parseConfig({ storage: { logRetainBytes: 0 } }).storage,
     clock: { monotonicMs: () => 0, wallMs: () => 0 },
-    health: { policy: { freesSpace: false, spendsSpace: true } },
+    health: { policy: { freesSpace: false, spendsSpace: true } } as Health,
     spareBytes: () => gib.spare * GIB,
     followersNeedAfter: () => SNAPSHOT_INDEX,
     onFailure: (error) => assert.unreachable(String(error)),

@@ -130,7 +130,7 @@ test('shrinks the reserved disk space when the store shrinks', async () => {
   assert.is((await disk.readFile(RESERVE)).length, 2 * MIB);
   data.bytes = 0;
   await runRounds(life, 1);
-  assert.equal(await names(disk), []);
+  assert.is((await disk.readFile(RESERVE)).length, MIB / 2);
   assert.equal(life.changes, []);
 });
 

@@ -21,8 +21,8 @@ import type { AppliedState } from '../../foundation/record.ts';
 import type { StorageConfig } from '../../foundation/settings/config.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { Facts } from '../condition/facts.ts';
-import type { Policy } from '../condition/policy.ts';
 import type { Applier } from '../replication/applier.ts';
+import type { Health } from '../replication/health.ts';
 import { LogSamples } from './log_samples.ts';
 
 /** The log may always grow to this size for a follower, unless disk space is low. */
@@ -71,7 +71,7 @@ export interface HousekeepingOptions {
   readonly applier: Applier;
   readonly config: StorageConfig;
   readonly clock: Clock;
-  readonly health: { readonly policy: Pick<Policy, 'freesSpace' | 'spendsSpace'> };
+  readonly health: Pick<Health, 'facts' | 'policy'>;
   /** Returns the bytes that can be written before disk space is low. */
   readonly spareBytes: () => number;
   /** Returns the lowest match index among active followers, or undefined if none depends on this log. */
@@ -97,6 +97,7 @@ export class Housekeeping {
   #durableSinceMs: number;
   /** Whether the log has begun a new segment for the next checkpoint. */
   #hasRolled = false;
+  #rolledIndex = 0;
   #currentRound: Promise<void> | undefined;
   #currentCheckpoint: Promise<void> | undefined;
   #shrinking: Promise<void> | undefined;
@@ -194,7 +195,7 @@ export class Housekeeping {
   }
 
   async #round(): Promise<void> {
-    const { engine, applier, config, clock } = this.#options;
+    const { engine, log, applier, config, clock } = this.#options;
     engine.tidy();
     const bytes = applier.appliedBytes;
     this.#samples.add(applier.appliedIndex, bytes);
@@ -207,20 +208,35 @@ export class Housekeeping {
       this.#hasRolled = false;
     }
     // Deletes and new compact revisions free no space until they are flushed.
-    const isUrgent = this.#options.health.policy.freesSpace && applier.appliedIndex > durableIndex;
+    const isUrgent =
+      this.#options.health.policy.freesSpace && applier.appliedIndex > durableIndex && this.#mayFlushFit;
     const isDue = this.#hasRolled || bytes - this.#durableBytes > config.checkpointLogBytes;
     if (isUrgent || isDue || engine.history.unflushedBytes > RECLAIMED_MEMTABLES * config.memtableSizeBytes)
       this.#startCheckpoint();
     else if (nowMs - this.#durableSinceMs >= QUIET_MS && this.#isLogLargeForTree) {
       // The next round's checkpoint then covers all of the old segment.
       this.#hasRolled = true;
-      await this.#options.log.roll();
+      await log.roll();
+    }
+    // The last segment may hold all that the store has to give back.
+    const isSpent = durableIndex === log.lastIndex() && durableIndex > this.#rolledIndex;
+    if (isSpent && this.#options.health.policy.freesSpace && log.sizeBytes() > this.#worthBytes) {
+      await log.roll();
+      this.#rolledIndex = durableIndex;
     }
     if (applier.appliedIndex !== this.#seen.index)
       this.#seen = { index: applier.appliedIndex, sinceMs: nowMs };
     else if (nowMs - this.#seen.sinceMs >= QUIET_MS && this.canShrink) void this.shrink();
     await this.#truncateLog();
     engine.releaseIdleMemory();
+  }
+
+  /** A frozen memtable no longer shrinks by deletes, so one that is far too large for the disk stays open. */
+  get #mayFlushFit(): boolean {
+    const { engine, log, config, health } = this.#options;
+    const liveBytes = log.bytesAfter(engine.durable?.index ?? 0) - engine.history.unflushedBytes;
+    const roomBytes = Math.max(MIN_SHRINK_BYTES, 2 * (health.facts.space?.freeBytes ?? 0));
+    return liveBytes <= roomBytes || config.compression !== 'none';
   }
 
   /** A later round truncates the entries that the checkpoint covers. */

@@ -23,11 +23,13 @@ import type { Policy } from '../condition/policy.ts';
 const MIB = 1024 * 1024;
 const NAME = 'reserve';
 const NEW_NAME = 'reserve.new';
-/** A smaller reserve file would be useless. */
-const MIN_BYTES = MIB;
+/** Room for the log's next deletes, and then for a small flush and a new segment. */
+const MIN_BYTES = MIB / 2;
+/** A program that ends sooner does not pay for the least reserve. */
+const MIN_UPTIME_MS = 500;
 /** Maximum growth of the file per round. */
 const STEP_BYTES = 4 * MIB;
-/** The file's target size is the data size divided by this, capped at `maxBytes`. */
+/** The file's target size is the data size divided by this, between `MIN_BYTES` and `maxBytes`. */
 const DATA_SIZE_DIVISOR = 8;
 /** The file grows only while free space is at least this multiple of its target size. */
 const FREE_FACTOR = 4;
@@ -65,17 +67,18 @@ export class SpaceGauge {
   /** Size of the reserve file. Undefined until it is first checked. */
   #bytes: number | undefined;
   #isSpent = false;
+  readonly #startedMs: number;
   #currentRound: Promise<void> | undefined;
 
   constructor(options: SpaceGaugeOptions) {
     this.#options = options;
+    this.#startedMs = options.ports.clock.monotonicMs();
     this.#remeasureAt(0, MAX_UNMEASURED_BYTES);
   }
 
-  /** Whether the file is well below its target size, or has not been looked at. */
+  /** Whether the file is well below its target size. */
   get isGrowing(): boolean {
-    const target = this.#target();
-    return this.#bytes === undefined || (target >= MIN_BYTES && this.#bytes < target - MIN_BYTES / 2);
+    return (this.#bytes ?? 0) <= this.#target() - MIN_BYTES;
   }
 
   /** Measures the disk, and brings the file in line. Joins the round that is running. Never rejects. */
@@ -165,7 +168,8 @@ export class SpaceGauge {
   }
 
   #target(): number {
-    return Math.min(this.#options.maxBytes, Math.floor(this.#options.dataBytes() / DATA_SIZE_DIVISOR));
+    const { maxBytes, dataBytes } = this.#options;
+    return Math.max(MIN_BYTES, Math.min(maxBytes, Math.floor(dataBytes() / DATA_SIZE_DIVISOR)));
   }
 
   async #grow(bytes: number, freeBytes: number): Promise<void> {
@@ -173,6 +177,7 @@ export class SpaceGauge {
     const target = this.#target();
     if (bytes > 2 * target) return this.#shrink(target);
     if (!this.isGrowing || freeBytes < FREE_FACTOR * target) return;
+    if (target === MIN_BYTES && ports.clock.monotonicMs() - this.#startedMs < MIN_UPTIME_MS) return;
     const step = ports.random.bytes(Math.min(STEP_BYTES, target - bytes));
     const name = `${path}/${bytes === 0 ? NEW_NAME : NAME}`;
     const file = await disk.open(name, 'open');
@@ -190,10 +195,8 @@ export class SpaceGauge {
   }
 
   async #shrink(target: number): Promise<void> {
-    // Remove the file instead of emptying it, because an empty file means "spent".
-    if (target < MIN_BYTES) await this.#remove();
-    else await resize(this.#options.disk, this.#options.path, target);
-    this.#bytes = target < MIN_BYTES ? 0 : target;
+    await resize(this.#options.disk, this.#options.path, target);
+    this.#bytes = target;
   }
 }
 

@@ -32,14 +32,20 @@ export class LogRoom {
     return this.#options.log.diskFull || this.#options.engine.noSpace;
   }
 
+  /** While only writes that free space are admitted, they go on into a memtable that cannot be flushed yet. */
+  get #awaitsFlush(): boolean {
+    const { engine, health } = this.#options;
+    return engine.noSpace && (engine.behind || !health.policy.freesSpace);
+  }
+
   /** The error of a write that has waited for space until `SPACE_REPLY_MS` before its deadline. */
   readonly timeoutError = (): KvError =>
     this.spaceError('the disk is full, and the write timed out while the store was freeing space; try again');
 
   /** Whether the log can append `bytes` and memtables can flush. The answer becomes a fact. */
   hasSpace(bytes: number): boolean {
-    const { log, engine, health } = this.#options;
-    const hasSpace = log.hasSpace(bytes) && !engine.noSpace;
+    const { log, health } = this.#options;
+    const hasSpace = log.hasSpace(bytes) && !this.#awaitsFlush;
     if (hasSpace === health.facts.hasRefusedWrite) health.note({ hasRefusedWrite: !hasSpace });
     if (hasSpace) this.#fullSinceMs = undefined;
     return hasSpace;
@@ -55,7 +61,7 @@ export class LogRoom {
     const bytes = Math.min(queuedBytes, largestEntry) + ENTRY_OVERHEAD_BYTES;
     const awaitsEngine = engine.behind && !engine.noSpace && !(writesNoKeys && engine.hasHeadroom);
     if (awaitsEngine || (!log.diskFull && !log.hasSpace(bytes))) return true;
-    if (!health.policy.expectsRoom || !(engine.noSpace || (log.diskFull && !log.hasSpace(bytes))))
+    if (!health.policy.expectsRoom || !(this.#awaitsFlush || (log.diskFull && !log.hasSpace(bytes))))
       return false;
     // A merge or a log cut may free space. On a disk that stays full, proposals are rejected instead.
     const nowMs = clock.monotonicMs();

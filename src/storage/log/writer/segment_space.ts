@@ -31,6 +31,8 @@ const MAX_STEP_BYTES = 1024 * 1024;
 const ZEROS = new Uint8Array(MAX_STEP_BYTES);
 const RESERVE_BYTES = 64 * 1024;
 const MIN_AHEAD_BYTES = 2 * RESERVE_BYTES;
+/** The zeros ahead take at most the free space divided by this. */
+const SPACE_DIVISOR = 4;
 /** From this append size on, writing every byte twice costs more than preallocation saves. */
 const LARGE_APPEND_BYTES = 64 * 1024;
 /** From this append size on, segments fill fast enough for recycling, which spares them the zeros. */
@@ -193,7 +195,12 @@ export class SegmentSpace {
       this.#measuredAtMs = ports.clock.monotonicMs();
       const grownBytes = Math.max(MIN_AHEAD_BYTES, this.#current.endPosition - this.#grownFrom);
       const isAmple = this.#spaceLeftBytes > AMPLE_FREE_BYTES;
-      this.#aheadBytes = isAmple ? Math.min(grownBytes, preallocateBytes) : preallocateBytes;
+      // A step that does not fit gains nothing, and a flush needs space too.
+      const fittingBytes = Math.floor((this.#spaceLeftBytes + this.#current.availableBytes) / SPACE_DIVISOR);
+      this.#aheadBytes = Math.min(
+        preallocateBytes,
+        isAmple ? grownBytes : Math.max(MIN_AHEAD_BYTES, fittingBytes),
+      );
     } catch (error) {
       this.#onFailure(error);
     } finally {

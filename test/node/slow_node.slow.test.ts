@@ -1,0 +1,121 @@
+/** Tests nodes that work, but slowly: the others serve without them, and only if the others are faster. */
+
+import * as assert from 'uvu/assert';
+import { test } from '../support/suite.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
+import { ClusterLab, health, type LabNode } from './cluster_lab.ts';
+import { HangingDisk } from './hanging_disk.ts';
+
+useVirtualTime({ turnMs: 2 });
+
+const GRACE_MS = 15_000;
+const nowMs = (): number => testPorts.clock.monotonicMs();
+const statusOf = ({ node }: LabNode) => node.service.status();
+
+async function withCluster(work: (lab: ClusterLab, leader: LabNode, disks: HangingDisk[]) => Promise<void>) {
+  const disks = [1, 2, 3].map(() => new HangingDisk());
+  const raft = { tickMs: 50, electionTicks: 20 };
+  const lab = await ClusterLab.start(3, { raft }, new Map(disks.map(({ disk }, i) => [i + 1, disk])));
+  try {
+    await work(lab, await lab.leader(), disks);
+  } finally {
+    await lab.stop();
+  }
+}
+
+/** Writes through a node for a while, and returns the longest time that a write took, or Infinity. */
+async function writeFor({ store }: LabNode, ms: number): Promise<number> {
+  let longestMs = 0;
+  for (const endMs = nowMs() + ms; nowMs() < endMs; await sleep(200)) {
+    const startMs = nowMs();
+    const tookMs = await store.put('key', 'value').then(
+      () => nowMs() - startMs,
+      () => Number.POSITIVE_INFINITY,
+    );
+    longestMs = Math.max(longestMs, tookMs);
+  }
+  return longestMs;
+}
+
+for (const syncMs of [80, 1_200, 2_900])
+  test(`replaces a leader whose syncs take ${syncMs} ms, and lets it lead again once they are quick`, () =>
+    withCluster(async (lab, leader, disks) => {
+      const follower = lab.follower(leader);
+      await writeFor(follower, 11_000);
+      disks[leader.id - 1]!.slowDown(/^sync/, syncMs);
+      await writeFor(follower, GRACE_MS);
+      const { term } = statusOf(follower);
+      assert.ok((await writeFor(follower, 12_000)) < 50);
+      assert.match(health(leader), syncMs < 1_000 ? /^SLOW$/ : /^(SLOW|DISK_STALLED)$/);
+      assert.equal([health(follower), statusOf(follower).term], ['ok', term]);
+      disks[leader.id - 1]!.release();
+      await writeFor(follower, GRACE_MS);
+      assert.is(health(leader), 'ok');
+      assert.is(await (await lab.leader()).node.service.moveLeader(leader.id), leader.id);
+    }));
+
+for (const syncMs of [80, 1_200])
+  test(`keeps the leader when the syncs of all nodes take ${syncMs} ms`, () =>
+    withCluster(async (lab, leader, disks) => {
+      const { term } = statusOf(leader);
+      await writeFor(leader, 11_000);
+      for (const disk of disks) disk.slowDown(/^sync/, syncMs);
+      await writeFor(leader, GRACE_MS);
+      assert.equal([statusOf(leader).role, statusOf(leader).term], ['leader', term]);
+      assert.equal([...lab.nodes.values()].map(health), ['ok', 'ok', 'ok']);
+    }));
+
+test('keeps a leader that has one slow sync now and then', () =>
+  withCluster(async (_lab, leader, disks) => {
+    const { term } = statusOf(leader);
+    for (let hiccup = 0; hiccup < 4; hiccup++) {
+      disks[leader.id - 1]!.slowDown(/^sync/, 2_000);
+      await Promise.all([
+        leader.store.put('key', 'value'),
+        sleep(100).then(() => disks[leader.id - 1]!.release()),
+      ]);
+      await writeFor(leader, 4_000);
+    }
+    assert.equal([health(leader), statusOf(leader).term], ['ok', term]);
+  }));
+
+test('replaces a leader whose process runs for only a tenth of the time', () =>
+  withCluster(async (lab, leader) => {
+    const follower = lab.follower(leader);
+    const throttle = testPorts.timers.every(500, () => {
+      lab.sleep(leader.id);
+      testPorts.timers.after(450, () => lab.wake(leader.id, 'timers'));
+    });
+    try {
+      await writeFor(follower, GRACE_MS);
+      assert.ok((await writeFor(follower, 10_000)) < 50);
+      assert.is(health(leader), 'SLOW');
+    } finally {
+      throttle.cancel();
+    }
+  }));
+
+test('lets a slow node lead again when the majority needs it', () =>
+  withCluster(async (lab, slow, disks) => {
+    const follower = lab.follower(slow);
+    disks[slow.id - 1]!.slowDown(/^sync/, 300);
+    await writeFor(follower, GRACE_MS);
+    assert.is(health(slow), 'SLOW');
+    lab.crash((await lab.leader()).id);
+    await writeFor(slow, 8_000);
+    assert.ok((await writeFor(slow, 5_000)) < 2_000);
+    assert.is(health(slow), 'ok');
+  }));
+
+test('reports a follower that its link keeps behind, until it has caught up', () =>
+  withCluster(async (lab, leader) => {
+    const follower = lab.follower(leader);
+    lab.network.setLink(follower.id, leader.id, { held: true });
+    await writeFor(leader, 6_000);
+    assert.equal([health(follower), follower.node.service.summary().divertsClients], ['BEHIND', true]);
+    lab.network.heal();
+    await until(() => health(follower) === 'ok', 'the follower to catch up');
+  }));
+
+test.run();
