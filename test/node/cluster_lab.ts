@@ -120,6 +120,7 @@ export class ClusterLab {
       ports,
       maxSessionResults: this.config.limits.maxSessionResults,
     });
+    if (this.speedup > 1) hurrySilence(node, ports, this.speedup);
     const labNode = { id, node, store, ports, ended };
     this.nodes.set(id, labNode);
     return labNode;
@@ -224,6 +225,20 @@ export class ClusterLab {
 }
 
 export const health = ({ node }: LabNode): string => node.service.status().health;
+
+/** A follower's silence is timed by the clock, which a speedup leaves alone. This adds the difference. */
+function hurrySilence({ parts }: KvorumNode, ports: PausablePorts, speedup: number): void {
+  const { health } = parts.replication;
+  const timer = ports.timers.every(1_000, () => {
+    if (health.facts.isStopping) return timer.cancel();
+    const moreMs = 1_000 - 1_000 / speedup;
+    health.note({
+      peers: health.facts.peers.map((peer) =>
+        peer.isActive ? peer : { ...peer, silentMs: peer.silentMs + moreMs },
+      ),
+    });
+  });
+}
 
 function memberOf(id: number): Member {
   return { id, peerAddress: `memory:${id}`, clientAddress: `client:${id}` };
