@@ -62,7 +62,6 @@ const TROUBLES: readonly [(condition: Condition) => boolean, 'warn' | 'error', s
 type Host = Uses<
   | 'applier'
   | 'engine'
-  | 'fail'
   | 'health'
   | 'log'
   | 'logRoom'
@@ -153,7 +152,7 @@ export class Monitor {
 
   /** Each peer is asked by itself, so that a silent one does not age the reports of the others. */
   #poll(id: NodeId): void {
-    const { clock, fail } = this.#host;
+    const { clock, logger } = this.#host;
     const atMs = clock.monotonicMs();
     const poll = this.#polls.get(id) ?? { askedMs: Number.NEGATIVE_INFINITY, isRunning: false };
     if (poll.isRunning || atMs - poll.askedMs < POLL_MS) return;
@@ -161,7 +160,10 @@ export class Monitor {
     const end = (answer: Poll['answer']) => Object.assign(poll, { answer, isRunning: false });
     this.#fetchStatus(id).then(
       (status) => end({ atMs, report: reportOf(status) }),
-      (error: unknown) => (error instanceof KvError ? end(undefined) : fail(error)),
+      (error: unknown) => {
+        end(undefined);
+        if (!(error instanceof KvError)) logger.warn("failed to get a peer's status", { peer: id, error });
+      },
     );
   }
 

@@ -125,10 +125,11 @@ function hasQuorum({ configuration, peers }: Facts, test: (peer: PeerReport) => 
   return electionResult(configuration, new Map(passing.map(({ id }) => [id, true]))) === 'won';
 }
 
-/** A slow node still serves, so it gives way only to healthy peers. */
+/** A slow node still serves, so it gives way only to healthy peers. Their reads may be slow because it is. */
 function isQuicker({ condition, mostDelayMs, longestWaitMs }: PeerReport, ownDelayMs: number): boolean {
   const delayMs = mostDelayMs ?? (longestWaitMs ?? Number.POSITIVE_INFINITY) + SAMPLING_ERROR_MS;
-  return isHealthy(condition) && SLOW_FACTOR * delayMs <= ownDelayMs;
+  const isFit = isHealthy(condition.lag === 'behind' ? { ...condition, lag: 'current' } : condition);
+  return isFit && SLOW_FACTOR * delayMs <= ownDelayMs;
 }
 
 function waitsLess(
