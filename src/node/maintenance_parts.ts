@@ -91,7 +91,7 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
       warn: (message, error) => warn(message, { error }),
     }),
     quotas: new QuotaCounter({
-      ...{ engine, stateMachine, pinnedRevisions, propose, warn },
+      ...{ engine, stateMachine, pinnedRevisions, propose },
       timers: replicator.timers,
       pendingInstall: replicator.pendingInstall,
       isLeader: () => raft.role === 'leader' && !readyLoop.failed,

@@ -30,12 +30,16 @@ import {
 useVirtualTime();
 
 const DATA_BYTES = MIB;
+const RESERVE_BYTES = MIB / 2;
 
 /** Starts a cluster whose disks hold tables, and no log segment that a node could free instead. */
 async function start(count = 3): ReturnType<typeof startWith> {
   const started = await startWith(DATA_BYTES, { count, storage: { blockCacheBytes: 0 } });
   const disks = [...started.lab.disks.values()];
-  await until(() => disks.every((disk) => disk.usedBytes() < 1.25 * DATA_BYTES), 'the old segments to go');
+  const { lab } = started;
+  await until(() => [...lab.nodes.values()].every(({ node }) => !node.parts.gauge.isGrowing), 'the reserves');
+  const mostBytes = 1.25 * DATA_BYTES + RESERVE_BYTES;
+  await until(() => disks.every((disk) => disk.usedBytes() < mostBytes), 'the old segments to go');
   return started;
 }
 

@@ -125,7 +125,6 @@ test('restarts the usage count of a quota when it is abandoned or overtaken by c
         proposed.push(command);
         return { type: 'done', revision: 1 };
       },
-      warn: (message) => {
         throw new Error(message);
       },
     });

@@ -86,7 +86,6 @@ interface QuotaCounterOptions {
   /** Whether this node is leader and accepting calls. */
   readonly isLeader: () => boolean;
   readonly propose: (command: Uint8Array) => Promise<CommandResult>;
-  readonly warn: (message: string, facts: Record<string, unknown>) => void;
 }
 
 /**
@@ -96,32 +95,19 @@ interface QuotaCounterOptions {
  * it, it is abandoned and apply selects a newer revision. A new leader restarts unfinished counts. Duplicate
  * proposals are applied only once.
  *
- * Invariants:
- * - At most one count runs at a time.
- * - It reads a single revision, which is pinned against automatic compaction.
+ * Invariant: it reads a single revision, which is pinned against automatic compaction.
  */
 export class QuotaCounter {
   readonly #options: QuotaCounterOptions;
-  #counting = false;
 
   constructor(options: QuotaCounterOptions) {
     this.#options = options;
   }
 
   /** Starts a poll if one is due. Called several times a second on the leader. */
-  run(): void {
-    const { quotas } = this.#options.stateMachine;
-    if (this.#counting || !quotas.active) return;
-    const quota = quotas.list.find(({ countingFrom }) => countingFrom !== 0);
-    if (quota === undefined) return;
-    this.#counting = true;
-    this.#count(quota.prefix, quota.countingFrom)
-      .catch((error: unknown) =>
-        this.#options.warn('failed to count the usage of a quota; retrying', { error }),
-      )
-      .finally(() => {
-        this.#counting = false;
-      });
+  run(): Promise<void> | undefined {
+    const quota = this.#options.stateMachine.quotas.list.find(({ countingFrom }) => countingFrom !== 0);
+    return quota && this.#count(quota.prefix, quota.countingFrom);
   }
 
   async #count(prefix: Uint8Array, revision: number): Promise<void> {

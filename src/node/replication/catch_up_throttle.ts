@@ -12,7 +12,8 @@
  *   while it acknowledges entries. It loses that right once it stays level, or its lag stops shrinking.
  */
 
-import type { NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
+import type { NodeId, RaftCore } from '../../raft/types.ts';
+import type { Facts, PeerFacts } from '../condition/facts.ts';
 
 const MAX_FACTOR = 3;
 const FACTOR_RISE_PER_S = 1;
@@ -20,7 +21,7 @@ const FACTOR_RISE_PER_S = 1;
 const FACTOR_FALL_PER_S = 0.5;
 const MAX_DELAY_MS = 100;
 const SMOOTHING = 0.1;
-/** A follower was away after this much silence. One update is too few: quorum checks reset Raft's flags. */
+/** A follower was away after this much silence. Each quorum check causes a shorter one. */
 const AWAY_MS = 1_500;
 /** A follower has caught up once it was level for this long. Until then it may have entries left to apply. */
 const LEVEL_MS = 10_000;
@@ -28,7 +29,7 @@ const LEVEL_MS = 10_000;
 const PATIENCE_MS = 30_000;
 
 interface CatchUpThrottleOptions {
-  readonly raft: Pick<RaftCore, 'status'>;
+  readonly raft: Pick<RaftCore, 'term' | 'commitIndex'>;
   readonly log: { bytesAfter(index: number): number };
   /** A follower that lacks no more committed bytes than this is level. */
   readonly levelBytes: number;
@@ -45,7 +46,8 @@ interface CatchUp {
 
 export class CatchUpThrottle {
   readonly #options: CatchUpThrottleOptions;
-  readonly #silentMs = new Map<NodeId, number>();
+  /** The followers of this term, as of the last update. */
+  #known: readonly NodeId[] = [];
   readonly #returning = new Map<NodeId, CatchUp>();
   #term = 0;
   #appliedBytes = 0;
@@ -71,38 +73,31 @@ export class CatchUpThrottle {
   }
 
   /** Called about once a second, with the bytes applied since startup. */
-  update(elapsedMs: number, appliedBytes: number): void {
+  update(elapsedMs: number, appliedBytes: number, followers: Facts['peers']): void {
     const { raft, log } = this.#options;
-    const { term, commit, progress } = raft.status();
+    const { term, commitIndex: commit } = raft;
     const writtenBytes = appliedBytes - this.#appliedBytes;
     this.#appliedBytes = appliedBytes;
-    if (term !== this.#term || progress.length === 0) {
+    if (term !== this.#term || followers.length === 0) {
       this.#term = term;
       this.#factor = 0;
-      this.#silentMs.clear();
+      this.#known = [];
       this.#returning.clear();
     }
     let needsHelp = false;
-    for (const peer of progress) {
+    for (const peer of followers) {
       const lagBytes = Math.max(0, log.bytesAfter(peer.match) - log.bytesAfter(commit));
       if (this.#track(peer, elapsedMs, lagBytes, writtenBytes)) needsHelp = true;
     }
+    this.#known = followers.map(({ id }) => id);
     const factor = this.#factor + ((needsHelp ? FACTOR_RISE_PER_S : -FACTOR_FALL_PER_S) * elapsedMs) / 1_000;
     this.#factor = Math.max(0, Math.min(MAX_FACTOR, factor));
   }
 
   /** Returns whether the follower is catching up, but too slowly. */
-  #track(
-    peer: RaftStatus['progress'][number],
-    elapsedMs: number,
-    lagBytes: number,
-    writtenBytes: number,
-  ): boolean {
-    const { id, match } = peer;
-    const isNew = !this.#silentMs.has(id);
-    const silentMs = peer.recentlyActive ? 0 : (this.#silentMs.get(id) ?? 0) + elapsedMs;
-    this.#silentMs.set(id, silentMs);
-    if (isNew || silentMs >= AWAY_MS || peer.state === 'snapshot') {
+  #track(peer: PeerFacts, elapsedMs: number, lagBytes: number, writtenBytes: number): boolean {
+    const { id, match, silentMs, state } = peer;
+    if (!this.#known.includes(id) || silentMs >= AWAY_MS || state === 'snapshot') {
       const lowestLagBytes = Number.POSITIVE_INFINITY;
       this.#returning.set(id, { match, lagBytes, lowestLagBytes, levelMs: 0, futileMs: 0 });
       return false;

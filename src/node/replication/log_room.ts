@@ -32,7 +32,7 @@ export class LogRoom {
     return this.#options.log.diskFull || this.#options.engine.noSpace;
   }
 
-  /** While only writes that free space are admitted, they go on into a memtable that cannot be flushed yet. */
+  /** While only writes that free space are admitted, they go on although no flush fits yet. */
   get #awaitsFlush(): boolean {
     const { engine, health } = this.#options;
     return engine.noSpace && (engine.behind || !health.policy.freesSpace);

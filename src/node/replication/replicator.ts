@@ -223,16 +223,17 @@ export class Replicator {
   /** Adjusts the delay of writes to the followers' progress. Called about once a second. */
   updateThrottle(elapsedMs: number): void {
     const { catchUpThrottle, proposals, applier, health, raft, log } = this;
+    const peers = raft.role === 'leader' ? health.facts.peers : [];
     proposals.maxBytesPerMs = this.#snapshotPace.update({
       ...this.snapshots.takeProgress(),
       elapsedMs,
-      peers: raft.role === 'leader' ? health.facts.peers : [],
+      peers,
       commit: raft.commitIndex,
       logBytesAfter: (index) => log.bytesAfter(index),
       spareBytes: health.assessment.space.spareBytes,
     });
     this.engine.spaceGate.isPinned = Number.isFinite(proposals.maxBytesPerMs);
-    catchUpThrottle.update(elapsedMs, applier.appliedBytes);
+    catchUpThrottle.update(elapsedMs, applier.appliedBytes, peers);
     proposals.throttle = catchUpThrottle.isActive ? catchUpThrottle : undefined;
   }
 
