@@ -125,10 +125,8 @@ test('restarts the usage count of a quota when it is abandoned or overtaken by c
         proposed.push(command);
         return { type: 'done', revision: 1 };
       },
-        throw new Error(message);
-      },
     });
-    count.run();
+    await count.run();
     assert.is(scans, 0, 'nothing waits for it');
     stateMachine.quotas.restore(
       stateMachine.quotas
@@ -139,7 +137,7 @@ test('restarts the usage count of a quota when it is abandoned or overtaken by c
       await store.put('a/0', 'w');
       await node.service.compact({ revision: stateMachine.revision, physical: false });
     };
-    count.run();
+    await count.run();
     await until(async () => between === undefined, 'the page');
     // The node's own background task counts the quota at its new revision.
     assert.is((await waitForUsage(node.service))[0]!.keys, 3_000);
