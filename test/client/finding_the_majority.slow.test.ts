@@ -1,106 +1,13 @@
 /** Tests that a client leaves nodes that are cut off or whose disks hang, and finds the majority. */
 
-import { once } from 'node:events';
-import { type AddressInfo, connect, createServer } from 'node:net';
 import * as assert from 'uvu/assert';
-import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
-import { storeOnCluster } from '../../src/client/connect_with.ts';
-import type { Store } from '../../src/client/types/store_types.ts';
-import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import type { Listen, ListenEvents } from '../../src/foundation/streams/byte_stream.ts';
-import { type RunningServer, startServerOn } from '../../src/server/start_server.ts';
-import { memoryNetwork, streamPair } from '../../transports/memory_streams.ts';
-import { HangingDisk } from '../node/hanging_disk.ts';
 import { text } from '../support/bytes.ts';
 import { test } from '../support/suite.ts';
-import { testPorts as ports, useVirtualTime } from '../support/virtual_time.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
 import { sleep, until } from '../support/waiting.ts';
+import { type Servers, scenario } from './memory_servers.ts';
 
 useVirtualTime({ turnMs: 1 });
-
-const addressOf = (id: number): string => `node-${id}.invalid:7400`;
-
-/** Servers in memory with the default timeouts. Node 1 leads at first. */
-class Servers {
-  readonly network = memoryNetwork();
-  readonly disks: HangingDisk[] = [];
-  readonly #running: RunningServer[] = [];
-  readonly #listeners = new Map<string, ListenEvents>();
-  readonly #clients: ClusterClient[] = [];
-
-  async start(count: number): Promise<void> {
-    const transports = Array.from({ length: count }, (_, i) => this.network.transport(String(i + 1)));
-    const members = transports.map(({ address }, i) => ({
-      id: i + 1,
-      peerAddress: address,
-      clientAddress: addressOf(i + 1),
-    }));
-    for (const { id, clientAddress } of members) {
-      const listen: Listen = async (address, events) => {
-        this.#listeners.set(clientAddress, events);
-        return { address, close: async () => undefined };
-      };
-      this.disks.push(new HangingDisk());
-      const server = { clientListen: clientAddress, peerListen: 'none', insecure: 'yes' } as const;
-      const storage = { memtableSizeBytes: 1 << 20, segmentSizeBytes: 1 << 20, preallocateBytes: 1 << 16 };
-      const options = {
-        path: '/memory',
-        config: { server, storage },
-        logger: silentLogger,
-        founders: { id, members },
-        transport: transports[id - 1],
-      };
-      this.#running.push(await startServerOn({ ports, disk: this.disks[id - 1]!.disk, listen }, options));
-    }
-    await Promise.all(this.#running.map(({ server }) => server.whenLed(20_000)));
-    await this.service(1).moveLeader(1);
-    await until(() => members.every(({ id }) => this.service(id).summary().leader === 1));
-  }
-
-  service(id: number) {
-    return this.#running[id - 1]!.server.service;
-  }
-
-  readonly dial = (address: string) => {
-    const [near, far] = streamPair();
-    this.#listeners.get(address)!.accept(far);
-    return near;
-  };
-
-  connect(...ids: number[]): Promise<Store> {
-    const client = new ClusterClient({ endpoints: ids.map(addressOf), ports, dial: this.dial });
-    this.#clients.push(client);
-    return storeOnCluster(client, {});
-  }
-
-  /** A node serves HTTP only on real sockets. */
-  async page(id: number, path: string): Promise<string> {
-    const port = createServer((socket) => {
-      port.close();
-      this.#listeners.get(addressOf(id))!.accept(socket);
-    });
-    await once(port.listen(0, '127.0.0.1'), 'listening');
-    const stream = connect((port.address() as AddressInfo).port, '127.0.0.1');
-    stream.write(`GET ${path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n`);
-    return Buffer.concat(await stream.toArray()).toString();
-  }
-
-  async stop(): Promise<void> {
-    for (const client of this.#clients) client.close();
-    for (const disk of this.disks) disk.release();
-    await Promise.all(this.#running.map((one) => one.kill()));
-  }
-}
-
-function scenario(title: string, count: number, run: (servers: Servers) => Promise<void>): void {
-  test(title, async () => {
-    const servers = new Servers();
-    await servers
-      .start(count)
-      .then(() => run(servers))
-      .finally(() => servers.stop());
-  });
-}
 
 scenario('learns the other members from its only endpoint when that has no leader', 3, async (servers) => {
   servers.network.partition(['3']);

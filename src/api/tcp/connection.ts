@@ -115,6 +115,8 @@ export class ListenerConnection implements StreamOutput {
   private readonly liveness: ClientLiveness;
   /** The membership at the client's handshake or last change notification. */
   private lastMembers: unknown;
+  /** Whether the client was last told to use other nodes. */
+  private isDiverted = false;
 
   constructor(socket: ByteStream, context: ConnectionContext) {
     this.socket = socket;
@@ -173,9 +175,10 @@ export class ListenerConnection implements StreamOutput {
     return () => this.leavingListeners.delete(listener);
   };
 
-  /** Called periodically to announce membership changes and to ping or drop a silent client. */
-  check(nowMs: number, members: unknown): void {
-    if (this.hasHello && members !== this.lastMembers && this.hasSpace) {
+  /** Called periodically to announce changes of the membership or of the node's lag, and to ping or drop a silent client. */
+  check(nowMs: number, members: unknown, divertsClients: boolean): void {
+    const hasNews = members !== this.lastMembers || divertsClients !== this.isDiverted;
+    if (this.hasHello && hasNews && this.hasSpace) {
       this.lastMembers = members;
       this.writePong(0);
       this.output.flush();
@@ -314,15 +317,17 @@ export class ListenerConnection implements StreamOutput {
     this.hasHello = true;
     if (hello.history !== undefined) this.caller = { ...this.caller, history: hello.history };
     this.lastMembers = this.context.service.knownMembers();
+    this.isDiverted = this.context.service.summary().divertsClients === true;
     this.clientMaxFrameBytes = hello.maxFrameBytes;
     this.frames.setLimit(this.context.config.maxFrameBytes);
     writeWelcomeFrame(this.out, this.context);
   }
 
-  /** Responds to a PING. An unsolicited PONG signals a membership change. */
+  /** Responds to a PING. An unsolicited PONG signals a change of the membership or of the node's lag. */
   private writePong(requestId: number): void {
     const start = beginFrame(this.out, OPCODE.PONG, requestId);
     const { leader, divertsClients } = this.context.service.summary();
+    this.isDiverted = divertsClients === true;
     // Clients avoid a node that names no leader.
     this.out.varint(divertsClients ? 0 : leader);
     endFrame(this.out, start);
@@ -505,7 +510,7 @@ function welcomeOf(node: {
     traces: node.traces,
     version: PROTOCOL_VERSION,
     nodeId: status.id,
-    leader: status.leader,
+    leader: service.summary().divertsClients ? 0 : status.leader,
     clusterId: status.clusterId,
     // The client has not authenticated yet, so it does not learn how far the log has come.
     lineage: termStarts(service.lineage()),

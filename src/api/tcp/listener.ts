@@ -170,7 +170,8 @@ class ClientListener implements TcpListener {
   private sweep(): void {
     const now = this.options.ports.clock.monotonicMs();
     const members = this.options.service.knownMembers();
-    for (const connection of this.open) connection.check(now, members);
+    const { divertsClients = false } = this.options.service.summary();
+    for (const connection of this.open) connection.check(now, members, divertsClients);
     this.reconnectQueue.runBatch();
   }
 }

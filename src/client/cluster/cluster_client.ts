@@ -34,7 +34,6 @@ import {
 } from './call.ts';
 import { ClientCredentials, type LoginOptions, type Reauthentication } from './credentials.ts';
 import { type AddressOf, Endpoints } from './endpoints.ts';
-import { StalledWatches } from './stalled_watches.ts';
 import type { TcpConnection } from './tcp_connection.ts';
 import { isWrite, WriteLine } from './write_line.ts';
 
@@ -92,8 +91,6 @@ export class ClusterClient implements CallOwner {
   readonly timeoutMs: number;
   readonly watchWindowBytes: number;
   readonly endpoints: Endpoints;
-  /** @internal */
-  readonly stalledWatches: StalledWatches = new StalledWatches();
   /** Called with every sweep, after the connections have been checked. */
   onSweep: ((nowMs: number) => void) | undefined;
   readonly #credentials: ClientCredentials | undefined;
@@ -250,13 +247,14 @@ export class ClusterClient implements CallOwner {
     const leaderless = error.code === 'NOT_LEADER' || error.code === 'NO_LEADER';
     if (leaderless) {
       // A node that is cut off says nothing about the leader, and a route asks such nodes too.
-      const mayBeCutOff = call.route !== undefined || this.endpoints.isLeaderless(connection);
+      const mayBeCutOff = call.route !== undefined || connection.isLeaderless;
       const isNews = !mayBeCutOff || connection === this.endpoints.leader;
       if (error.code === 'NO_LEADER' && isNews) this.endpoints.forgetLeader();
       this.endpoints.applyLeaderHint(error.details);
       this.#refreshSoon();
     }
     const nowMs = this.ports.clock.monotonicMs();
+    if (error.code === 'TIMEOUT') connection.lags = true;
     if (error.code === 'TIMEOUT' || error.code === 'UNAVAILABLE') this.endpoints.survey(nowMs);
     const kind = call.request.retryWhenBehind ? 'revision' : 'call';
     const byDefault = this.shouldRetry(error, connection, call, kind);
@@ -265,17 +263,11 @@ export class ClusterClient implements CallOwner {
       call.fail(error);
       return;
     }
+    call.lastError = error;
     if (nowMs >= call.deadlineMs) {
-      call.fail(
-        new KvError(
-          'TIMEOUT',
-          `request timed out; the last attempt failed with ${error.code}: ${error.message}`,
-          { cause: error },
-        ),
-      );
+      call.fail(this.#deadlineError(call));
       return;
     }
-    call.lastError = error;
     if (isWrite(call)) this.#writes.retries(error.code === 'TIMEOUT');
     // Skip the backoff after a leader redirect, or if the first attempt lost its connection.
     const redirected = leaderless && this.endpoints.leaderKnown && call.attempts <= MAX_REDIRECTS;
@@ -440,7 +432,6 @@ export class ClusterClient implements CallOwner {
     );
     this.#credentials?.renew(this.endpoints.usable, nowMs);
     this.onSweep?.(nowMs);
-    this.stalledWatches.sweep(nowMs, this.endpoints.leader);
     this.#writes.sweep(this.endpoints.leader, nowMs);
     this.#drain();
     this.#wakeStreams();
@@ -462,8 +453,7 @@ export class ClusterClient implements CallOwner {
     const connection = this.endpoints.pick(false, undefined);
     if (connection === undefined) return;
     const isFirst = this.#lastRefreshMs === Number.NEGATIVE_INFINITY;
-    const waitMs =
-      isFirst && this.endpoints.isLeaderless(connection) ? FIRST_LEADERLESS_WAIT_MS : REFRESH_WAIT_MS;
+    const waitMs = isFirst && connection.isLeaderless ? FIRST_LEADERLESS_WAIT_MS : REFRESH_WAIT_MS;
     this.#refreshing = true;
     this.#refreshWanted = false;
     this.#lastRefreshMs = nowMs;

@@ -1,5 +1,5 @@
 /**
- * A watch on a cluster that resumes transparently after reconnects, and leaves a node that has stalled.
+ * A watch on a cluster that resumes transparently after reconnects, and leaves a node that lags (lagging_nodes.ts).
  *
  * Invariants:
  * - Batches have no gaps or duplicates. After a reconnect, the watch drops any partial batch and resumes
@@ -62,11 +62,9 @@ async function* receiveBatches(
   const attempts: RetryState = { avoid: undefined, reauthentication: undefined, unauthenticatedAttempts: 0 };
   let failures = 0;
   let opened = false;
-  let hasStalled = false;
   let deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? cluster.timeoutMs);
   while (!signal?.aborted) {
-    const connection = await cluster.connectionForStream(attempts, deadlineMs, signal, hasStalled);
-    hasStalled = false;
+    const connection = await cluster.connectionForStream(attempts, deadlineMs, signal);
     const stream = new WatchReceiver({ ...request, fromRevision }, cluster.watchWindowBytes);
     const requestId = connection.open(stream);
     const openedMs = clock.monotonicMs();
@@ -78,12 +76,6 @@ async function* receiveBatches(
     // A grant of nothing asks for progress. Earlier releases ignore it, and report progress every 5 s.
     const asking =
       progressMs === undefined ? undefined : timers.every(progressMs, () => connection.grant(requestId, 0));
-    const ignoreStall = cluster.stalledWatches.add(connection, () => {
-      hasStalled = true;
-      cluster.endpoints.survey(clock.monotonicMs());
-      connection.cancel(requestId);
-      stream.ended(stream.error ?? new KvError('UNAVAILABLE', 'the node of the watch applies no writes'));
-    });
     let ungrantedBytes = 0;
     let wasAnswered = false;
     try {
@@ -108,7 +100,6 @@ async function* receiveBatches(
         if (signal?.aborted) return;
       }
     } finally {
-      ignoreStall();
       asking?.cancel();
       signal?.removeEventListener('abort', stop);
       connection.cancel(requestId);

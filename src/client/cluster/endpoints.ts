@@ -10,7 +10,7 @@
  *   may be stale.
  * - No connection is used or authenticated until a majority of the configured endpoints agrees on the cluster
  *   (known_cluster.ts). If too few respond in time, a majority of those that did decides.
- * - A node that reports no leader is picked only if no other can be.
+ * - A node that reports no leader or lags is picked only if no other can be.
  * - A connection whose node announced its shutdown is swept until its last call ends.
  */
 
@@ -25,6 +25,7 @@ import type { Lineage } from '../../wire/messages/lineage.ts';
 import type { MemberInfo, MembersResponse } from '../../wire/messages/messages.ts';
 import type { ClientCredentials } from './credentials.ts';
 import { type ClusterClaim, disputeOf, KnownCluster, majorityClaim } from './known_cluster.ts';
+import { isAvoided, leaveLaggingNodes } from './lagging_nodes.ts';
 import { openConnection, type TcpConnection } from './tcp_connection.ts';
 
 const HOST_PORT = /^(\[[0-9a-fA-F:.]+\]|[^\s:[\]]+):\d{1,5}$/;
@@ -88,8 +89,6 @@ export class Endpoints {
   readonly #draining = new Set<TcpConnection>();
   /** Connections that have completed the handshake and are authenticating. */
   readonly #authenticating = new Set<TcpConnection>();
-  /** The nodes that report no leader, because they are cut off or their disks hang. */
-  readonly #leaderless = new WeakSet<TcpConnection>();
   #surveyedAtMs: number;
   #leaderId = 0;
   #leaderAddress: string | undefined;
@@ -150,36 +149,36 @@ export class Endpoints {
   }
 
   /**
-   * Picks the leader's connection if it is preferred and known, and otherwise picks round-robin. Uses `avoid`
-   * only as a last resort.
+   * Picks the leader's connection if it is preferred and known. Otherwise the fittest nodes take turns.
+   * @param avoid Where the last attempt failed.
    */
   pick(preferLeader: boolean, avoid: TcpConnection | undefined): TcpConnection | undefined {
     if (preferLeader) {
-      const leader = this.leader;
-      if (leader !== undefined && leader !== avoid && leader.hasSpace) return leader;
+      const { leader } = this;
       // Wait for a busy leader, which still responds sooner than any other node.
-      if (leader !== undefined && leader !== avoid) return undefined;
+      if (leader !== undefined && leader !== avoid) return leader.hasSpace ? leader : undefined;
     }
-    const usable = this.usable;
-    const anyHasLeader = usable.some(
-      (one) => !this.isLeaderless(one) && (one !== avoid || one === this.leader),
-    );
-    let fallback: TcpConnection | undefined;
-    for (let i = 0; i < usable.length; i++) {
-      const connection = usable[(this.#nextIndex + i) % usable.length]!;
-      if (!connection.hasSpace) continue;
-      if (connection === avoid || (anyHasLeader && this.isLeaderless(connection))) {
-        if (fallback === undefined || connection === avoid) fallback = connection;
-        continue;
-      }
-      this.#nextIndex = (this.#nextIndex + i + 1) % usable.length;
-      return connection;
+    const { usable } = this;
+    const first = this.#nextIndex;
+    let best: TcpConnection | undefined;
+    let bestRank = Number.POSITIVE_INFINITY;
+    for (let i = 0; i < usable.length && bestRank > 0; i++) {
+      const at = (first + i) % usable.length;
+      const connection = usable[at]!;
+      const rank = this.#rankOf(connection, avoid);
+      if (!connection.hasSpace || rank >= bestRank) continue;
+      best = connection;
+      bestRank = rank;
+      this.#nextIndex = at + 1;
     }
-    return fallback;
+    return best;
   }
 
-  isLeaderless(connection: TcpConnection): boolean {
-    return this.#leaderless.has(connection);
+  /** Lower is fitter. Another attempt on the leader is better than one on a node that is avoided. */
+  #rankOf(connection: TcpConnection, avoid: TcpConnection | undefined): number {
+    if (connection === avoid) return connection === this.leader ? 1 : 4;
+    if (!isAvoided(connection)) return 0;
+    return connection.isLeaderless ? 3 : 2;
   }
 
   /** Asks all nodes for their leader. They answer at once, whereas a call waits on a node that is cut off. */
@@ -194,8 +193,7 @@ export class Endpoints {
     const leads = leader === connection.welcome.nodeId;
     if (leads) this.#setLeader(leader);
     else if (connection.welcome.nodeId === this.#leaderId) this.forgetLeader();
-    if (leader === 0) this.#leaderless.add(connection);
-    else this.#leaderless.delete(connection);
+    connection.isLeaderless = leader === 0;
   }
 
   /** Describes each endpoint's state for an error message. */
@@ -253,8 +251,9 @@ export class Endpoints {
     for (const connection of this.#authenticating) connection.sweep(nowMs);
     this.#chooseCluster();
     const { usable } = this;
-    const isInDoubt = !this.leaderKnown || usable.some((one) => this.isLeaderless(one));
+    const isInDoubt = !this.leaderKnown || usable.some((one) => one.isLeaderless);
     if (isInDoubt || nowMs - this.#surveyedAtMs >= SURVEY_MS) this.survey(nowMs);
+    leaveLaggingNodes(usable, this.leader, () => this.#options.ports.clock.monotonicMs());
     const lost = unanswered || usable.length === 0;
     for (const endpoint of this.#endpoints.values()) {
       const { connection, connecting, former } = endpoint;

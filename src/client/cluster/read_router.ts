@@ -15,6 +15,7 @@ import { PendingMap } from '../../foundation/pending_map.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { CallRequest, PendingCall, Route } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
+import { isAvoided } from './lagging_nodes.ts';
 import { isNodeFault, type ProbeOf, ReadNodes, type Revisioned } from './read_nodes.ts';
 import type { TcpConnection } from './tcp_connection.ts';
 
@@ -134,7 +135,7 @@ class Copy implements Route {
     const { cluster, nodes, choice } = this.#policy;
     const { endpoints } = cluster;
     const isWanted = (one: TcpConnection): boolean => one !== avoid && isUntried(one, this.#copies);
-    let picked = nodes[choice](isWanted);
+    let picked = nodes[choice]((one) => isWanted(one) && !isAvoided(one));
     this.#isOnFitNode = picked !== undefined;
     if (picked === undefined) {
       picked = endpoints.pick(true, avoid);

@@ -84,7 +84,7 @@ export interface ConnectionOptions {
   readonly history?: CompactionRules | undefined;
   /** Called once when an established connection is lost or starts draining. It accepts no new calls. */
   closed(connection: TcpConnection, error: KvError): void;
-  /** Reports the leader's id, or 0 if unknown. An unsolicited report means that the membership changed. */
+  /** Reports the leader's id, or 0 if unknown. An unsolicited report may mean a new membership. */
   leader(connection: TcpConnection, leader: number, unsolicited: boolean): void;
   /** Called after responses arrive, which may free capacity for more calls. */
   progressed(connection: TcpConnection): void;
@@ -102,6 +102,10 @@ export function openConnection(address: string, options: ConnectionOptions): Pro
 
 export class TcpConnection {
   readonly address: string;
+  /** What the owner knows about the node, and when it last checked for lag (lagging_nodes.ts). */
+  isLeaderless = false;
+  lags = false;
+  checkedMs: number;
   /** The calls in flight, by request id. */
   readonly #calls = new PendingMap<number, ConnectionCall>();
   readonly #streams = new Map<number, ConnectionStream>();
@@ -152,7 +156,7 @@ export class TcpConnection {
     this.#onReady = onReady;
     this.#onRefused = onRefused;
     const { clock, timers } = options.ports;
-    this.#lastReceivedMs = this.#lastSweepMs = this.#lastSentMs = clock.monotonicMs();
+    this.checkedMs = this.#lastReceivedMs = this.#lastSweepMs = this.#lastSentMs = clock.monotonicMs();
     const socket = (options.dial ?? dialTcp)(address);
     this.#socket = socket;
     const timer = timers.after(options.timeoutMs, () => {
@@ -204,6 +208,10 @@ export class TcpConnection {
     return this.#calls.size;
   }
 
+  get isBusy(): boolean {
+    return this.#calls.size + this.#streams.size > 0;
+  }
+
   /**
    * Sends a call and returns its request id for `forget`. The connection must be usable.
    * @throws KvError REQUEST_TOO_LARGE if the request exceeds the node's limit. Nothing is sent.
@@ -230,12 +238,18 @@ export class TcpConnection {
     this.#closeIfDrained();
   }
 
-  /** Ends the attempts of all writes, so that they can be sent again elsewhere. */
-  abandonWrites(reason: string): void {
-    const writes = [...this.#calls].filter(([, { opcode }]) => opcode === OPCODE.WRITE);
-    for (const [requestId] of writes) this.#calls.delete(requestId);
-    const error = new KvError('UNAVAILABLE', `${this.address} ${reason}`, { maybeApplied: true });
-    for (const [, call] of writes) call.failed(error, this);
+  /** Ends the attempts of all calls and streams of some kinds, so that they can be sent again elsewhere. */
+  abandon(opcodes: readonly number[], reason: string): void {
+    const error = (maybeApplied: boolean) =>
+      new KvError('UNAVAILABLE', `${this.address} ${reason}`, { maybeApplied });
+    const calls = [...this.#calls].filter(([, { opcode }]) => opcodes.includes(opcode));
+    for (const [requestId] of calls) this.#calls.delete(requestId);
+    for (const [, call] of calls) call.failed(error(call.changes), this);
+    for (const [requestId, stream] of this.#streams) {
+      if (!opcodes.includes(stream.opcode)) continue;
+      this.cancel(requestId);
+      stream.ended(error(false));
+    }
     this.#closeIfDrained();
   }
 

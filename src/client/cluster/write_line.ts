@@ -56,7 +56,7 @@ export class WriteLine {
   retries(hasTimedOut: boolean): void {
     this.#isRecovering = true;
     // The retry waits for the later writes, which a node that hangs would hold for their whole timeout.
-    if (hasTimedOut) this.connection?.abandonWrites('has not answered an earlier write');
+    if (hasTimedOut) this.connection?.abandon([OPCODE.WRITE], 'has not answered an earlier write');
   }
 
   /** Call after `ended`, for a write that a node has answered. */
@@ -71,6 +71,6 @@ export class WriteLine {
       return;
     }
     this.#deposedAtMs ??= nowMs;
-    if (nowMs - this.#deposedAtMs >= HANDOVER_MS) connection.abandonWrites('is not the leader');
+    if (nowMs - this.#deposedAtMs >= HANDOVER_MS) connection.abandon([OPCODE.WRITE], 'is not the leader');
   }
 }

@@ -1030,10 +1030,10 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'outage-watch-stays-behind',
     what: 'A watch stays on a node that applies no writes: it is silent for ever.',
-    file: 'stalled_watches.ts',
+    file: 'lagging_nodes.ts',
     settings: ONLY_THE_OUTAGE,
     ops: 20,
     by: ['liveness'],
-    edits: [{ find: 'revision < newest', replace: 'false' }],
+    edits: [{ find: 'leave([OPCODE.WATCH]);', replace: '' }],
   },
 ];
