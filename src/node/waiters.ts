@@ -12,7 +12,7 @@
 import { KvError } from '../foundation/errors.ts';
 import { STOPPING, type StopReason } from './stop_reason.ts';
 
-const MAX_WAITERS = 65_536;
+export const MAX_WAITERS = 65_536;
 
 interface Waiter {
   readonly test: () => boolean;
@@ -36,13 +36,7 @@ export class Waiters {
     if (test()) return Promise.resolve();
     // After `close`, `sweep` no longer runs, so a new waiter would never time out.
     if (this.#stopReason !== undefined) return Promise.reject(this.#stopReason(false));
-    if (this.#waiters.length >= MAX_WAITERS)
-      return Promise.reject(
-        new KvError(
-          'OVERLOADED',
-          `too many requests are waiting on this node (the limit is ${MAX_WAITERS}); try again`,
-        ),
-      );
+    if (this.#waiters.length >= MAX_WAITERS) return Promise.reject(tooManyWaiters());
     this.onWait?.();
     return new Promise((resolve, reject) => {
       this.#waiters.push({ test, deadlineMs, timeoutError, resolve, reject });
@@ -76,6 +70,12 @@ export class Waiters {
     for (const waiter of this.#waiters.splice(0)) waiter.reject(reason(false));
   }
 }
+
+export const tooManyWaiters = (): KvError =>
+  new KvError(
+    'OVERLOADED',
+    `too many requests are waiting on this node (the limit is ${MAX_WAITERS}); try again`,
+  );
 
 /** The error of a call that finds no leader, or has waited for one in vain. */
 export const noLeaderError = (): KvError =>

@@ -43,7 +43,7 @@ interface LeaseServiceOptions {
   readonly forwarding: Forwarding;
   readonly gate: AuthGate;
   /** Read barrier: resolves when this node has applied everything committed before the call. */
-  readonly barrier: () => Promise<void>;
+  readonly barrier: (options?: CallOptions) => Promise<void>;
 }
 
 export class NodeLeaseService implements LeaseService {
@@ -70,11 +70,11 @@ export class NodeLeaseService implements LeaseService {
       await this.#checkKeys(options, 'write', lease).catch(async (error: unknown) => {
         if (!(error instanceof KvError)) throw error;
         // The user or the permission may be committed but not yet applied here.
-        await barrier();
+        await barrier(options);
         await this.#checkKeys(options, 'write', lease);
       });
     // A lease that ran out while the machine slept must not be renewed.
-    if (this.#replicator.isSingleNode()) await barrier();
+    if (this.#replicator.isSingleNode()) await barrier(options);
     const ttlMs = await this.#renewals.renew(lease, deadline(options));
     return { revision: stateMachine.revision, ttlMs };
   }
@@ -92,7 +92,7 @@ export class NodeLeaseService implements LeaseService {
   async list(options?: CallOptions): Promise<LeasesResponse> {
     const { stateMachine } = this.#replicator;
     const { gate, barrier } = this.#options;
-    await barrier();
+    await barrier(options);
     if (gate.auth.enabled) gate.userOf(options?.identity);
     const response = { revision: stateMachine.revision, leases: stateMachine.leases.ids() };
     if (options?.needsLeaseKeys === true && gate.auth.enabled && !gate.isRoot(options.identity))
@@ -141,7 +141,7 @@ export class NodeLeaseService implements LeaseService {
   /** @throws KvError REQUEST_TOO_LARGE if the lease's keys exceed the response size limit */
   async timeToLive(id: bigint, withKeys: boolean, options?: CallOptions): Promise<LeaseTimeToLiveResponse> {
     const { gate, barrier } = this.#options;
-    await barrier();
+    await barrier(options);
     if (gate.auth.enabled) gate.userOf(options?.identity);
     const response = await readLatest(this.#replicator, (revision) => this.#describe(id, withKeys, revision));
     if (response.remainingMs >= 0) gate.checkLeaseKeys(options?.identity, id, response.keys);

@@ -86,18 +86,18 @@ export class KeyReads {
     this.#scans = new TurnShare(replicator.ports);
   }
 
-  /** `readBarrier` without a caller's options, for permission checks. */
-  readonly barrier = (): Promise<void> => this.readBarrier();
+  /** `readBarrier` as a function. */
+  readonly barrier = (options?: CallOptions): Promise<void> => this.readBarrier(options);
 
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {
-    const ready = this.#awaitReadable(request, options) ?? this.#replicator.pendingInstall();
+    const ready = this.#awaitReadable(request, options) ?? this.#awaitInstall(options);
     if (ready === undefined) return this.#get(request, options);
-    return ready.then(() => this.#afterInstall(() => this.#get(request, options)));
+    return ready.then(() => this.#afterInstall(() => this.#get(request, options), options));
   }
 
   /** As `LocalService.getValue`. */
   getValue(key: Uint8Array): MaybePromise<Uint8Array | undefined> {
-    const ready = this.#awaitReadable(LINEARIZABLE, undefined) ?? this.#replicator.pendingInstall();
+    const ready = this.#awaitReadable(LINEARIZABLE, undefined) ?? this.#awaitInstall(undefined);
     return ready === undefined ? this.#getValue(key, false) : this.#getValueAfter(ready, key, false);
   }
 
@@ -106,7 +106,7 @@ export class KeyReads {
     const { engine, stateMachine } = this.#replicator;
     this.#replicator.checkOpen();
     const found =
-      this.#replicator.pendingInstall()?.then(() => this.borrow(key, revision)) ??
+      this.#awaitInstall(undefined)?.then(() => this.borrow(key, revision)) ??
       engine.get(key, checkedRevision(revision, stateMachine));
     return found instanceof Promise ? found.then((record) => record && ownedRecord(record)) : found;
   }
@@ -153,7 +153,7 @@ export class KeyReads {
     if (backlog !== undefined) return backlog.then(() => this.scan(request, options));
     const ready = this.#awaitReadable(request, options);
     const scan = (): MaybePromise<ScanPageResponse> =>
-      this.#scans.run(() => this.#afterInstall(() => this.#scan(request, options)));
+      this.#scans.run(() => this.#afterInstall(() => this.#scan(request, options), options));
     return ready === undefined ? scan() : ready.then(scan);
   }
 
@@ -162,13 +162,25 @@ export class KeyReads {
     await this.#awaitReadable(LINEARIZABLE, options);
     // The caller may read or renew leases next.
     if (this.#options.expiry.backlog !== undefined) await this.#options.expiry.expireIfDue([]);
-    await this.#replicator.pendingInstall();
+    await this.#awaitInstall(options);
+  }
+
+  /** Returns undefined unless a repair or a snapshot install is running, which may take any time. */
+  #awaitInstall(options: CallOptions | undefined): Promise<void> | undefined {
+    const install = this.#replicator.pendingInstall();
+    return install && this.#beforeDeadline(install, options);
+  }
+
+  #beforeDeadline(install: Promise<void>, options: CallOptions | undefined): Promise<void> {
+    const { waiters, deadline, pendingInstall } = this.#replicator;
+    const error = () => new KvError('TIMEOUT', 'timed out waiting for this node to install a snapshot');
+    return Promise.race([install, waiters.until(() => !pendingInstall(), deadline(options), error)]);
   }
 
   /** Serves a delayed read after any snapshot install that started meanwhile has finished. */
-  #afterInstall<T>(serve: () => MaybePromise<T>): MaybePromise<T> {
-    const pendingInstall = this.#replicator.pendingInstall();
-    if (pendingInstall !== undefined) return pendingInstall.then(() => this.#afterInstall(serve));
+  #afterInstall<T>(serve: () => MaybePromise<T>, options?: CallOptions): MaybePromise<T> {
+    const install = this.#awaitInstall(options);
+    if (install !== undefined) return install.then(() => this.#afterInstall(serve, options));
     this.#replicator.checkOpen();
     return serve();
   }
@@ -221,10 +233,13 @@ export class KeyReads {
 
   /** Waits until this node has applied `minRevision`. Returns undefined if it already has. */
   #awaitMinRevision(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
-    const { stateMachine, waiters } = this.#replicator;
+    const { stateMachine, waiters, raft } = this.#replicator;
     if (stateMachine.revision >= request.minRevision) return undefined;
     const timeoutError = (): KvError =>
-      new KvError('TIMEOUT', `timed out waiting for this node to apply revision ${request.minRevision}`);
+      new KvError(
+        'TIMEOUT',
+        `timed out waiting for this node to apply revision ${request.minRevision}${raft.leader === 0 ? ': it has no leader' : ''}`,
+      );
     return waiters.until(
       () => stateMachine.revision >= request.minRevision,
       this.#replicator.deadline(options),
@@ -273,7 +288,7 @@ export class KeyReads {
   ): MaybePromise<GetResponse> {
     if (isOvertaken(error, request)) {
       memory?.release();
-      return this.#afterInstall(() => this.#get(request, options));
+      return this.#afterInstall(() => this.#get(request, options), options);
     }
     if (memory === undefined) throw error;
     return memory.restart(error, (call) => this.get(request, call));
@@ -355,7 +370,7 @@ export class KeyReads {
     const restart = (error: unknown): MaybePromise<ScanPageResponse> => {
       if (isOvertaken(error, request)) {
         memory?.release();
-        return this.#afterInstall(() => this.#scan(request, options));
+        return this.#afterInstall(() => this.#scan(request, options), options);
       }
       if (memory === undefined) throw error;
       if (!isShort) {
