@@ -22,6 +22,7 @@ export function wrapChannel(channel: Channel, overrides: Partial<Channel>): Chan
     needsSession: channel.needsSession,
     seen: channel.seen,
     call: channel.call,
+    outageHint: channel.outageHint,
     write: (command, options, decoded) => channel.write(command, options, decoded),
     get: (request, options) => channel.get(request, options),
     scan: (request, options) => channel.scan(request, options),

@@ -409,7 +409,8 @@ export class ClusterClient implements CallOwner {
     const { lastError } = call;
     if (lastError === undefined) return this.#unreachableError();
     const message = `request timed out; the last attempt failed with ${lastError.code}: ${lastError.message}`;
-    return new KvError('TIMEOUT', message, { cause: lastError });
+    const hint = lastError.code === 'OVERLOADED' ? '' : this.endpoints.outageHint();
+    return new KvError('TIMEOUT', message + hint, { cause: lastError });
   }
 
   #unreachableError(): KvError {

@@ -23,6 +23,7 @@ import { memberHintsOf } from '../../service/member_hints.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import type { Lineage } from '../../wire/messages/lineage.ts';
 import type { MemberInfo, MembersResponse } from '../../wire/messages/messages.ts';
+import { outageHint } from '../retries/retry_policy.ts';
 import type { ClientCredentials } from './credentials.ts';
 import { type ClusterClaim, disputeOf, KnownCluster, majorityClaim } from './known_cluster.ts';
 import { isAvoided, leaveLaggingNodes } from './lagging_nodes.ts';
@@ -194,6 +195,10 @@ export class Endpoints {
     if (leads) this.#setLeader(leader);
     else if (connection.welcome.nodeId === this.#leaderId) this.forgetLeader();
     connection.isLeaderless = leader === 0;
+  }
+
+  outageHint(): string {
+    return this.#endpoints.size > 1 ? outageHint(this.usable.some((one) => !one.isLeaderless)) : '';
   }
 
   /** Describes each endpoint's state for an error message. */

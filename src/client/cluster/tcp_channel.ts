@@ -62,6 +62,8 @@ export class TcpChannel implements Channel {
     this.call = cluster.callByName;
   }
 
+  readonly outageHint = (): string => this.#cluster.endpoints.outageHint();
+
   write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
     return this.#cluster.call(new WriteRequest(command), options);
   }

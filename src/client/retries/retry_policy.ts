@@ -19,6 +19,12 @@ export function isRetryableElsewhere({ code }: KvError, kind: RequestKind): bool
   return RETRYABLE_ELSEWHERE[kind].includes(code);
 }
 
+/** Returns what a timeout's message adds in a cluster, where the last attempt seldom names the cause. */
+export const outageHint = (hasLeader: boolean): string =>
+  hasLeader
+    ? '; the leader may be slow, or reach no majority'
+    : '; no node within reach follows a leader: the cluster may have lost its majority';
+
 const FIRST_PAUSE_MS = 25;
 const MAX_PAUSE_MS = 400;
 /** The errors that calls see while the cluster is electing a new leader. */

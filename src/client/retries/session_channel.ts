@@ -257,7 +257,7 @@ class SessionWriter {
     if (this.#isHeld(write))
       message = 'the write was not sent: no node answered the watch that was opened before it';
     else if (this.#opening) message = 'timed out opening a write session';
-    return new KvError('TIMEOUT', message);
+    return new KvError('TIMEOUT', message + (this.#channel.outageHint?.() ?? ''));
   }
 }
 

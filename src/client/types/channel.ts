@@ -82,5 +82,7 @@ export interface Channel {
   watch(request: WatchRequest, options: ChannelOptions): AsyncIterable<WatchBatch>;
   /** Present if the channel can stream a snapshot of the whole store. */
   snapshot?: ((options: ChannelOptions) => Promise<StoreSnapshot>) | undefined;
+  /** Returns what is known about the leader, as a suffix for a timeout's message. */
+  outageHint?: (() => string) | undefined;
   close(): Promise<void>;
 }

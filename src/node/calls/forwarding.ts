@@ -318,10 +318,20 @@ export class Forwarding {
         details: { leader: raft.id },
       });
     const timeoutMs = Math.max(1, deadlineMs - clock.monotonicMs());
-    if (trace !== undefined && rpc.isTracing(raft.leader))
-      return rpc.call(raft.leader, PEER_TRACED_WRITE, withTrace(body, trace), timeoutMs);
-    return rpc.call(raft.leader, operation, body, timeoutMs);
+    const answer =
+      trace !== undefined && rpc.isTracing(raft.leader)
+        ? rpc.call(raft.leader, PEER_TRACED_WRITE, withTrace(body, trace), timeoutMs)
+        : rpc.call(raft.leader, operation, body, timeoutMs);
+    return answer.catch(this.#explain);
   }
+
+  readonly #explain = (error: unknown): never => {
+    if (!(error instanceof KvError) || error.code !== 'TIMEOUT') throw error;
+    const { code, message, maybeApplied, details } = error;
+    const why =
+      this.#replicator.raft.leader === 0 ? 'this node has lost its leader' : 'forwarded to the leader';
+    throw new KvError(code, `${message} (${why})`, { maybeApplied, details });
+  };
 }
 
 /** Answers a call that another node forwarded. */

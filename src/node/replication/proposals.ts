@@ -69,6 +69,8 @@ interface ProposalsOptions {
   /** Encoded into each entry that contains a command which depends on these limits. */
   readonly limits: StateMachineLimits;
   readonly raft: Pick<RaftCore, 'propose'>;
+  /** Whether an entry is uncommitted in a cluster of several members. */
+  readonly isAwaitingPeers?: (index: number) => boolean;
   readonly logRoom: Pick<LogRoom, 'hasSpace' | 'isStalled' | 'isFull' | 'spaceError' | 'timeoutError'>;
   readonly clock: Clock;
   readonly slowWrites: SlowWrites;
@@ -446,11 +448,18 @@ export class Proposals {
           this.failed++;
           this.#reportTimings(waiter, nowMs, 0, batch, index);
           waiter.reject(
-            new KvError('TIMEOUT', 'the write was not committed in time', { maybeApplied: true }),
+            new KvError('TIMEOUT', `the write was not committed in time${this.#lackOf(index)}`, {
+              maybeApplied: true,
+            }),
           );
         }
       }
     }
+  }
+
+  #lackOf(index: number): string {
+    const isAwaitingPeers = this.#options.isAwaitingPeers?.(index) === true;
+    return isAwaitingPeers ? ': the leader has reached no majority with it' : '';
   }
 
   /** Rejects the commands that have not been proposed yet. They definitely have no effect. */

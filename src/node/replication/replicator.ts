@@ -159,6 +159,7 @@ export class Replicator {
       maxPendingBytes: config.node.maxPendingBytes,
       limits: config.limits,
       raft: this.raft,
+      isAwaitingPeers: (index) => index > this.raft.commitIndex && this.health.facts.peers.length > 0,
       logRoom: this.logRoom,
       clock,
       slowWrites: new SlowWrites(config.log.slowCallMs, new BoundedWarnings(logger, clock)),
