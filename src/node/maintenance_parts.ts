@@ -66,7 +66,7 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
   replicator.metrics.push(hold.metrics, () => memberHealthMetrics(replacement.memberConditions()));
   return {
     ...{ hold, history, replacement },
-    monitor: new Monitor(replicator, (id) => forwarding.statusOf(id, deadline())),
+    monitor: new Monitor(replicator, (id) => forwarding.statusOf(id, deadline()), watches),
     gauge: makeSpaceGauge(replicator),
     alarms: alarmDuties(replicator, services.maintenance),
     pinReports: new PinReports(replicator, rpc),

@@ -180,6 +180,7 @@ export class KvorumNode {
       timers: options.guardedTimers ?? ports.timers,
       pendingInstall: replicator.pendingInstall,
       isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),
+      isCurrent: () => raft.leader !== 0 && replicator.health.policy.reportsProgress,
       onFailure: replicator.fail,
     });
     const background = makeMaintenanceParts(replicator, {

@@ -15,7 +15,7 @@ import { tracedChannel } from '../client/channel_wrappers.ts';
 import { ATTEMPT_TIMEOUT_MS, transferMs } from '../client/cluster/call.ts';
 import { refusalOfAttempt } from '../client/cluster/tcp_channel.ts';
 import { cancelled } from '../client/requests/call_options.ts';
-import { isRetryableElsewhere, retryPauseMs } from '../client/retries/retry_policy.ts';
+import { isRetryableElsewhere, outageHint, retryPauseMs } from '../client/retries/retry_policy.ts';
 import { createStore } from '../client/store.ts';
 import type { CallByName, Channel, ChannelOptions } from '../client/types/channel.ts';
 import { SeenRevisions } from '../client/types/seen_revisions.ts';
@@ -30,8 +30,12 @@ import type { CommandResult } from '../kv/model/command.ts';
 import { callerOf } from '../service/caller.ts';
 import { tcpCallOf } from '../service/calls.ts';
 import { INTERNAL_IDENTITY } from '../service/identity.ts';
-import type { CallOptions, Service } from '../service/service.ts';
-import type { ReadOptions } from '../wire/messages/messages.ts';
+import { type CallOptions, LEFT_BEHIND, type Service } from '../service/service.ts';
+import type { ReadOptions, WatchBatch, WatchRequest } from '../wire/messages/messages.ts';
+
+/** A watch waits at least this long for its node to apply writes again, because it has no other node. */
+const MIN_WATCH_OUTAGE_MS = 10_000;
+const WATCH_POLL_MS = 100;
 
 export interface MemberStoreOptions {
   /** The service that the listeners use, with its middleware. */
@@ -77,6 +81,7 @@ export class MemberStore {
 class MemberChannel implements Channel {
   readonly needsSession = true;
   readonly seen = new SeenRevisions();
+  readonly #service: Service;
   readonly #local: ServiceChannel;
   readonly #ports: Ports;
   readonly #timeoutMs: number;
@@ -84,6 +89,7 @@ class MemberChannel implements Channel {
   #hasEnded = false;
 
   constructor({ service, ports, config, ended }: MemberStoreOptions) {
+    this.#service = service;
     this.#local = new ServiceChannel(service, { caller: CALLER, timers: ports.timers });
     this.#ports = ports;
     this.#timeoutMs = config.node.requestTimeoutMs;
@@ -132,7 +138,36 @@ class MemberChannel implements Channel {
     );
   };
 
-  readonly watch: Channel['watch'] = (request, options) => this.#local.watch(request, options);
+  async *watch(request: WatchRequest, options: ChannelOptions): AsyncGenerator<WatchBatch> {
+    let fromRevision = request.fromRevision || this.startRevision() + 1;
+    for (;;) {
+      try {
+        for await (const batch of this.#local.watch({ ...request, fromRevision }, options)) {
+          fromRevision = Math.max(fromRevision, batch.revision + 1);
+          yield batch;
+        }
+      } catch (error) {
+        if (!(error instanceof KvError) || error.details['reason'] !== LEFT_BEHIND) throw error;
+        if (!(await this.#appliesAgain(options))) throw error;
+      }
+    }
+  }
+
+  /** @throws KvError CANCELLED, CLOSED */
+  async #appliesAgain({ signal, timeoutMs = 0 }: ChannelOptions): Promise<boolean> {
+    const { clock } = this.#ports;
+    const deadlineMs = clock.monotonicMs() + Math.max(MIN_WATCH_OUTAGE_MS, timeoutMs);
+    while (!this.#hasEnded && clock.monotonicMs() < deadlineMs) {
+      await sleep(this.#ports, WATCH_POLL_MS);
+      if (signal?.aborted) throw cancelled(false);
+      if (this.#isClosed) throw new KvError('CLOSED', 'the store was closed');
+      if (!this.#service.summary().isLeftBehind) return true;
+    }
+    return false;
+  }
+
+  readonly outageHint = (): string =>
+    this.#service.knownMembers().length > 1 ? outageHint(this.#service.summary().leader !== 0) : '';
 
   readonly snapshot: NonNullable<Channel['snapshot']> = (options) => this.#local.snapshot(options);
 
@@ -179,7 +214,8 @@ class MemberChannel implements Channel {
         const timeoutMs = deadlineMs - clock.monotonicMs();
         if (timeoutMs < 1) {
           const why = `request timed out; the last attempt failed with ${code}: ${message}`;
-          throw new KvError('TIMEOUT', why, { maybeApplied, cause: error });
+          const hint = code === 'OVERLOADED' ? '' : this.outageHint();
+          throw new KvError('TIMEOUT', why + hint, { maybeApplied, cause: error });
         }
         try {
           return await attempt({ signal, timeoutMs });

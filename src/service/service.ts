@@ -232,9 +232,14 @@ export interface NodeSummary {
   readonly isLeftBehind?: boolean;
   /** True while calls are much faster on other nodes. */
   readonly divertsClients?: boolean;
+  /** True while the node knows that its revision is stale. */
+  readonly isBehind?: boolean;
   /** The store's revision at this node. */
   readonly revision: number;
 }
+
+/** The `details.reason` of the error with which a node that applies nothing ends and refuses watches. */
+export const LEFT_BEHIND = 'leftBehind';
 
 /** Receives the events of a watch. */
 export interface WatchSink {

@@ -1,7 +1,7 @@
 /** Whole servers and their clients in memory, for tests in virtual time. */
 
 import { once } from 'node:events';
-import { type AddressInfo, connect, createServer } from 'node:net';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { storeOnCluster } from '../../src/client/connect_with.ts';
@@ -24,6 +24,8 @@ export class Servers {
   readonly disks: HangingDisk[] = [];
   /** By node, how late it gets the bytes of its peers. */
   readonly delaysMs = new Map<number, number>();
+  /** The nodes that clients cannot dial. */
+  readonly unreachable = new Set<number>();
   readonly #running: RunningServer[] = [];
   readonly #listeners = new Map<string, ListenEvents>();
   readonly #clients: ClusterClient[] = [];
@@ -86,7 +88,8 @@ export class Servers {
 
   readonly dial = (address: string) => {
     const [near, far] = streamPair();
-    this.#listeners.get(address)!.accept(far);
+    if ([...this.unreachable].map(addressOf).includes(address)) near.destroy(new Error('unreachable'));
+    else this.#listeners.get(address)!.accept(far);
     return near;
   };
 
@@ -100,16 +103,21 @@ export class Servers {
     return client;
   }
 
+  async page(id: number, path: string, request: { headers?: string; body?: string } = {}): Promise<string> {
+    return Buffer.concat(await (await this.request(id, path, request)).toArray()).toString();
+  }
+
   /** A node serves HTTP only on real sockets. */
-  async page(id: number, path: string): Promise<string> {
+  async request(id: number, path: string, { headers = '', body = '' }): Promise<Socket> {
     const port = createServer((socket) => {
       port.close();
       this.#listeners.get(addressOf(id))!.accept(socket);
     });
     await once(port.listen(0, '127.0.0.1'), 'listening');
     const stream = connect((port.address() as AddressInfo).port, '127.0.0.1');
-    stream.write(`GET ${path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n`);
-    return Buffer.concat(await stream.toArray()).toString();
+    const head = `Host: localhost\r\nConnection: close\r\nContent-Length: ${body.length}\r\n${headers}`;
+    stream.write(`${body ? 'POST' : 'GET'} ${path} HTTP/1.1\r\n${head}\r\n${body}`);
+    return stream;
   }
 
   async stop(): Promise<void> {

@@ -84,12 +84,14 @@ interface Poll {
 export class Monitor {
   readonly #host: Host;
   readonly #fetchStatus: (id: NodeId) => Promise<NodeStatus>;
+  readonly #watches: { abandon(): void };
   readonly #delays: Delays;
   readonly #polls = new Map<NodeId, Poll>();
   #sampledAtMs: number;
   #term = 0;
 
-  constructor(host: Host, fetchStatus: (id: NodeId) => Promise<NodeStatus>) {
+  constructor(host: Host, fetchStatus: (id: NodeId) => Promise<NodeStatus>, watches: { abandon(): void }) {
+    this.#watches = watches;
     this.#host = host;
     this.#fetchStatus = fetchStatus;
     this.#delays = new Delays(host, SAMPLE_MS);
@@ -184,6 +186,7 @@ export class Monitor {
       raft.standAside(successors(facts).flatMap(({ id, fitness }) => (fitness === 'troubled' ? [] : id)));
       readyLoop.schedule();
     }
+    if (policy.isLeftBehind) this.#watches.abandon();
     waiters.check();
   }
 }

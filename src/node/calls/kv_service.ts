@@ -70,12 +70,14 @@ import type { KeyReads } from './reads/key_reads.ts';
 import type { LogPages } from './reads/log_pages.ts';
 import { RangeReads, readRangePage } from './reads/range_reads.ts';
 import type { Watches } from './reads/watches.ts';
-import { AuthWatches } from './reads/watches.ts';
+import { AuthWatches, leftBehindError } from './reads/watches.ts';
 import type { ReclaimService } from './reclaim/reclaim_service.ts';
 
 /** A normal election ends within this many election timeouts: two rounds of the longest randomized wait. */
 const ELECTION_TIMEOUTS = 4;
 const MIN_ELECTION_MS = 3_000;
+/** A watch is refused only after a pause, because some clients retry at once. */
+const WATCH_REFUSAL = { timeoutMs: 500 };
 
 type Host = Uses<
   | 'applier'
@@ -154,7 +156,7 @@ export class KvService implements LocalService {
     this.quotas = new NodeQuotaService({
       stateMachine,
       gate,
-      barrier: (call) => reads.readBarrier(call),
+      barrier,
       submitter,
     });
     this.upgrade = {
@@ -214,10 +216,13 @@ export class KvService implements LocalService {
    * no later write.
    */
   async watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle> {
-    this.#replicator.checkOpen();
+    const { checkOpen, health, waiters, deadline } = this.#replicator;
+    checkOpen();
     const check = (): void => this.#gate.checkKeys(options?.identity, request.start, request.end);
+    if (health.policy.isLeftBehind)
+      await waiters.until(() => !health.policy.isLeftBehind, deadline(WATCH_REFUSAL), leftBehindError);
     if (this.#gate.auth.enabled) {
-      await checkWithBarrierRetry(() => this.#reads.readBarrier(), check);
+      await checkWithBarrierRetry(() => this.#reads.readBarrier(options), check);
       // Permissions may have changed during the wait.
       check();
     }
@@ -265,6 +270,7 @@ export class KvService implements LocalService {
       isDiskStalled: health.condition.pace === 'stalled',
       isLeftBehind: health.policy.isLeftBehind,
       divertsClients: health.policy.divertsClients,
+      isBehind: !health.policy.reportsProgress,
       revision: stateMachine.revision,
     };
   }
@@ -341,7 +347,7 @@ export class KvService implements LocalService {
   async archiveLog(request: LogPageRequest, options?: CallOptions): Promise<LogPage> {
     const action = request.reader === REPLICA_READER ? 'replica' : CALLS.archiveLog.needs;
     await this.#authorizeLocally(action, options);
-    return this.#options.logPages.page(request, (call) => this.#reads.readBarrier(call), options);
+    return this.#options.logPages.page(request, this.#reads.barrier, options);
   }
 
   /** Authorizes a call on node-local state. Needs no leader if the local permissions allow the call. */

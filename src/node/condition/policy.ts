@@ -29,6 +29,8 @@ export interface Policy {
   readonly divertsClients: boolean;
   /** Whether it ends its watches and refuses calls that require a leader. */
   readonly isLeftBehind: boolean;
+  /** Whether its watches get progress notifications, which pass for a sign that they are current. */
+  readonly reportsProgress: boolean;
   /** Whether its scans may hold up the cluster's compaction. Those of a stuck node would do so for ever. */
   readonly pinsHistory: boolean;
 }
@@ -49,6 +51,7 @@ export function policyOf({ condition, majoritySpace }: Assessment): Policy {
     raisesSpaceAlarm: majoritySpace === 'full',
     divertsClients,
     isLeftBehind: lag === 'stuck',
+    reportsProgress: lag === 'current' && data !== 'missing',
     pinsHistory: expectsRoom && data === 'whole' && lag !== 'stuck',
   };
 }

@@ -142,12 +142,13 @@ class WatchStream implements StreamHandler<WatchRequest> {
   }
 
   /**
-   * Reports progress if every watch is at exactly the store's revision. A client resumes all watches of the
-   * stream after the reported revision, so one that is ahead of it would receive old events.
+   * Reports progress if the node is current and every watch is at exactly its revision. A client resumes all
+   * watches of the stream after the reported revision, so one that is ahead would receive old events.
    */
   #reportProgress(): void {
-    const { revision } = this.#service.summary();
-    const isDue = this.#watches.values().every((watch) => watch.syncTo(revision));
+    const { revision, leader, isBehind } = this.#service.summary();
+    const isDue =
+      leader !== 0 && !isBehind && this.#watches.values().every((watch) => watch.syncTo(revision));
     this.#progress = isDue ? 'none' : 'waiting';
     if (isDue) this.send({ header: this.header(revision), watch_id: NO_WATCH });
   }

@@ -12,7 +12,13 @@ import * as z from 'zod';
 import { KvError } from '../../../foundation/errors.ts';
 import { keyAfter } from '../../../foundation/record.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
-import type { CallOptions, Service, WatchHandle } from '../../../service/service.ts';
+import {
+  type CallOptions,
+  LEFT_BEHIND,
+  type Service,
+  type WatchHandle,
+  type WatchSink,
+} from '../../../service/service.ts';
 import type { WatchBatch, WatchRequest } from '../../../wire/messages/messages.ts';
 import { previousTooLarge, splitByRevision } from '../../../wire/messages/watch_revisions.ts';
 import { BodyWriter } from '../../http/body_writer.ts';
@@ -94,25 +100,30 @@ async function sendChanges({
   });
   if (headers['last-event-id'] !== undefined)
     await assertRevisionExists(api.service, request.start, fromRevision - 1, options);
-  handle = await api.service.watch(
-    { ...request, fromRevision },
-    {
-      deliver: (batch) => {
-        if (closed) return false;
-        stream ??= begin(batch.events[0]?.record.modRevision ?? batch.revision + 1);
-        stream.write(formatEvents(batch));
-        return stream.hasSpace;
-      },
-      end: (error) => {
-        if (closed) return;
-        stream ??= begin(fromRevision);
-        stream.write(formatError(error));
-        stream.end();
-        finish();
-      },
+  const sink: WatchSink = {
+    deliver: (batch) => {
+      if (closed) return false;
+      stream ??= begin(batch.events[0]?.record.modRevision ?? batch.revision + 1);
+      stream.write(formatEvents(batch));
+      return stream.hasSpace;
     },
-    options,
-  );
+    end: (error) => {
+      if (closed) return;
+      stream ??= begin(fromRevision);
+      stream.write(formatError(error));
+      stream.end();
+      finish();
+    },
+  };
+  try {
+    handle = await api.service.watch({ ...request, fromRevision }, sink, options);
+  } catch (error) {
+    const isLeftBehind = error instanceof KvError && error.details['reason'] === LEFT_BEHIND;
+    if (!isLeftBehind || headers['last-event-id'] === undefined) throw error;
+    // Any status but 200 would close a reconnecting EventSource for good.
+    if (!closed) stream = begin(0);
+    return sink.end(error);
+  }
   // An id that the store has not reached would be refused after a reconnect. The URL keeps the start.
   const isAhead = !headers['last-event-id'] && fromRevision > api.service.summary().revision + 1;
   if (closed) handle.cancel();

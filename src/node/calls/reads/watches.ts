@@ -18,7 +18,12 @@ import type { StateMachine } from '../../../kv/state_machine.ts';
 import { WatchHistoryCollector } from '../../../kv/watch/watch_history.ts';
 import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
 import type { Identity } from '../../../service/identity.ts';
-import type { ResponseMemory, WatchHandle, WatchSink } from '../../../service/service.ts';
+import {
+  LEFT_BEHIND,
+  type ResponseMemory,
+  type WatchHandle,
+  type WatchSink,
+} from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 import { heapShareBytes } from '../../../storage/process_memory.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
@@ -50,8 +55,17 @@ interface WatchesOptions {
   readonly pendingInstall: () => Promise<void> | undefined;
   /** Whether this is a single node, so no peer has an intact copy of corrupt data. */
   readonly isSingleNode: () => boolean;
+  /** Whether progress may be reported now. By default it always may. */
+  readonly isCurrent?: () => boolean;
   readonly onFailure: (error: unknown) => void;
 }
+
+export const leftBehindError = (): KvError =>
+  new KvError(
+    'UNAVAILABLE',
+    'this node is behind and applies no writes: resume the watch on another node, after the last revision received',
+    { details: { reason: LEFT_BEHIND } },
+  );
 
 export class Watches {
   onStart: (() => void) | undefined;
@@ -164,7 +178,9 @@ export class Watches {
       filters,
       maxQueueBytes: this.#options.config.maxWatchQueueBytes,
       sink: {
-        deliver: (revision, events) => sink.deliver({ revision, events }),
+        deliver: (revision, events) =>
+          (events.length === 0 && this.#options.isCurrent?.() === false) ||
+          sink.deliver({ revision, events }),
         admit: memory && ((bytes) => memory.admit(bytes)),
         end: (error) => {
           memory?.release();
@@ -209,6 +225,11 @@ export class Watches {
   beforeRestore(): void {
     this.#restores++;
     this.#hub.markAllLagging();
+  }
+
+  /** Ends all watches, because the node applies nothing. */
+  abandon(): void {
+    if (this.#open.size > 0) this.#hub.endAll(leftBehindError());
   }
 
   close(reason?: StopReason): void {
