@@ -17,8 +17,8 @@ const REQUEST = { start: storedKey(Buffer.from('key')), end: undefined, fromRevi
 
 /** Fills the disk of node 3, and returns the revision of a write that it misses. */
 async function leaveBehind(servers: Servers): Promise<number> {
-  servers.disks[2]!.disk.takeSpace();
-  const { revision } = await servers.server(1).store.put('key', new Uint8Array(200_000));
+  await servers.fillDisk(3);
+  const { revision } = await servers.server(1).store.put('key', 'missed');
   await until(() => servers.service(3).summary().isLeftBehind === true);
   return revision;
 }
@@ -68,7 +68,7 @@ scenario(
     const startMs = testPorts.clock.monotonicMs();
     assert.match(await watchOn(servers, 3).then(String, String), RESUME);
     assert.ok(testPorts.clock.monotonicMs() - startMs >= 500);
-    servers.disks[2]!.disk.freeSpace();
+    servers.disks[2]!.disk.makeSpace();
     await until(() => !servers.service(3).summary().isLeftBehind);
     await watchOn(servers, 3);
   },
@@ -85,12 +85,18 @@ scenario("ends the watches of REST and of etcd's API, and lets an EventSource re
   assert.not.match(resumed, /^id:/m);
 });
 
+scenario('lets an etcd client that requires a leader retry its watch', 3, async (servers) => {
+  await leaveBehind(servers);
+  const request = { headers: 'hasleader: true\r\n', body: ETCD_WATCH };
+  assert.match(await servers.page(3, '/v3/watch', request), RESUME);
+});
+
 scenario("resumes a watch of a member's store when the trouble passes", 3, async (servers) => {
   const seen = follow(servers.server(3).store);
   const before = await servers.server(1).store.put('key', 'before');
   const missed = await leaveBehind(servers);
   await sleep(3_000);
-  servers.disks[2]!.disk.freeSpace();
+  servers.disks[2]!.disk.makeSpace();
   const after = await servers.server(1).store.put('key', 'after');
   await until(() => seen.revisions.includes(after.revision));
   assert.equal(seen, { revisions: [before.revision, missed, after.revision] });
@@ -114,7 +120,7 @@ scenario('resumes a watch without a gap when the client reaches only that node',
   await until(() => seen.revisions.length === 1);
   const missed = await leaveBehind(servers);
   await sleep(8_000);
-  servers.disks[2]!.disk.freeSpace();
+  servers.disks[2]!.disk.makeSpace();
   const after = await servers.server(1).store.put('key', 'after');
   await until(() => seen.revisions.includes(after.revision));
   assert.equal(seen, { revisions: [before.revision, missed, after.revision] });

@@ -47,13 +47,8 @@ async function writeUntilDiverting(servers: Servers): Promise<void> {
 
 const hang = (servers: Servers): void => servers.disks[2]!.hang();
 
-async function fill(servers: Servers): Promise<void> {
-  servers.disks[2]!.disk.takeSpace();
-  await servers.server(1).store.put('ballast', new Uint8Array(200_000));
-}
-
 for (const [what, impair] of [
-  ['a full disk', fill],
+  ['a full disk', (servers: Servers) => servers.fillDisk(3)],
   ['a hung disk', hang],
   ['a slow disk', (servers: Servers) => servers.disks[2]!.slowDown(/sync/, 400)],
 ] as const)
@@ -85,13 +80,13 @@ scenario('avoids a silent follower from its first timeout until it has caught up
   const client = servers.client(1, 2, 3);
   const store = await storeOnCluster(client, {});
   await store.put('key', 'before');
-  await fill(servers);
+  await servers.fillDisk(3);
   assert.ok((await slowestReadMs(store)) > 1_000);
   for (let i = 0; i < 4; i++, await sleep(2_000)) {
     const ms = await slowestReadMs(store);
     assert.ok(ms < PROMPT_MS, `${ms} ms`);
   }
-  servers.disks[2]!.disk.freeSpace();
+  servers.disks[2]!.disk.makeSpace();
   await until(() => client.endpoints.pick(false, undefined)?.welcome.nodeId === 3);
 });
 

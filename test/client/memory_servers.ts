@@ -78,6 +78,15 @@ export class Servers {
     };
   }
 
+  /** Fills a follower's disk, and writes more than its reserve file holds. */
+  async fillDisk(id: number): Promise<void> {
+    const { disk } = this.disks[id - 1]!;
+    for (let i = 0; i < 4; i++) {
+      disk.takeSpace();
+      await this.server(1).store.put('ballast', new Uint8Array(500_000));
+    }
+  }
+
   server(id: number) {
     return this.#running[id - 1]!.server;
   }

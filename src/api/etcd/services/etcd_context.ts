@@ -31,8 +31,11 @@ export class ResponseHeaders {
   readonly #service: Service;
   #clusterText = '';
   #clusterId = 0n;
+  readonly #countsLag: boolean;
 
-  constructor(service: Service) {
+  /** @param countsLag Whether a node that applies nothing counts as cut off. */
+  constructor(service: Service, countsLag = true) {
+    this.#countsLag = countsLag;
     this.#service = service;
   }
 
@@ -54,7 +57,7 @@ export class ResponseHeaders {
   /** True if the node has had no leader for longer than a normal election. */
   get isCutOff(): boolean {
     const { leader, isElecting = false, isLeftBehind = false } = this.#service.summary();
-    return (leader === 0 && !isElecting) || isLeftBehind;
+    return (leader === 0 && !isElecting) || (isLeftBehind && this.#countsLag);
   }
 
   /**

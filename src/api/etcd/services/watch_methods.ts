@@ -70,7 +70,8 @@ class WatchStream implements StreamHandler<WatchRequest> {
   constructor(context: EtcdContext, ports: Ports, call: StreamCall<WatchResponse>) {
     this.#service = context.service;
     this.#call = call;
-    this.#headers = new ResponseHeaders(context.service);
+    // A node that applies nothing ends watches with an error that clients retry, unlike that of no leader.
+    this.#headers = new ResponseHeaders(context.service, false);
     this.#leaderCheck = new LeaderCheck(this.#headers, call.context, ports, (error) => this.endStream(error));
   }
 
