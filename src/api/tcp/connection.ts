@@ -175,7 +175,7 @@ export class ListenerConnection implements StreamOutput {
     return () => this.leavingListeners.delete(listener);
   };
 
-  /** Called periodically to announce changes of the membership or of the node's lag, and to ping or drop a silent client. */
+  /** Called periodically to announce new members or lag, and to ping or drop a silent client. */
   check(nowMs: number, members: unknown, divertsClients: boolean): void {
     const hasNews = members !== this.lastMembers || divertsClients !== this.isDiverted;
     if (this.hasHello && hasNews && this.hasSpace) {

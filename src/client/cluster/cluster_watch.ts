@@ -1,5 +1,5 @@
 /**
- * A watch on a cluster that resumes transparently after reconnects, and leaves a node that lags (lagging_nodes.ts).
+ * A watch on a cluster that resumes transparently after reconnects, and leaves a node that lags.
  *
  * Invariants:
  * - Batches have no gaps or duplicates. After a reconnect, the watch drops any partial batch and resumes

@@ -49,7 +49,7 @@ export class ReadBarrier {
   /** The groups of the next round, and those of them that new reads may join. */
   #waiting: Group[] = [];
   readonly #byDeadline = new Map<number, Group>();
-  /** Takes the reads without a timeout until the next round or sweep, so that they need not read the clock. */
+  /** Takes the reads without a timeout until the next round or sweep, so that they read no clock. */
   #usual: Group | undefined;
   readonly #inFlight = new Map<number, Round>();
   #confirmed: Round[] = [];
