@@ -1029,11 +1029,17 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'outage-watch-stays-behind',
-    what: 'A watch stays on a node that applies no writes: it is silent for ever.',
-    file: 'lagging_nodes.ts',
+    what: 'A watch opens and resumes on the node that applies no writes: it is silent for ever.',
+    file: 'cluster_watch.ts',
     settings: ONLY_THE_OUTAGE,
     ops: 20,
     by: ['liveness'],
-    edits: [{ find: 'leave([OPCODE.WATCH]);', replace: '' }],
+    edits: [
+      {
+        find: 'await cluster.connectionForStream(',
+        replace:
+          'cluster.endpoints.usable.find((one) => one.isLeaderless) ?? await cluster.connectionForStream(',
+      },
+    ],
   },
 ];
