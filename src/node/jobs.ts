@@ -53,7 +53,7 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     duty(node.sendStoreTime),
     duty(() => duties.run(raft.term)),
     duty(() => alarms.syncSpaceAlarm(), { failure: 'failed to raise or clear an alarm; retrying' }),
-    duty(() => quotas.run()),
+    duty(() => quotas.run(), { failure: 'failed to count the usage of a quota; retrying' }),
     duty(() => replacement.run()),
     duty(() => alarms.compareHashes(), {
       restMs: hashIntervalMs || Number.POSITIVE_INFINITY,
@@ -61,13 +61,13 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     }),
 
     each(SECOND_MS, isAlive, () => clockCheck.run()),
-    each(SECOND_MS, isAlive, () => replicator.updateThrottle()),
+    each(SECOND_MS, isAlive, () => replicator.updateThrottle(SECOND_MS)),
     each(SECOND_MS, isAlive, () => gauge.run()),
     each(SECOND_MS, isAlive, node.checkMembers),
     each(SECOND_MS, isAlive, node.checkFeatures),
     // So that NO_SPACE ends even without writes.
     each(SECOND_MS, isRefusing, () => logRoom.hasSpace(0)),
-    each(SECOND_MS, isAlive, () => snapshots.sweep(health.policy.freesSpace)),
+    each(SECOND_MS, isAlive, () => snapshots.sweep(SECOND_MS, health.policy.freesSpace)),
     each(SECOND_MS, isAlive, node.keepHouse),
   ];
 }

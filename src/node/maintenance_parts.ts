@@ -75,7 +75,7 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
       config: config.storage,
       archivedUpTo: () => hold.retainAfterIndex(),
       hasReplicas: () => hold.hasReplicas,
-      followersNeedAfter: () => followersNeedAfter(health.facts, replicator.snapshots.latest()?.index ?? 0),
+      followersNeedAfter: () => followersNeedAfter(health.facts, replicator.snapshots.neededIndex),
       beforeCut: (index, applied) =>
         backUpAppliedState(storage.stateBackup, applier.appliedConfiguration, index, applied),
       onFailure: services.onHousekeepingFailure,
@@ -91,7 +91,7 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
       warn: (message, error) => warn(message, { error }),
     }),
     quotas: new QuotaCounter({
-      ...{ engine, stateMachine, pinnedRevisions, propose, warn },
+      ...{ engine, stateMachine, pinnedRevisions, propose },
       timers: replicator.timers,
       pendingInstall: replicator.pendingInstall,
       isLeader: () => raft.role === 'leader' && !readyLoop.failed,

@@ -20,7 +20,7 @@
 
 import * as z from 'zod';
 import { backoffMs } from '../../foundation/backoff.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import { withSalvageAdvice } from '../../foundation/salvage_advice.ts';
 import { InterruptibleSleep } from '../../foundation/sleep.ts';
@@ -52,6 +52,7 @@ const RETRY_MS = 1_000;
  */
 const MAX_RETRY_MS = 10_000;
 const CHUNK_ATTEMPTS = 4;
+const MAX_CHUNK_TIMEOUT_MS = 15_000;
 const CHUNK_BYTES = 512 * 1024;
 /** Maximum number of polls while waiting for a snapshot. */
 const MAX_POLLS = 1_500;
@@ -91,6 +92,8 @@ export class Repair {
   #running = false;
   #closed = false;
   #stuckIndex = 0;
+  /** The longest request for a chunk in this download, answered or not. */
+  #chunkMs = 0;
   /** Whether the tree has listed damaged files at each report, and so can tell when they are gone. */
   #isInListedFiles = false;
   /** The number of installed snapshots when the state was last found wanting. */
@@ -197,10 +200,10 @@ export class Repair {
 
   /** Serves a snapshot request or chunk read for a peer's repair. */
   async servePeer(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array> {
-    const { applier, snapshots } = this.#replicator;
+    const { applier, snapshots, clock } = this.#replicator;
     if (operation === PEER_SNAPSHOT_READ) {
       const { index, offset } = parsePeerJson(chunkRequestSchema(), body);
-      const bytes = await snapshots.find(index)?.read(offset, CHUNK_BYTES);
+      const bytes = await snapshots.find(index)?.read(offset, CHUNK_BYTES, clock.monotonicMs());
       if (bytes === undefined) throw new KvError('NOT_FOUND', `no snapshot at index ${index} on this node`);
       return bytes;
     }
@@ -293,7 +296,7 @@ export class Repair {
   }
 
   async #repairFromOneOf(peers: readonly NodeId[]): Promise<void> {
-    const { raft, logger, snapshots } = this.#replicator;
+    const { raft, logger, snapshots, engine } = this.#replicator;
     const wasLeader = raft.role === 'leader';
     const { installedCount } = snapshots;
     for (const peer of peers) {
@@ -303,7 +306,9 @@ export class Repair {
         if (this.#closed) return;
         logger.warn("failed to repair the store from a peer's snapshot", { peer, error });
         // Another peer's snapshot would not fit either.
-        if (error instanceof KvError && error.code === 'NO_SPACE') return;
+        if (hasCode(error, 'NO_SPACE')) return;
+        // The leader has dropped its snapshot for space, but only it can slow the writes for the next.
+        if (hasCode(error, 'NOT_FOUND') && peer === raft.leader && engine.isDiscarded) return;
       }
       if (this.#shouldAbort(wasLeader) || snapshots.installing || snapshots.installedCount > installedCount)
         return;
@@ -319,6 +324,7 @@ export class Repair {
     const made = await this.#awaitSnapshot(peer, wasLeader);
     const { installer } = this.#replicator.snapshots;
     if (made === undefined || installer.isActive || this.#shouldAbort(wasLeader)) return;
+    this.#chunkMs = 0;
     await installer.pull(made, peer, async (offset) => {
       if (this.#shouldAbort(wasLeader))
         throw new KvError('UNAVAILABLE', 'snapshot download aborted: this node has become the leader');
@@ -332,15 +338,23 @@ export class Repair {
     });
   }
 
-  /** Outlasts a lost message or connection, because a download that fails starts from its beginning. */
+  /**
+   * Outlasts a lost message or connection, because a download that fails starts from its beginning. Waits
+   * twice as long as a chunk has taken, because releases up to 0.6.0 send large ones over any link.
+   */
   async #readChunk(peer: NodeId, body: Uint8Array): Promise<Uint8Array> {
+    const { clock } = this.#replicator;
     for (let attempt = 1; ; attempt++) {
+      const startMs = clock.monotonicMs();
+      const timeoutMs = Math.min(MAX_CHUNK_TIMEOUT_MS, Math.max(CALL_TIMEOUT_MS, 2 * this.#chunkMs));
       try {
-        return await this.#options.rpc.call(peer, PEER_SNAPSHOT_READ, body, CALL_TIMEOUT_MS);
+        return await this.#options.rpc.call(peer, PEER_SNAPSHOT_READ, body, timeoutMs);
       } catch (error) {
         if (attempt === CHUNK_ATTEMPTS || !(error instanceof KvError && error.retryable)) throw error;
+      } finally {
+        this.#chunkMs = Math.max(this.#chunkMs, clock.monotonicMs() - startMs);
       }
-      await this.#sleep.start(attempt * POLL_MS);
+      await this.#sleep.start(attempt * RETRY_MS);
     }
   }
 

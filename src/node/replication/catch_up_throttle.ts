@@ -12,40 +12,42 @@
  *   while it acknowledges entries. It loses that right once it stays level, or its lag stops shrinking.
  */
 
-import type { NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
+import type { NodeId, RaftCore } from '../../raft/types.ts';
+import type { Facts, PeerFacts } from '../condition/facts.ts';
 
 const MAX_FACTOR = 3;
-const FACTOR_RISE = 1;
+const FACTOR_RISE_PER_S = 1;
 /** Smaller than the rise, because a follower acknowledges in bursts. */
-const FACTOR_FALL = 0.5;
+const FACTOR_FALL_PER_S = 0.5;
 const MAX_DELAY_MS = 100;
 const SMOOTHING = 0.1;
-/** A follower was away after this many silent rounds. One is too few: quorum checks reset Raft's flags. */
-const AWAY_ROUNDS = 2;
-/** A follower has caught up after this many level rounds. Until then it may have entries left to apply. */
-const LEVEL_ROUNDS = 10;
-/** A follower is given up after this many rounds without a new lowest lag. */
-const PATIENCE_ROUNDS = 30;
+/** A follower was away after this much silence. Each quorum check causes a shorter one. */
+const AWAY_MS = 1_500;
+/** A follower has caught up once it was level for this long. Until then it may have entries left to apply. */
+const LEVEL_MS = 10_000;
+/** A follower is given up after this long without a new lowest lag. */
+const PATIENCE_MS = 30_000;
 
 interface CatchUpThrottleOptions {
-  readonly raft: Pick<RaftCore, 'status'>;
+  readonly raft: Pick<RaftCore, 'term' | 'commitIndex'>;
   readonly log: { bytesAfter(index: number): number };
   /** A follower that lacks no more committed bytes than this is level. */
   readonly levelBytes: number;
 }
 
-/** The progress of a returning follower as of the last round. */
+/** The progress of a returning follower as of the last update. */
 interface CatchUp {
   match: number;
   lagBytes: number;
   lowestLagBytes: number;
-  levelRounds: number;
-  futileRounds: number;
+  levelMs: number;
+  futileMs: number;
 }
 
 export class CatchUpThrottle {
   readonly #options: CatchUpThrottleOptions;
-  readonly #silentRounds = new Map<NodeId, number>();
+  /** The followers of this term, as of the last update. */
+  #known: readonly NodeId[] = [];
   readonly #returning = new Map<NodeId, CatchUp>();
   #term = 0;
   #appliedBytes = 0;
@@ -70,49 +72,46 @@ export class CatchUpThrottle {
     this.#commitMs += SMOOTHING * (Math.min(ms, MAX_DELAY_MS) - this.#commitMs);
   }
 
-  /** Runs one round. Called about once a second, with the bytes applied since startup. */
-  update(appliedBytes: number): void {
+  /** Called about once a second, with the bytes applied since startup. */
+  update(elapsedMs: number, appliedBytes: number, followers: Facts['peers']): void {
     const { raft, log } = this.#options;
-    const { term, commit, progress } = raft.status();
+    const { term, commitIndex: commit } = raft;
     const writtenBytes = appliedBytes - this.#appliedBytes;
     this.#appliedBytes = appliedBytes;
-    if (term !== this.#term || progress.length === 0) {
+    if (term !== this.#term || followers.length === 0) {
       this.#term = term;
       this.#factor = 0;
-      this.#silentRounds.clear();
+      this.#known = [];
       this.#returning.clear();
     }
     let needsHelp = false;
-    for (const peer of progress) {
+    for (const peer of followers) {
       const lagBytes = Math.max(0, log.bytesAfter(peer.match) - log.bytesAfter(commit));
-      if (this.#track(peer, lagBytes, writtenBytes)) needsHelp = true;
+      if (this.#track(peer, elapsedMs, lagBytes, writtenBytes)) needsHelp = true;
     }
-    const factor = this.#factor + (needsHelp ? FACTOR_RISE : -FACTOR_FALL);
+    this.#known = followers.map(({ id }) => id);
+    const factor = this.#factor + ((needsHelp ? FACTOR_RISE_PER_S : -FACTOR_FALL_PER_S) * elapsedMs) / 1_000;
     this.#factor = Math.max(0, Math.min(MAX_FACTOR, factor));
   }
 
   /** Returns whether the follower is catching up, but too slowly. */
-  #track(peer: RaftStatus['progress'][number], lagBytes: number, writtenBytes: number): boolean {
-    const { id, match } = peer;
-    const isNew = !this.#silentRounds.has(id);
-    const silentRounds = peer.recentlyActive ? 0 : (this.#silentRounds.get(id) ?? 0) + 1;
-    this.#silentRounds.set(id, silentRounds);
-    if (isNew || silentRounds >= AWAY_ROUNDS || peer.state === 'snapshot') {
+  #track(peer: PeerFacts, elapsedMs: number, lagBytes: number, writtenBytes: number): boolean {
+    const { id, match, silentMs, state } = peer;
+    if (!this.#known.includes(id) || silentMs >= AWAY_MS || state === 'snapshot') {
       const lowestLagBytes = Number.POSITIVE_INFINITY;
-      this.#returning.set(id, { match, lagBytes, lowestLagBytes, levelRounds: 0, futileRounds: 0 });
+      this.#returning.set(id, { match, lagBytes, lowestLagBytes, levelMs: 0, futileMs: 0 });
       return false;
     }
     const catchUp = this.#returning.get(id);
     if (catchUp === undefined) return false;
     const isLevel = lagBytes <= this.#options.levelBytes;
     const isSlow = match > catchUp.match && catchUp.lagBytes - lagBytes < writtenBytes;
-    if (isLevel) catchUp.levelRounds++;
-    else catchUp.futileRounds = lagBytes < catchUp.lowestLagBytes ? 0 : catchUp.futileRounds + 1;
+    if (isLevel) catchUp.levelMs += elapsedMs;
+    else catchUp.futileMs = lagBytes < catchUp.lowestLagBytes ? 0 : catchUp.futileMs + elapsedMs;
     catchUp.lowestLagBytes = Math.min(catchUp.lowestLagBytes, lagBytes);
     catchUp.match = match;
     catchUp.lagBytes = lagBytes;
-    if (catchUp.levelRounds >= LEVEL_ROUNDS || catchUp.futileRounds >= PATIENCE_ROUNDS)
-      this.#returning.delete(id);
+    if (catchUp.levelMs >= LEVEL_MS || catchUp.futileMs >= PATIENCE_MS) this.#returning.delete(id);
     return isSlow && !isLevel;
   }
 }
