@@ -70,7 +70,8 @@ class WatchStream implements StreamHandler<WatchRequest> {
   constructor(context: EtcdContext, ports: Ports, call: StreamCall<WatchResponse>) {
     this.#service = context.service;
     this.#call = call;
-    this.#headers = new ResponseHeaders(context.service);
+    // A node that applies nothing ends watches with an error that clients retry, unlike that of no leader.
+    this.#headers = new ResponseHeaders(context.service, false);
     this.#leaderCheck = new LeaderCheck(this.#headers, call.context, ports, (error) => this.endStream(error));
   }
 
@@ -142,12 +143,13 @@ class WatchStream implements StreamHandler<WatchRequest> {
   }
 
   /**
-   * Reports progress if every watch is at exactly the store's revision. A client resumes all watches of the
-   * stream after the reported revision, so one that is ahead of it would receive old events.
+   * Reports progress if the node is current and every watch is at exactly its revision. A client resumes all
+   * watches of the stream after the reported revision, so one that is ahead would receive old events.
    */
   #reportProgress(): void {
-    const { revision } = this.#service.summary();
-    const isDue = this.#watches.values().every((watch) => watch.syncTo(revision));
+    const { revision, leader, isBehind } = this.#service.summary();
+    const isDue =
+      leader !== 0 && !isBehind && this.#watches.values().every((watch) => watch.syncTo(revision));
     this.#progress = isDue ? 'none' : 'waiting';
     if (isDue) this.send({ header: this.header(revision), watch_id: NO_WATCH });
   }
