@@ -33,8 +33,6 @@ import { INTERNAL_IDENTITY } from '../service/identity.ts';
 import { type CallOptions, LEFT_BEHIND, type Service } from '../service/service.ts';
 import type { ReadOptions, WatchBatch, WatchRequest } from '../wire/messages/messages.ts';
 
-/** A watch waits at least this long for its node to apply writes again, because it has no other node. */
-const MIN_WATCH_OUTAGE_MS = 10_000;
 const WATCH_POLL_MS = 100;
 
 export interface MemberStoreOptions {
@@ -138,6 +136,7 @@ class MemberChannel implements Channel {
     );
   };
 
+  /** Outlasts a time in which the node applies nothing, because it has no other node to resume on. */
   async *watch(request: WatchRequest, options: ChannelOptions): AsyncGenerator<WatchBatch> {
     let fromRevision = request.fromRevision || this.startRevision() + 1;
     for (;;) {
@@ -148,22 +147,18 @@ class MemberChannel implements Channel {
         }
       } catch (error) {
         if (!(error instanceof KvError) || error.details['reason'] !== LEFT_BEHIND) throw error;
-        if (!(await this.#appliesAgain(options))) throw error;
+        await this.#appliesAgain(options);
       }
     }
   }
 
-  /** @throws KvError CANCELLED, CLOSED */
-  async #appliesAgain({ signal, timeoutMs = 0 }: ChannelOptions): Promise<boolean> {
-    const { clock } = this.#ports;
-    const deadlineMs = clock.monotonicMs() + Math.max(MIN_WATCH_OUTAGE_MS, timeoutMs);
-    while (!this.#hasEnded && clock.monotonicMs() < deadlineMs) {
+  /** Also returns once the node has ended, whose next watch says why. @throws KvError CANCELLED, CLOSED */
+  async #appliesAgain({ signal }: ChannelOptions): Promise<void> {
+    do {
       await sleep(this.#ports, WATCH_POLL_MS);
       if (signal?.aborted) throw cancelled(false);
       if (this.#isClosed) throw new KvError('CLOSED', 'the store was closed');
-      if (!this.#service.summary().isLeftBehind) return true;
-    }
-    return false;
+    } while (!this.#hasEnded && this.#service.summary().isLeftBehind);
   }
 
   readonly outageHint = (): string =>

@@ -23,10 +23,11 @@ async function leaveBehind(servers: Servers): Promise<number> {
   return revision;
 }
 
-function follow(store: Store, options: { timeoutMs?: number } = {}) {
-  const seen: { revisions: number[]; error?: KvError } = { revisions: [] };
+function follow(store: Store) {
+  const seen: { revisions: number[]; error?: KvError; hasEnded?: true } = { revisions: [] };
   const read = async (): Promise<void> => {
-    for await (const { revision } of store.watch({ key: 'key', ...options })) seen.revisions.push(revision);
+    for await (const { revision } of store.watch({ key: 'key' })) seen.revisions.push(revision);
+    seen.hasEnded = true;
   };
   read().catch((error: KvError) => Object.assign(seen, { error }));
   return seen;
@@ -95,21 +96,18 @@ scenario("resumes a watch of a member's store when the trouble passes", 3, async
   const seen = follow(servers.server(3).store);
   const before = await servers.server(1).store.put('key', 'before');
   const missed = await leaveBehind(servers);
-  await sleep(3_000);
+  await sleep(12_000);
   servers.disks[2]!.disk.makeSpace();
   const after = await servers.server(1).store.put('key', 'after');
   await until(() => seen.revisions.includes(after.revision));
   assert.equal(seen, { revisions: [before.revision, missed, after.revision] });
 });
 
-scenario("ends a watch of a member's store when the trouble outlasts its timeout", 3, async (servers) => {
-  const { store } = servers.server(3);
-  const [usual, patient] = [follow(store), follow(store, { timeoutMs: 60_000 })];
+scenario("ends a waiting watch of a member's store when the member stops", 3, async (servers) => {
+  const seen = follow(servers.server(3).store);
   await leaveBehind(servers);
-  await until(() => usual.error !== undefined, 'the end of the watch', 11_000);
-  assert.match(usual.error!.message, RESUME);
-  await sleep(1_000);
-  assert.is(patient.error, undefined);
+  await servers.server(3).stop();
+  await until(() => seen.hasEnded === true, 'the end of the watch');
 });
 
 scenario('resumes a watch without a gap when the client reaches only that node', 3, async (servers) => {

@@ -78,7 +78,7 @@ const statusSchema = lazy(() =>
   z.object({ metrics: z.object({ storage_tree_bytes: z.number().positive() }) }),
 );
 
-type Host = Uses<'engine' | 'applier' | 'fail' | 'health' | 'raft' | 'snapshots'>;
+type Host = Uses<'engine' | 'applier' | 'health' | 'raft' | 'snapshots'>;
 
 interface RepairOptions {
   readonly rpc: PeerRpc;

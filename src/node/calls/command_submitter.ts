@@ -43,8 +43,6 @@ const SPACE_REFUSALS: readonly string[] = ['QUOTA_EXCEEDED', 'NO_SPACE', 'ALARM_
 type Host = Uses<
   | 'applier'
   | 'awaitOwnLog'
-  | 'checkOpen'
-  | 'deadline'
   | 'encodeAsCluster'
   | 'engine'
   | 'health'

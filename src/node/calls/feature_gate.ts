@@ -66,8 +66,6 @@ const raiseResponseSchema = lazy(() =>
 
 type Host = Uses<
   | 'applier'
-  | 'checkOpen'
-  | 'deadline'
   | 'encodeAsCluster'
   | 'engine'
   | 'pendingInstall'

@@ -81,9 +81,6 @@ const WATCH_REFUSAL = { timeoutMs: 500 };
 
 type Host = Uses<
   | 'applier'
-  | 'checkOpen'
-  | 'deadline'
-  | 'electionTimeoutMs'
   | 'engine'
   | 'health'
   | 'isSingleNode'

@@ -28,15 +28,7 @@ const PAGE_BYTES = 1024 * 1024;
 const CHECK_PAGE_KEYS = 4;
 
 type Host = Uses<
-  | 'checkOpen'
-  | 'deadline'
-  | 'engine'
-  | 'isSingleNode'
-  | 'pendingInstall'
-  | 'raft'
-  | 'readyLoop'
-  | 'stateMachine'
-  | 'storeClock'
+  'engine' | 'isSingleNode' | 'pendingInstall' | 'raft' | 'readyLoop' | 'stateMachine' | 'storeClock'
 >;
 
 interface LeaseServiceOptions {

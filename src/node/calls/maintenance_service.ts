@@ -49,8 +49,6 @@ const hashSchema = lazy(() =>
 
 type Host = Uses<
   | 'applier'
-  | 'checkOpen'
-  | 'deadline'
   | 'encodeAsCluster'
   | 'engine'
   | 'health'

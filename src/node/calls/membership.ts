@@ -39,17 +39,7 @@ import { awaitMajorities, describeShortfall } from './working_voters.ts';
 /** Longer than an election timeout, within which Raft completes or aborts a transfer. */
 const TRANSFER_ATTEMPT_MS = 2_000;
 
-type Host = Uses<
-  | 'applier'
-  | 'checkOpen'
-  | 'deadline'
-  | 'electionTimeoutMs'
-  | 'health'
-  | 'raft'
-  | 'readyLoop'
-  | 'storage'
-  | 'waiters'
->;
+type Host = Uses<'applier' | 'health' | 'raft' | 'readyLoop' | 'storage' | 'waiters'>;
 
 export class Membership {
   readonly #replicator: Host;

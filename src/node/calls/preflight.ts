@@ -32,7 +32,6 @@ const MAX_RANGES_BESIDE_WRITES = 16;
 type Host = Uses<
   | 'applier'
   | 'awaitOwnLog'
-  | 'checkOpen'
   | 'engine'
   | 'isSingleNode'
   | 'pendingInstall'

@@ -13,7 +13,7 @@ import type { Uses } from '../replication/replicator.ts';
 /** An eviction frees this share of the results' memory, so that evictions are rare. */
 const FREED_SHARE = 0.1;
 
-type Host = Uses<'deadline' | 'encodeAsCluster' | 'readyLoop' | 'stateMachine'>;
+type Host = Uses<'encodeAsCluster' | 'readyLoop' | 'stateMachine'>;
 
 export class SessionEviction {
   readonly #replicator: Host;

@@ -17,7 +17,7 @@ const MIN_PATIENCE_MS = 3_000;
 const TIME_SHARE = 0.75;
 const MAX_POLL_MS = 50;
 
-type Host = Uses<'checkOpen' | 'electionTimeoutMs' | 'raft' | 'readyLoop'>;
+type Host = Uses<'raft' | 'readyLoop'>;
 
 /** The voters of a set that do not work. */
 export interface Shortfall {

@@ -15,16 +15,7 @@ import { HashCheck, type HashCheckOptions } from './hash_check.ts';
 import { StartCheck } from './start_check.ts';
 
 type Host = Uses<
-  | 'applier'
-  | 'checkOpen'
-  | 'engine'
-  | 'fail'
-  | 'pendingInstall'
-  | 'raft'
-  | 'readyLoop'
-  | 'stateMachine'
-  | 'storage'
-  | 'waiters'
+  'applier' | 'engine' | 'pendingInstall' | 'raft' | 'readyLoop' | 'stateMachine' | 'storage' | 'waiters'
 >;
 
 export class MemberChecks {

@@ -42,7 +42,7 @@ const MAX_SHORT_KEY_BYTES = 16;
 const MAX_TIMER_MS = 10_000;
 const NO_RULES = {};
 
-type Host = Uses<'awaitOwnLog' | 'checkOpen' | 'deadline' | 'pendingInstall'>;
+type Host = Uses<'awaitOwnLog' | 'pendingInstall'>;
 
 export interface DispatcherOptions {
   readonly replicator: Host;

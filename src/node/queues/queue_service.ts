@@ -88,9 +88,6 @@ const base64Of = (bytes: Uint8Array): string => bufferOf(bytes).toString('base64
 
 type Host = Uses<
   | 'awaitOwnLog'
-  | 'checkOpen'
-  | 'deadline'
-  | 'electionTimeoutMs'
   | 'engine'
   | 'pendingInstall'
   | 'raft'

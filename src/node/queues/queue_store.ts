@@ -32,7 +32,7 @@ import { Attempts, type QueueActivity } from './activity.ts';
 const FIRST_PAGE_RECORDS = 4;
 const PAGE_RECORDS = 256;
 const PAGE_BYTES = 256 * 1024;
-type Host = Uses<'checkOpen' | 'engine' | 'pendingInstall' | 'raft' | 'stateMachine' | 'storeClock'>;
+type Host = Uses<'engine' | 'pendingInstall' | 'raft' | 'stateMachine' | 'storeClock'>;
 
 export const MAX_BATCH_MOVES = 512;
 const MAX_BATCH_BYTES = 256 * 1024;

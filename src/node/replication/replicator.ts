@@ -46,10 +46,11 @@ import { StoreClock } from './store_clock.ts';
 /** The node, as its replicator sees it. */
 type ReplicatorListener = LoopListener & SnapshotListener;
 
-/** The named parts of the replicator, and the settings, ports and logger that all may use. */
+type Settings = 'options' | 'config' | 'electionTimeoutMs' | 'ports' | 'clock' | 'timers' | 'logger';
+/** The named parts of the replicator, its settings, and the functions that hold no part's state. */
 export type Uses<Part extends keyof Replicator> = Pick<
   Replicator,
-  Part | 'options' | 'config' | 'ports' | 'clock' | 'timers' | 'logger'
+  Part | Settings | 'checkOpen' | 'deadline' | 'fail'
 >;
 
 export class Replicator {

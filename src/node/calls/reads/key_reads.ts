@@ -33,10 +33,7 @@ import type { AuthGate } from '../auth/auth_gate.ts';
 import { ReadMemory } from './read_memory.ts';
 
 type Host = Uses<
-  | 'checkOpen'
   | 'clockCheck'
-  | 'deadline'
-  | 'electionTimeoutMs'
   | 'engine'
   | 'isSingleNode'
   | 'pendingInstall'

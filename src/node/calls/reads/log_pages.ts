@@ -22,15 +22,7 @@ const MAX_PAGE_BYTES = 1024 * 1024;
 const MAX_WAIT_MS = 30_000;
 
 type Host = Uses<
-  | 'applier'
-  | 'checkOpen'
-  | 'log'
-  | 'pendingInstall'
-  | 'raft'
-  | 'stateMachine'
-  | 'storage'
-  | 'storeClock'
-  | 'waiters'
+  'applier' | 'log' | 'pendingInstall' | 'raft' | 'stateMachine' | 'storage' | 'storeClock' | 'waiters'
 >;
 
 export class LogPages {

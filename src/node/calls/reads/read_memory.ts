@@ -12,7 +12,7 @@ import type { Uses } from '../../replication/replicator.ts';
 /** Unwinds a read that has no memory. `restart` catches it. */
 const MUST_WAIT = new KvError('OVERLOADED', 'the read waits for response memory');
 
-type Host = Uses<'deadline'>;
+type Host = Uses<never>;
 
 export class ReadMemory implements ReadMeter {
   readonly isForMemory = true;

@@ -18,8 +18,6 @@ const PAGE_BYTES = 1024 * 1024;
 
 type Host = Uses<
   | 'applier'
-  | 'checkOpen'
-  | 'electionTimeoutMs'
   | 'engine'
   | 'log'
   | 'pendingInstall'

@@ -42,8 +42,6 @@ const STALL_MINUTES = 10;
 
 type Host = Uses<
   | 'applier'
-  | 'checkOpen'
-  | 'electionTimeoutMs'
   | 'engine'
   | 'log'
   | 'pendingInstall'

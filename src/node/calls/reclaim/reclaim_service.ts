@@ -63,8 +63,6 @@ const answerSchema = lazy(() =>
 
 type Host = Uses<
   | 'applier'
-  | 'checkOpen'
-  | 'electionTimeoutMs'
   | 'engine'
   | 'health'
   | 'isSingleNode'
