@@ -16,6 +16,8 @@ import {
   type FaultPlan,
   formatFaultPlan,
   parseFaultPlan,
+  SLOWDOWN_KINDS,
+  type SlowdownKind,
 } from './faults/fault_plan.ts';
 import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
@@ -32,6 +34,7 @@ const USAGE = `usage: npm run sim -- [OPTIONS]
   --within SECONDS     start no new seed after this many seconds
   --kinds A,B          only these kinds of faults: KINDS
   --parts A,B          only these parts of the workload, beside plain calls: PARTS
+  --slowdown KIND      what is slow or full near the end of every run: SLOWDOWNS
   --plan FILE.json     read the fault plan from a file instead of generating it
   --shrink             search for a smaller run that fails in the same way; its plan goes to shrunk-SEED.json
   --timeline FILE.txt  write the timeline as text
@@ -56,6 +59,7 @@ export interface SimArgs {
   readonly plan: string | undefined;
   readonly kinds: readonly FaultKind[] | undefined;
   readonly parts: readonly LoadPart[] | undefined;
+  readonly slowdown: SlowdownKind | undefined;
   readonly shrink: boolean;
   /** Output file paths. */
   readonly timeline: string | undefined;
@@ -83,6 +87,7 @@ export function parseSimArgs(args: readonly string[]): SimArgs {
         plan: text,
         kinds: text,
         parts: text,
+        slowdown: text,
         shrink: flag,
         timeline: text,
         html: text,
@@ -104,6 +109,7 @@ export function parseSimArgs(args: readonly string[]): SimArgs {
     const given = values[name];
     return typeof given === 'string' ? given : undefined;
   };
+  const slowdown = stringOption('slowdown');
   const seeds = number('seeds', 1, 1);
   const singleSeedOption = ['shrink', 'timeline', 'html'].find(
     (name) => values[name] !== undefined && values[name] !== false,
@@ -124,6 +130,7 @@ export function parseSimArgs(args: readonly string[]): SimArgs {
     plan: stringOption('plan'),
     kinds: stringOption('kinds')?.split(',').map(oneOf('kinds', FAULT_KINDS)),
     parts: stringOption('parts')?.split(',').map(oneOf('parts', LOAD_PARTS)),
+    slowdown: slowdown === undefined ? undefined : oneOf('slowdown', SLOWDOWN_KINDS)(slowdown),
     shrink: values['shrink'] === true,
     timeline: stringOption('timeline'),
     html: stringOption('html'),
@@ -153,6 +160,7 @@ export async function runOne(
     nodes: simArgs.nodes,
     kinds: simArgs.kinds,
     parts: simArgs.parts,
+    slowdown: simArgs.slowdown,
     faults,
     record,
   };
@@ -185,7 +193,8 @@ function replay({ seed, nodes }: RunResult, simArgs: SimArgs): string {
   const plan = simArgs.plan === undefined ? '' : ` --plan ${simArgs.plan}`;
   const kinds = simArgs.kinds === undefined ? '' : ` --kinds ${simArgs.kinds.join(',')}`;
   const parts = simArgs.parts === undefined ? '' : ` --parts ${simArgs.parts.join(',')}`;
-  return `npm run sim -- --seed ${seed} --ops ${simArgs.ops} --nodes ${nodes}${plan}${kinds}${parts}`;
+  const slowdown = simArgs.slowdown === undefined ? '' : ` --slowdown ${simArgs.slowdown}`;
+  return `npm run sim -- --seed ${seed} --ops ${simArgs.ops} --nodes ${nodes}${plan}${kinds}${parts}${slowdown}`;
 }
 
 function gitCommit(): string {
@@ -267,6 +276,7 @@ class Totals {
     applications: new Map<string, number>(),
     replicas: new Map<string, number>(),
     schedules: new Map<string, number>(),
+    slowdowns: new Map<string, number>(),
   };
   readonly #startMs = performance.now();
 
@@ -275,7 +285,7 @@ class Totals {
     this.#ops += stats.ops;
     this.#events += stats.events;
     this.#simulatedMs += stats.simulatedMs;
-    for (const part of ['applications', 'replicas', 'schedules'] as const)
+    for (const part of ['applications', 'replicas', 'schedules', 'slowdowns'] as const)
       for (const [kind, count] of Object.entries(stats[part] ?? {}))
         this.#work[part].set(kind, (this.#work[part].get(kind) ?? 0) + count);
     if (!ok) {
@@ -303,7 +313,11 @@ if (process.argv[1] === fileURLToPath(import.meta.url)) {
   try {
     const args = process.argv.slice(2);
     if (args.includes('--help'))
-      console.log(USAGE.replace('KINDS', FAULT_KINDS.join(', ')).replace('PARTS', LOAD_PARTS.join(', ')));
+      console.log(
+        USAGE.replace('KINDS', FAULT_KINDS.join(', '))
+          .replace('PARTS', LOAD_PARTS.join(', '))
+          .replace('SLOWDOWNS', SLOWDOWN_KINDS.join(', ')),
+      );
     else process.exitCode = await main(args);
   } catch (error) {
     if (!(error instanceof KvError)) throw error;

@@ -14,11 +14,12 @@ import { SeededRandom } from './core/seeded_random.ts';
 import { SIM_EPOCH_MS } from './core/sim_process.ts';
 import type { TraceEvent } from './core/trace.ts';
 import { drawFaultPlan } from './faults/draw_fault_plan.ts';
-import type { FaultKind, FaultPlan } from './faults/fault_plan.ts';
+import type { FaultKind, FaultPlan, SlowdownKind } from './faults/fault_plan.ts';
 import { Hazards } from './faults/hazards.ts';
 import { BROKER_KINDS } from './faults/network_faults.ts';
 import { Outage } from './faults/outage.ts';
 import { withQueueFaults } from './faults/queue_faults.ts';
+import { drawSlowdown } from './faults/slowdown.ts';
 import type { Violation } from './history/events/observations.ts';
 import type { Disturbance } from './history/guarantees/lease_check.ts';
 import { InvariantViolated } from './invariants/checks.ts';
@@ -57,6 +58,8 @@ export interface RunOptions {
    * whether it includes a broker fault.
    */
   readonly broker?: boolean | undefined;
+  /** What is slow or full before the outage that ends a run. Default: drawn from the seed, often nothing. */
+  readonly slowdown?: SlowdownKind | undefined;
   /** Overrides the settings drawn from the seed. */
   readonly config?: ConfigInput | undefined;
   /** Keeps the events for the timeline. */
@@ -97,6 +100,8 @@ export interface RunStats {
   readonly replicas?: Readonly<Record<string, number>> | undefined;
   /** The same for the part `schedules`. */
   readonly schedules?: Readonly<Record<string, number>> | undefined;
+  /** The same for the slowdown before the outage. */
+  readonly slowdowns?: Readonly<Record<string, number>> | undefined;
 }
 
 export interface RunResult {
@@ -152,6 +157,7 @@ class Run {
   readonly #random: SeededRandom;
   readonly #admin: Login | undefined;
   #startsBeforeOutage: number | undefined;
+  #outage: Outage | undefined;
   #watchTargetRevision = 0;
   #violations: readonly Violation[] = [];
 
@@ -233,9 +239,7 @@ class Run {
       // Explicit kinds target other faults, and explicit settings may refuse calls or slow down elections.
       const { kinds, config } = this.#options;
       if (this.#violations.length === 0 && kinds === undefined && config === undefined)
-        await this.#world.run(() => new Outage(this.#hazards, this.#admin).run(ops), {
-          maxEvents: defaultEvents,
-        });
+        await this.#world.run(() => this.#runOutage(ops), { maxEvents: defaultEvents });
     } catch (error) {
       return this.#failureOf(error);
     }
@@ -266,6 +270,11 @@ class Run {
     this.#watchTargetRevision = await workload.settle(() => this.#scheduling?.settle());
     // A run with explicit kinds targets those faults, so it skips the hash comparison.
     if (this.#options.kinds === undefined) await compareHashes(this.#world, hazards.checks.report);
+  }
+
+  #runOutage(ops: number): Promise<void> {
+    this.#outage = new Outage(this.#hazards, this.#admin);
+    return this.#outage.run(ops, this.#options.slowdown ?? drawSlowdown(this.#random.fork('slowdown')));
   }
 
   #checkHistory(): readonly Violation[] {
@@ -337,6 +346,7 @@ class Run {
       applications: recorder.applications?.counts(),
       replicas: this.#workload.replicaCounts(),
       schedules: this.#scheduling?.counts(),
+      slowdowns: this.#outage?.slowdowns,
     };
     world.close();
     return {

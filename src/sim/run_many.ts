@@ -17,7 +17,7 @@ export interface SeedReport {
   readonly ok: boolean;
   readonly stats: Pick<
     RunStats,
-    'ops' | 'events' | 'simulatedMs' | 'applications' | 'replicas' | 'schedules'
+    'ops' | 'events' | 'simulatedMs' | 'applications' | 'replicas' | 'schedules' | 'slowdowns'
   >;
   /** The failure report, or empty if the seed passed. */
   readonly text: string;

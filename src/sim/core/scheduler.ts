@@ -29,7 +29,9 @@ const REAL_WAIT_REMEDY =
 export interface EventOwner {
   readonly alive: boolean;
   readonly paused: boolean;
-  /** Called in place of running an event while paused. */
+  /** True while a slow process waits for the processor. Its events are deferred as in a pause. */
+  readonly throttled?: boolean;
+  /** Called in place of running an event while paused or throttled. */
   hold(event: ScheduledEvent): void;
 }
 
@@ -213,7 +215,7 @@ export class Scheduler {
       }
       const { run, owner } = event;
       if (run === undefined || (owner !== undefined && !owner.alive)) continue;
-      if (owner?.paused) {
+      if (owner?.paused || owner?.throttled) {
         owner.hold(event);
         continue;
       }

@@ -6,6 +6,7 @@
  * - A dead process runs no more callbacks.
  * - A paused process (SIGSTOP) runs none until resumed. Overdue events then run immediately and in order, and
  *   an overdue interval fires once.
+ * - A throttled process runs for `SLICE_MS` at a time, and is as if paused in between.
  * - The monotonic clock advances during a pause, like CLOCK_MONOTONIC.
  * - The process's clock advances `rate` milliseconds per virtual millisecond, and its timers follow that
  *   clock.
@@ -16,6 +17,9 @@ import type { SeededRandom } from './seeded_random.ts';
 
 /** 2026-01-01T00:00:00Z: when every simulated world begins. */
 export const SIM_EPOCH_MS = 1_767_225_600_000;
+
+/** About one step of a call, so that a throttled process needs several slices for a call. */
+const SLICE_MS = 1;
 
 const resolvedPromise = Promise.resolve();
 
@@ -70,6 +74,7 @@ export class SimProcess implements EventOwner {
   readonly random: SeededRandom;
   alive = true;
   paused = false;
+  throttled = false;
   readonly #scheduler: Scheduler;
   readonly #clock: MachineClock;
   /** Events that became due while the process was paused. */
@@ -121,6 +126,31 @@ export class SimProcess implements EventOwner {
   resume(): void {
     if (!this.paused) return;
     this.paused = false;
+    this.#runDeferred();
+  }
+
+  /**
+   * Lets the process run for only one part in `factor` of the time, as a CPU quota does. Returns a function
+   * that ends this.
+   */
+  throttle(factor: number): () => void {
+    let next: ScheduledEvent | undefined;
+    const setThrottled = (throttled: boolean): void => {
+      this.throttled = throttled;
+      if (!throttled) this.#runDeferred();
+    };
+    const turn = (): void => {
+      setThrottled(!this.throttled);
+      if (this.alive) next = this.#scheduler.after(SLICE_MS * (this.throttled ? factor - 1 : 1), turn);
+    };
+    turn();
+    return () => {
+      if (next !== undefined) next.run = undefined;
+      setThrottled(false);
+    };
+  }
+
+  #runDeferred(): void {
     const deferred = this.#deferred;
     this.#deferred = [];
     for (const event of deferred) {

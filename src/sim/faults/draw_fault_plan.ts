@@ -370,7 +370,7 @@ function drawRange(topMs: number, random: Random): [number, number] {
  * Returns a roughly log-uniform integer in [low, high]. Avoids `Math.log`, whose last bit differs between
  * JavaScript engine versions.
  */
-function logUniform(low: number, high: number, random: Random): number {
+export function logUniform(low: number, high: number, random: Random): number {
   let doublings = 1;
   while ((low + 1) * 2 ** doublings < high + 1) doublings++;
   const from = (low + 1) * 2 ** Math.floor(random.next() * doublings) - 1;

@@ -206,3 +206,10 @@ function formatValue(value: unknown): string {
   if (typeof value === 'number') return String(Math.round(value * 1000) / 1000);
   return typeof value === 'string' ? value : JSON.stringify(value);
 }
+
+/**
+ * What is slow or full near the end of a run: the disks, processes or links of a minority, the links of a
+ * follower that needs a snapshot, or every disk.
+ */
+export const SLOWDOWN_KINDS = ['disk', 'node', 'link', 'full', 'snapshot', 'allDisks'] as const;
+export type SlowdownKind = (typeof SLOWDOWN_KINDS)[number];

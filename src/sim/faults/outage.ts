@@ -10,18 +10,16 @@
  * - The invariant checks stay on. No operator restarts or repairs a node.
  */
 
-import { connectAdmin } from '../../client/cluster/admin.ts';
-import { KvError } from '../../foundation/errors.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
-import { type CallContext, EVERY_CALL } from '../load/every_call.ts';
+import { EVERY_CALL } from '../load/every_call.ts';
 import type { Login } from '../load/permissions_load.ts';
 import type { SimNode } from '../machines/sim_node.ts';
 import type { World } from '../world.ts';
-import { describeError, type Hazards, partsOf, statusOf, waitUntil } from './hazards.ts';
+import { Account, Caller } from './caller.ts';
+import type { SlowdownKind } from './fault_plan.ts';
+import { type Hazards, partsOf, waitUntil } from './hazards.ts';
+import { Slowdown } from './slowdown.ts';
 
-/** The time allowed for one kind of call, with its retries. A hung flush is noticed only after half of it. */
-const CALL_WITHIN_MS = 60_000;
-const RETRY_MS = 100;
 /** Tight disks get 4 MiB of data, so that the data outweighs a node's fixed working space. */
 const FILLER_VALUES = 64;
 const FILLER_VALUE_BYTES = 64 * 1024;
@@ -46,13 +44,14 @@ const FAILURES = {
 const FAILURE_DRAWS = ['hung', 'hung', 'hung', 'full', 'full', 'down', 'down', 'paused', 'cut off'] as const;
 
 export class Outage {
+  /** The checked work of the slowdown, by kind. */
+  readonly slowdowns: Record<string, number> = {};
   readonly #hazards: Hazards;
   readonly #world: World;
   readonly #random: SeededRandom;
-  readonly #clients: Omit<CallContext, 'name'>;
-  /** What has happened so far, for the report. */
-  readonly #events: string[] = [];
-  #attempts = 0;
+  readonly #login: Login | undefined;
+  readonly #account: Account;
+  readonly #caller: Caller;
 
   /** Ends the workload's clients. REQUIRES: `hazards.end` has resolved. */
   constructor(hazards: Hazards, login: Login | undefined) {
@@ -62,16 +61,17 @@ export class Outage {
     this.#random = world.random.fork('outage');
     for (const client of world.clients) if (client.process.alive) client.crash();
     const reads = this.#random.pick(['leader', 'spread', 'nearest'] as const);
-    const { store, ports, process } = world.client('survivor', { reads, ...login });
-    const dial = world.streams.dialFrom(process);
-    this.#clients = { store, admin: connectAdmin({ endpoints: world.addresses(), ports, dial, ...login }) };
+    this.#login = login;
+    this.#account = new Account(hazards, 'outage');
+    this.#caller = new Caller(this.#account, 'survivor', reads, login);
   }
 
   /**
    * Reports a 'liveness' violation that names the first call that does not succeed.
    * @param ops The number of calls in the run's workload.
+   * @param slowdown What is slow before the outage, if the cluster can spare a voter (slowdown.ts).
    */
-  async run(ops: number): Promise<void> {
+  async run(ops: number, slowdown: SlowdownKind | undefined): Promise<void> {
     const [world, random] = [this.#world, this.#random];
     const { budget } = this.#hazards;
     // Undetected damage is a failed disk too, and may prevent a restart.
@@ -81,10 +81,14 @@ export class Outage {
     const reconfigured = world.running().filter(({ config }) => config !== world.config);
     for (const node of reconfigured) node.config = world.config;
     await this.#restart(reconfigured);
-    await this.#expect('clearing alarms', async ({ store }) => {
+    await this.#caller.expect('clearing alarms', async ({ store }) => {
       for (const type of ['nospace', 'corrupt'] as const)
         await store.maintenance.changeAlarm('clear', { type, member: 0 });
     });
+
+    const ids = (await world.untilLeader()).configuration!.voters;
+    if (slowdown !== undefined && ids.length >= 3 && ids.every((id) => world.nodes.get(id)?.isUp))
+      await new Slowdown(this.#hazards, this.#login, this.slowdowns).run(slowdown);
 
     const leader = await world.untilLeader();
     const { voters } = leader.configuration!;
@@ -97,18 +101,19 @@ export class Outage {
     for (const node of minority) this.#fail(node, random.pick(FAILURE_DRAWS));
     await this.#restart(random.chance(0.5) ? majority : majority.filter(({ isUp }) => !isUp));
 
-    for (const [kind, call] of random.shuffled(Object.entries(EVERY_CALL))) await this.#expect(kind, call);
+    for (const [kind, call] of random.shuffled(Object.entries(EVERY_CALL)))
+      await this.#caller.expect(kind, call);
     if (minority.length > 0 && random.chance(0.2)) await this.#replace(minority[0]!);
   }
 
   #fail(node: SimNode, failure: keyof typeof FAILURES): void {
-    this.#note(`${node === this.#world.leader() ? 'leader' : 'node'} ${node.id} is ${failure}`);
+    this.#account.note(`${node === this.#world.leader() ? 'leader' : 'node'} ${node.id} is ${failure}`);
     FAILURES[failure](this.#world, node);
   }
 
   async #restart(nodes: readonly SimNode[]): Promise<void> {
     if (nodes.length === 0) return;
-    this.#note(`node ${nodes.map(({ id }) => id).join(' and ')} restarted`);
+    this.#account.note(`node ${nodes.map(({ id }) => id).join(' and ')} restarted`);
     for (const { id } of nodes) this.#world.crash(id);
     await Promise.all(nodes.map(({ id }) => this.#world.startNode(id)));
   }
@@ -119,7 +124,7 @@ export class Outage {
     const treeBytes = world.running().map((node) => partsOf(node).storage.engine.stats().tree.sizeBytes);
     const diskBytes = 2 * (Math.max(...treeBytes) + FILLER_VALUES * FILLER_VALUE_BYTES);
     for (const { disk } of world.nodes.values()) disk.memory.capacityBytes = diskBytes;
-    this.#note(`disks hold ${diskBytes} bytes`);
+    this.#account.note(`disks hold ${diskBytes} bytes`);
     await world.sleep(SPACE_CHECK_MS);
     const value = this.#random.bytes(FILLER_VALUE_BYTES);
     let neededIndex = 0;
@@ -128,51 +133,22 @@ export class Outage {
         neededIndex = partsOf(lagging).storage.log.lastIndex() + 1;
         world.crash(lagging.id);
       }
-      await this.#expect('put', ({ store }) => store.put(`filler/${left}`, value));
+      await this.#caller.expect('put', ({ store }) => store.put(`filler/${left}`, value));
     }
     const storages = world.running().map((node) => partsOf(node).storage);
     const isTruncated = (): boolean => storages.every(({ log }) => log.firstIndex() > neededIndex);
     if ((await waitUntil(world, isTruncated, LOG_TRUNCATION_MS)) && lagging !== undefined)
-      this.#note(`node ${lagging.id} needs a snapshot`);
+      this.#account.note(`node ${lagging.id} needs a snapshot`);
   }
 
   async #replace({ id }: SimNode): Promise<void> {
-    await this.#expect('removing the failed member', async ({ admin }) => {
+    await this.#caller.expect('removing the failed member', async ({ admin }) => {
       if ((await admin.members()).members.some((member) => member.id === id)) await admin.memberRemove(id);
     });
     let added: number | undefined;
-    await this.#expect('promoting a new member', async ({ admin }) => {
+    await this.#caller.expect('promoting a new member', async ({ admin }) => {
       added ??= await this.#world.addMember('spare');
       if (!this.#world.leader()?.configuration?.voters.includes(added)) await admin.memberPromote(added);
     });
-  }
-
-  /** Retries a call as an application would. No application retries UNSUPPORTED. */
-  async #expect(kind: string, call: (context: CallContext) => Promise<unknown>): Promise<void> {
-    const world = this.#world;
-    const beganMs = world.nowMs;
-    let outcome = 'no answer';
-    const report = (): void => {
-      const state = this.#events.join(', ') || 'all is healed';
-      const message = `${kind} does not succeed in ${Math.round(world.nowMs - beganMs)} ms (${outcome}) after ${state}. ${statusOf(world)}`;
-      this.#hazards.checks.report('liveness', undefined, message, { state, call: kind });
-    };
-    const timer = world.ports.timers.after(CALL_WITHIN_MS, report);
-    for (;;) {
-      try {
-        await call({ ...this.#clients, name: `outage-${++this.#attempts}` });
-        return timer.cancel();
-      } catch (error) {
-        if (!(error instanceof KvError)) throw error;
-        outcome = describeError(error);
-        if (error.code === 'UNSUPPORTED') report();
-        await world.sleep(RETRY_MS);
-      }
-    }
-  }
-
-  #note(event: string): void {
-    this.#events.push(event);
-    this.#world.trace.add('fault', 'faults', 'outage', 0, undefined, 0, `outage: ${event}`);
   }
 }

@@ -62,6 +62,8 @@ export class Checks {
   readonly #durableProgress = new Map<NodeId, DurableProgress>();
   /** Called synchronously when a node sends a vote ('vote') or acknowledges entries ('holds'). */
   onPromise: ((from: NodeId, type: 'vote' | 'holds') => void) | undefined;
+  /** Called synchronously when a node sends any frame. */
+  onFrame: ((payload: Uint8Array) => void) | undefined;
   /** Called when a node starts on a damaged disk. `lost` describes the missing state, if any. */
   onOpened: ((id: NodeId, lost: string | undefined) => void) | undefined;
   /**
@@ -181,6 +183,7 @@ export class Checks {
   }
 
   #onFrameSent(from: NodeId, payload: Uint8Array): void {
+    this.onFrame?.(payload);
     const claim = parseFrameClaim(payload);
     if (claim === undefined) return;
     const { type, term } = claim;

@@ -18,10 +18,12 @@ export interface CallContext {
   readonly name: string;
 }
 
+export type Call = (context: CallContext) => Promise<unknown>;
+
 /** Longer than any use takes. */
 const TTL = { ttlMs: 600_000 };
 
-export const EVERY_CALL: Readonly<Record<string, (context: CallContext) => Promise<unknown>>> = {
+export const EVERY_CALL: Readonly<Record<string, Call>> = {
   async 'put, get and delete'({ store, name }) {
     await store.put(name, 'value');
     for (const level of ['linearizable', 'sequential', 'eventual'] as const) await store.get(name, { level });

@@ -16,6 +16,7 @@ import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
+import { Bottleneck } from './bottleneck.ts';
 import { HEALTHY, type LinkFault, linkKey } from './node_network.ts';
 
 export interface BrokerLimits {
@@ -130,6 +131,7 @@ export class MessageBroker {
       isCutOff: () => this.#isCutOff(lane),
       isHeld: (from) => this.#route(from, lane).held === true,
       accessMs: () => this.#drawMs(this.#access.get(lane)?.delayMs ?? DEFAULT_DELAY_MS),
+      bytesPerSecond: (from) => this.#route(from, lane).bytesPerSecond,
       routeMs: (from) => this.#drawMs(this.#route(from, lane).delayMs ?? NO_DELAY),
     });
     this.#connections.add(connection);
@@ -143,7 +145,7 @@ export class MessageBroker {
     if (!connection.open) return;
     connection.end();
     this.#trace.add('note', lane, 'broker', 0, undefined, 0, `disconnected by the broker: ${reason}`);
-    connection.toClient('', () => {
+    connection.toClient('', 0, () => {
       this.#connections.delete(connection);
       client.lost(connection, reason);
     });
@@ -193,7 +195,7 @@ export class MessageBroker {
       }
       const copy = { ...message, data: new Uint8Array(message.data) };
       connection.pendingBytes += sizeBytes;
-      connection.toClient(sender.lane, () => {
+      connection.toClient(sender.lane, sizeBytes, () => {
         connection.pendingBytes -= sizeBytes;
         connection.client.deliver(connection, subscription, copy);
       });
@@ -238,6 +240,7 @@ interface ConnectionOptions {
   readonly isHeld: (from: string) => boolean;
   readonly accessMs: () => number;
   readonly routeMs: (from: string) => number;
+  readonly bytesPerSecond: (from: string) => number | undefined;
 }
 
 /** One connection of a client, as the broker sees it. */
@@ -252,7 +255,7 @@ class Connection {
   readonly #options: ConnectionOptions;
   readonly #up: OrderedPipe;
   /** Pipes to the client, keyed by source machine. '' is the broker itself. */
-  readonly #down = new Map<string, OrderedPipe>();
+  readonly #down = new Map<string, { readonly bottleneck: Bottleneck; readonly pipe: OrderedPipe }>();
 
   constructor(client: BrokerBus, options: ConnectionOptions) {
     const { scheduler, isCutOff, accessMs } = options;
@@ -274,19 +277,21 @@ class Connection {
     this.#up.send(arrive);
   }
 
-  toClient(from: string, arrive: () => void): void {
-    let pipe = this.#down.get(from);
-    if (pipe === undefined) {
-      const { scheduler, isCutOff, isHeld, accessMs, routeMs } = this.#options;
-      pipe = new OrderedPipe({
+  toClient(from: string, sizeBytes: number, arrive: () => void): void {
+    let route = this.#down.get(from);
+    if (route === undefined) {
+      const { scheduler, isCutOff, isHeld, accessMs, routeMs, bytesPerSecond } = this.#options;
+      const pipe = new OrderedPipe({
         scheduler,
         receiver: this.process,
         isStopped: () => isCutOff() || isHeld(from),
         delayMs: () => accessMs() + routeMs(from),
       });
-      this.#down.set(from, pipe);
+      route = { bottleneck: new Bottleneck(scheduler, () => bytesPerSecond(from)), pipe };
+      this.#down.set(from, route);
     }
-    pipe.send(arrive);
+    const { bottleneck, pipe } = route;
+    bottleneck.send(sizeBytes, () => pipe.send(arrive));
   }
 
   subscribe(subscription: Subscription): void {
@@ -302,7 +307,7 @@ class Connection {
   /** Resumes delivery after a fault is cleared. */
   resume(): void {
     this.#up.resume();
-    for (const pipe of this.#down.values()) pipe.resume();
+    for (const { pipe } of this.#down.values()) pipe.resume();
   }
 
   /** Simulates power loss by dropping messages that have not reached the broker. */

@@ -21,6 +21,8 @@ export interface LinkFault {
   /** Fraction of Raft frames that may arrive out of order. */
   readonly reorderRate?: number | undefined;
   readonly delayMs?: readonly [number, number] | undefined;
+  /** The link's bandwidth. Frames queue behind each other. Default: no limit. */
+  readonly bytesPerSecond?: number | undefined;
 }
 
 export const HEALTHY: LinkFault = {};

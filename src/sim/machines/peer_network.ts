@@ -1,6 +1,6 @@
 /**
- * The links between the in-memory transports of simulated nodes. They add latency and can drop, hold,
- * duplicate and reorder frames.
+ * The links between the in-memory transports of simulated nodes. They add latency, may have a bandwidth, and
+ * can drop, hold, duplicate and reorder frames.
  *
  * Invariants:
  * - Delivery is an event of the receiving process, so the links of a paused process fill up.
@@ -21,6 +21,7 @@ import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
 import { describeFrame } from '../timeline/frame_text.ts';
+import { Bottleneck } from './bottleneck.ts';
 import {
   type FrameObserver,
   HEALTHY,
@@ -43,6 +44,7 @@ interface Link {
   readonly from: NodeId;
   readonly to: NodeId;
   fault: LinkFault;
+  readonly bottleneck: Bottleneck;
   queuedBytes: number;
   /** Incremented whenever the frames in flight are discarded. */
   epoch: number;
@@ -224,6 +226,21 @@ export class PeerNetwork implements NodeNetwork, MemoryLinks<SimProcess> {
   }
 
   #scheduleDelivery(link: Link, target: Endpoint, payload: Uint8Array, id: number, extraMs = 0): void {
+    link.queuedBytes += payload.length;
+    // As over TCP, the receiver notices a large frame before its end.
+    const receiving = (): void => {
+      if (link.fault.blocked === true || link.fault.held === true || target.isClosed) return;
+      this.observer?.receiving(target.id, link.from);
+      target.events?.receiving?.(link.from);
+    };
+    link.bottleneck.send(
+      payload.length,
+      () => this.#propagate(link, target, payload, id, extraMs),
+      () => void target.state.after(0, receiving),
+    );
+  }
+
+  #propagate(link: Link, target: Endpoint, payload: Uint8Array, id: number, extraMs: number): void {
     const { fault } = link;
     const [fromMs, toMs] = fault.delayMs ?? DEFAULT_DELAY_MS;
     let arrivalMs = this.scheduler.nowMs + this.#random.between(fromMs, toMs) + extraMs;
@@ -235,7 +252,6 @@ export class PeerNetwork implements NodeNetwork, MemoryLinks<SimProcess> {
       if (arrivalMs < link.lastArrivalMs) arrivalMs = link.lastArrivalMs;
       link.lastArrivalMs = arrivalMs;
     }
-    link.queuedBytes += payload.length;
     const { epoch } = link;
     const arrive = (): void => {
       if (link.fault.held === true) {
@@ -260,6 +276,7 @@ export class PeerNetwork implements NodeNetwork, MemoryLinks<SimProcess> {
       if (link.to !== id) continue;
       link.queuedBytes = 0;
       link.epoch++;
+      link.bottleneck.clear();
       link.waiting = [];
     }
   }
@@ -268,7 +285,18 @@ export class PeerNetwork implements NodeNetwork, MemoryLinks<SimProcess> {
     const key = linkKey(from, to);
     let link = this.#links.get(key);
     if (link === undefined) {
-      link = { from, to, fault: HEALTHY, queuedBytes: 0, epoch: 0, lastArrivalMs: 0, waiting: [], cuts: 0 };
+      const bottleneck = new Bottleneck(this.scheduler, () => this.fault(from, to).bytesPerSecond);
+      link = {
+        from,
+        to,
+        fault: HEALTHY,
+        bottleneck,
+        queuedBytes: 0,
+        epoch: 0,
+        lastArrivalMs: 0,
+        waiting: [],
+        cuts: 0,
+      };
       this.#links.set(key, link);
     }
     return link;

@@ -1,0 +1,293 @@
+/**
+ * A part of the liveness phase: a minority of the voters becomes slow or full, and stays so while it is
+ * judged. After `GRACE_MS`, each kind of call must be about as fast as before (invariants/latency_bound.ts),
+ * and a node that is clearly at fault must say so. The fault is then lifted, and all nodes must be well again.
+ *
+ * Invariants:
+ * - The slowdown begins after the history has been checked, and draws from a random stream of its own.
+ * - Another client writes all the time, because a node cannot know that an unused disk is slow.
+ */
+import type { NodeId } from '../../raft/types.ts';
+import { FRAME_RAFT } from '../../wire/peer_codec.ts';
+import { decodeMessage } from '../../wire/raft_codec.ts';
+import type { SeededRandom } from '../core/seeded_random.ts';
+import { CLEAR_FACTOR, LatencyBound } from '../invariants/latency_bound.ts';
+import type { Call } from '../load/every_call.ts';
+import type { Login } from '../load/permissions_load.ts';
+import { TIMED_CALLS, throughOpenWatch, writeRows } from '../load/timed_calls.ts';
+import type { SimNode } from '../machines/sim_node.ts';
+import type { World } from '../world.ts';
+import { Account, Caller } from './caller.ts';
+import { logUniform } from './draw_fault_plan.ts';
+import type { SlowdownKind } from './fault_plan.ts';
+import { type Hazards, partsOf, waitUntil } from './hazards.ts';
+
+const GRACE_MS = 15_000;
+/** The share of runs with a slowdown. */
+const CHANCE = 0.5;
+const KIND_DRAWS: readonly SlowdownKind[] = [
+  'disk',
+  'disk',
+  'node',
+  'node',
+  'link',
+  'full',
+  'full',
+  'snapshot',
+  'snapshot',
+  'allDisks',
+];
+/** A sync then takes up to 4 s. */
+const MAX_FACTOR = 2_000;
+const WRITE_EVERY_MS = 200;
+const WRITE_BYTES = 256;
+/** Enough to use up the reserve of a full disk early in the grace period. */
+const FILLING_WRITE_BYTES = 16 * 1024;
+/** A link that is slow by a factor takes that many milliseconds for these bytes. */
+const LINK_STEP_BYTES = 4 * 1024;
+const MAX_LINK_FACTOR = 500;
+const MISSED_VALUE_BYTES = 32 * 1024;
+const MIN_MISSED_VALUES = 16;
+/** More than any run retains of its log. */
+const MAX_MISSED_VALUES = 96;
+/** The time in which the slow link can carry a snapshot. */
+const TRANSFER_MS = [4_000, 64_000] as const;
+/** The chunks may add up to this many snapshots, and take this many times as long as they must. */
+const MAX_SNAPSHOT_COPIES = 1.5;
+
+/** Draws the kind of a run's slowdown. Undefined if it has none. */
+export function drawSlowdown(random: SeededRandom): SlowdownKind | undefined {
+  return random.chance(CHANCE) ? random.pick(KIND_DRAWS) : undefined;
+}
+
+export class Slowdown {
+  readonly #hazards: Hazards;
+  readonly #world: World;
+  readonly #random: SeededRandom;
+  readonly #account: Account;
+  readonly #caller: Caller;
+  readonly #writer: Caller;
+  readonly #bound = new LatencyBound();
+  readonly #counts: Record<string, number>;
+  #calls: [string, Call][] = [];
+  #writeBytes = WRITE_BYTES;
+
+  /** @param counts Receives the checked work, by kind. */
+  constructor(hazards: Hazards, login: Login | undefined, counts: Record<string, number>) {
+    this.#hazards = hazards;
+    this.#world = hazards.world;
+    this.#counts = counts;
+    this.#random = hazards.world.random.fork('slowdown');
+    this.#account = new Account(hazards, 'slowdown');
+    const reads = this.#random.pick(['leader', 'spread', 'nearest'] as const);
+    this.#caller = new Caller(this.#account, 'timed', reads, login);
+    this.#writer = new Caller(this.#account, 'steady', 'leader', login);
+    this.#account.note(`a client reads from '${reads}'`);
+  }
+
+  /** REQUIRES: there are at least three voters, and all of them run. */
+  async run(kind: SlowdownKind): Promise<void> {
+    await this.#expectAllWell();
+    await this.#measureHealthy();
+    void this.#writeSteadily();
+    if (kind === 'snapshot') await this.#sendSnapshot();
+    else if (kind === 'allDisks') await this.#slowAllDisks();
+    else await this.#slowMinority(kind);
+    this.#count(kind);
+    for (const { client } of [this.#caller, this.#writer]) client.crash();
+    this.#account.note('the fault is lifted');
+    await this.#expectAllWell();
+  }
+
+  /** The first round also pays for connections, logins and the first use of features. */
+  async #measureHealthy(): Promise<void> {
+    const caller = this.#caller;
+    await caller.expect('writing rows', ({ store }) => writeRows(store));
+    this.#calls = Object.entries({ ...TIMED_CALLS, 'open watch': throughOpenWatch() });
+    for (const [kind, call] of [...this.#calls, ...this.#calls])
+      this.#bound.healthy(kind, await caller.expect(kind, call));
+  }
+
+  /** Ends with the writer's process. */
+  async #writeSteadily(): Promise<void> {
+    for (;;) {
+      const value = this.#random.bytes(this.#writeBytes);
+      await this.#writer.expect('a steady put', ({ store }) => store.put('steady', value));
+      await this.#writer.client.process.sleep(WRITE_EVERY_MS);
+    }
+  }
+
+  async #slowMinority(kind: 'disk' | 'node' | 'link' | 'full'): Promise<void> {
+    const random = this.#random;
+    const [leader, ...followers] = await this.#voters();
+    const size = random.int(1, Math.floor(followers.length / 2));
+    const minority = (random.chance(0.5) ? [leader, ...followers] : followers).slice(0, size);
+    const factor =
+      kind === 'full' ? CLEAR_FACTOR : logUniform(2, kind === 'link' ? MAX_LINK_FACTOR : MAX_FACTOR, random);
+    const lifts = minority.map((node) => this.#impair(node, kind, factor));
+    await this.#waitOutGrace();
+    // Neither end of a slow link can know that it is the one at fault.
+    const atFault = factor >= CLEAR_FACTOR && kind !== 'link' ? minority : [];
+    const silent = atFault.filter((node) => healthOf(node) === 'ok');
+    await this.#expectFastCalls(factor);
+    for (const node of atFault) {
+      if (silent.includes(node) || healthOf(node) === 'ok')
+        this.#account.report('health', `node ${node.id} calls itself healthy`);
+      this.#count('nodes that said so');
+    }
+    for (const lift of lifts) lift();
+  }
+
+  /** Returns a function that lifts the fault. */
+  #impair(node: SimNode, kind: 'disk' | 'node' | 'link' | 'full', factor: number): () => void {
+    const { disk } = node;
+    const who = `${node === this.#world.leader() ? 'leader' : 'node'} ${node.id}`;
+    switch (kind) {
+      case 'disk':
+        this.#account.note(`the disk of ${who} is ${factor} times slower`);
+        disk.slowness = factor;
+        return () => {
+          disk.slowness = 1;
+        };
+      case 'node':
+        this.#account.note(`${who} is ${factor} times slower`);
+        return node.process!.throttle(factor);
+      case 'link':
+        return this.#limitLinks(node.id, who, Math.round((1_000 * LINK_STEP_BYTES) / factor));
+      case 'full': {
+        this.#account.note(`another program fills the disk of ${who}`);
+        this.#writeBytes = FILLING_WRITE_BYTES;
+        disk.memory.takeSpace();
+        const filling = this.#world.ports.timers.every(WRITE_EVERY_MS, () => disk.memory.takeSpace());
+        return () => {
+          filling.cancel();
+          disk.memory.makeSpace();
+        };
+      }
+    }
+  }
+
+  #limitLinks(id: NodeId, who: string, bytesPerSecond: number): () => void {
+    const world = this.#world;
+    this.#account.note(`the links of ${who} carry ${bytesPerSecond} bytes a second`);
+    for (const other of world.nodes.keys()) {
+      if (other === id) continue;
+      world.setLink(id, other, { bytesPerSecond });
+      world.setLink(other, id, { bytesPerSecond });
+    }
+    return () => world.heal();
+  }
+
+  /** A client that is idle meanwhile has learned nothing from its own calls. */
+  async #waitOutGrace(): Promise<void> {
+    const world = this.#world;
+    const endMs = world.nowMs + GRACE_MS;
+    const isBusy = this.#random.chance(0.5);
+    this.#account.note(`the client is ${isBusy ? 'busy' : 'idle'} for ${GRACE_MS} ms`);
+    const callOn = async (): Promise<void> => {
+      while (isBusy && world.nowMs < endMs) {
+        await this.#caller.expect('a read', ({ store }) => store.get('steady'));
+        await world.sleep(WRITE_EVERY_MS);
+      }
+    };
+    void callOn();
+    await world.sleep(GRACE_MS);
+    this.#writeBytes = WRITE_BYTES;
+  }
+
+  async #expectFastCalls(factor: number): Promise<void> {
+    for (const [kind, call] of this.#random.shuffled(this.#calls)) {
+      const problem = this.#bound.judge(kind, await this.#caller.expect(kind, call), factor);
+      if (problem !== undefined) this.#account.report('latency', problem, { call: kind });
+      this.#count(factor < CLEAR_FACTOR ? 'calls beside a mild fault' : 'calls beside a clear fault');
+    }
+  }
+
+  /** No node would lead better than the present leader. */
+  async #slowAllDisks(): Promise<void> {
+    const voters = await this.#voters();
+    const { raft } = partsOf(voters[0]).replication;
+    const { term } = raft;
+    // Beyond this factor, writes time out.
+    const factor = logUniform(CLEAR_FACTOR / 4, MAX_FACTOR / 4, this.#random);
+    const lifts = voters.map((node) => this.#impair(node, 'disk', factor));
+    await this.#waitOutGrace();
+    if (raft.role !== 'leader' || raft.term !== term)
+      this.#account.report('steady leader', `node ${voters[0].id} has lost the leadership of term ${term}`);
+    for (const lift of lifts) lift();
+  }
+
+  /** A follower that needs a snapshot returns behind slow links. */
+  async #sendSnapshot(): Promise<void> {
+    const world = this.#world;
+    const node = (await this.#voters())[1]!;
+    const neededIndex = await this.#leaveBehind(node);
+    let dataBytes = 0;
+    await this.#caller.expect('snapshot', async ({ store }) => {
+      dataBytes = 0;
+      for await (const chunk of (await store.snapshot()).chunks) dataBytes += chunk.length;
+    });
+    const transferMs = logUniform(...TRANSFER_MS, this.#random);
+    this.#account.note(`node ${node.id} needs a snapshot of ${dataBytes} bytes`);
+    const lift = this.#limitLinks(node.id, `node ${node.id}`, Math.round((1_000 * dataBytes) / transferMs));
+    const maxBytes = MAX_SNAPSHOT_COPIES * dataBytes + world.config.raft.snapshotChunkBytes;
+    let sentBytes = 0;
+    this.#hazards.checks.onFrame = (payload) => {
+      const message = payload[0] === FRAME_RAFT ? decodeMessage(payload.subarray(1)) : undefined;
+      if (message?.type !== 'snapshotChunkRequest' || message.to !== node.id) return;
+      sentBytes += message.data.length;
+      if (sentBytes > maxBytes) this.#account.report('snapshot', `chunks of ${sentBytes} bytes are sent`);
+    };
+    await world.startNode(node.id);
+    const withinMs = GRACE_MS + MAX_SNAPSHOT_COPIES * transferMs;
+    const hasArrived = (): boolean => partsOf(node).replication.applier.appliedIndex >= neededIndex;
+    const arrival = waitUntil(world, hasArrived, withinMs);
+    await Promise.race([arrival, world.sleep(GRACE_MS)]);
+    if (!hasArrived()) await this.#expectFastCalls(CLEAR_FACTOR);
+    if (!(await arrival)) this.#account.report('snapshot', `no snapshot has arrived in ${withinMs} ms`);
+    if (sentBytes === 0) throw new Error(`node ${node.id} has caught up without a snapshot`);
+    this.#hazards.checks.onFrame = undefined;
+    lift();
+  }
+
+  /** Stops a node, and writes until no log has its next entry. Returns the index of that entry. */
+  async #leaveBehind(node: SimNode): Promise<number> {
+    const world = this.#world;
+    const neededIndex = partsOf(node).storage.log.lastIndex() + 1;
+    world.crash(node.id, 'process');
+    const isTruncated = (): boolean =>
+      world.running().every((other) => partsOf(other).storage.log.firstIndex() > neededIndex + 1);
+    for (let i = 0; i < MIN_MISSED_VALUES || (i < MAX_MISSED_VALUES && !isTruncated()); i++) {
+      const value = this.#random.bytes(MISSED_VALUE_BYTES);
+      await this.#caller.expect('put', ({ store }) => store.put(`missed/${i}`, value));
+      await world.sleep(WRITE_EVERY_MS / 2);
+    }
+    await world.until(isTruncated, 'the truncation of the logs');
+    return neededIndex;
+  }
+
+  /** Returns the leader, and then the other voters in a random order. */
+  async #voters(): Promise<[SimNode, ...SimNode[]]> {
+    const leader = await this.#world.untilLeader();
+    const followers = leader.configuration!.voters.filter((id) => id !== leader.id);
+    return [leader, ...this.#random.shuffled(followers).map((id) => this.#world.node(id))];
+  }
+
+  async #expectAllWell(): Promise<void> {
+    const voters = await this.#voters();
+    const index = Math.max(...voters.map((node) => partsOf(node).replication.raft.commitIndex));
+    const isWell = (node: SimNode): boolean =>
+      node.isUp && partsOf(node).replication.applier.appliedIndex >= index && healthOf(node) === 'ok';
+    if (!(await waitUntil(this.#world, () => voters.every(isWell))))
+      this.#account.report('liveness', 'not every voter becomes healthy and catches up');
+  }
+
+  #count(what: string): void {
+    this.#counts[what] = (this.#counts[what] ?? 0) + 1;
+  }
+}
+
+/** What the node tells an operator. */
+function healthOf({ node, state }: SimNode): string {
+  return node?.service.status().health ?? state;
+}
