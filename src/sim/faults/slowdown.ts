@@ -1,7 +1,7 @@
 /**
  * A part of the liveness phase: a minority of the voters becomes slow or full, and stays so while it is
  * judged. After `GRACE_MS`, each kind of call must be about as fast as before (invariants/latency_bound.ts),
- * and a node that is clearly at fault must say so. The fault is then lifted, and all nodes must be well again.
+ * and a node that is clearly at fault must say so. Once the fault is lifted, all must be well again.
  *
  * Invariants:
  * - The slowdown begins after the history has been checked, and draws from a random stream of its own.

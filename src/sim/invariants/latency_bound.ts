@@ -1,8 +1,8 @@
 /**
  * Bounds the latency of each kind of call beside a slow minority, by what it was in the healthy cluster.
  *
- * A fault's `factor` says how many times longer the slow part takes. A healthy step, such as a sync or a round
- * trip, takes about a millisecond, so the factor is also about the milliseconds of a slow step.
+ * A fault's `factor` says how many times longer the slow part takes. A healthy step, such as a sync or a
+ * round trip, takes about a millisecond, so the factor is also about the milliseconds of a slow step.
  *
  * Invariant: no latency passes without a reference, and no reference is so slow that it would hide a timeout.
  */

@@ -1,0 +1,33 @@
+/** Tests the bound on a call's latency beside a slow minority. */
+import * as assert from 'uvu/assert';
+import { CLEAR_FACTOR, LatencyBound } from '../../src/sim/invariants/latency_bound.ts';
+import { test } from '../support/suite.ts';
+
+function boundAfter(...healthyMs: number[]): LatencyBound {
+  const bound = new LatencyBound();
+  for (const tookMs of healthyMs) bound.healthy('put', tookMs);
+  return bound;
+}
+
+test('allows three times the least healthy latency and a floor when the fault is clear', () => {
+  const bound = boundAfter(900, 10, 20);
+  for (const factor of [CLEAR_FACTOR, 2_000]) {
+    assert.is(bound.judge('put', 280, factor), undefined);
+    assert.is(
+      bound.judge('put', 281, factor),
+      'put takes 281 ms (10.0 ms in the healthy cluster, 280 ms allowed)',
+    );
+  }
+});
+
+test('allows a call to be slower by the factor, but no more, when the fault is mild', () => {
+  assert.is(boundAfter(10).judge('put', 780, 50), undefined);
+  assert.match(boundAfter(10).judge('put', 781, 50) ?? '', '780 ms allowed');
+});
+
+test('passes no call when its reference is missing or slow', () => {
+  assert.throws(() => boundAfter(10).judge('get', 1, 2), /get was not measured/);
+  assert.is(boundAfter(2_000).judge('put', 1, 2), 'put took 2000.0 ms in the healthy cluster');
+});
+
+test.run();
