@@ -14,7 +14,7 @@ import type { SeededRandom } from '../core/seeded_random.ts';
 import { CLEAR_FACTOR, LatencyBound } from '../invariants/latency_bound.ts';
 import type { Call } from '../load/every_call.ts';
 import type { Login } from '../load/permissions_load.ts';
-import { TIMED_CALLS, throughOpenWatch, writeRows } from '../load/timed_calls.ts';
+import { LARGE_VALUE_BYTES, TIMED_CALLS, throughOpenWatch, writeRows } from '../load/timed_calls.ts';
 import type { SimNode } from '../machines/sim_node.ts';
 import type { World } from '../world.ts';
 import { Account, Caller } from './caller.ts';
@@ -43,9 +43,6 @@ const WRITE_EVERY_MS = 200;
 const WRITE_BYTES = 256;
 /** Enough to use up the reserve of a full disk early in the grace period. */
 const FILLING_WRITE_BYTES = 16 * 1024;
-/** A link that is slow by a factor takes that many milliseconds for these bytes. */
-const LINK_STEP_BYTES = 4 * 1024;
-const MAX_LINK_FACTOR = 500;
 const MISSED_VALUE_BYTES = 32 * 1024;
 const MIN_MISSED_VALUES = 16;
 /** More than any run retains of its log. */
@@ -123,7 +120,7 @@ export class Slowdown {
     const size = random.int(1, Math.floor(followers.length / 2));
     const minority = (random.chance(0.5) ? [leader, ...followers] : followers).slice(0, size);
     const factor =
-      kind === 'full' ? CLEAR_FACTOR : logUniform(2, kind === 'link' ? MAX_LINK_FACTOR : MAX_FACTOR, random);
+      kind === 'full' ? CLEAR_FACTOR : logUniform(2, MAX_FACTOR, random);
     const lifts = minority.map((node) => this.#impair(node, kind, factor));
     await this.#waitOutGrace();
     // Neither end of a slow link can know that it is the one at fault.
@@ -153,7 +150,8 @@ export class Slowdown {
         this.#account.note(`${who} is ${factor} times slower`);
         return node.process!.throttle(factor);
       case 'link':
-        return this.#limitLinks(node.id, who, Math.round((1_000 * LINK_STEP_BYTES) / factor));
+        // The largest value then takes `factor` milliseconds.
+        return this.#limitLinks(node.id, who, Math.round((1_000 * LARGE_VALUE_BYTES) / factor));
       case 'full': {
         this.#account.note(`another program fills the disk of ${who}`);
         this.#writeBytes = FILLING_WRITE_BYTES;

@@ -12,6 +12,7 @@ const ROWS = 'rows/';
 const ROW_COUNT = 2_001;
 const ROWS_PER_BATCH = 667;
 const READS = 9;
+export const LARGE_VALUE_BYTES = 16 * 1024;
 
 /** Writes what `TIMED_CALLS` read. */
 export async function writeRows(store: Store): Promise<void> {
@@ -24,6 +25,10 @@ export async function writeRows(store: Store): Promise<void> {
 export const TIMED_CALLS: Readonly<Record<string, Call>> = {
   ...Object.fromEntries(Object.entries(EVERY_CALL).filter(([kind]) => !ASKING_ALL.includes(kind))),
   put: ({ store, name }) => store.put(name, 'value'),
+  async 'put and get of a large value'({ store }) {
+    await store.put('large', new Uint8Array(LARGE_VALUE_BYTES));
+    await store.get('large');
+  },
   async 'linearizable reads'({ store }) {
     for (let i = 0; i < READS; i++) await store.get(ROWS + i);
   },
