@@ -11,7 +11,7 @@ import type { NodeId } from '../../raft/types.ts';
 import { FRAME_RAFT } from '../../wire/peer_codec.ts';
 import { decodeMessage } from '../../wire/raft_codec.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
-import { CLEAR_FACTOR, LatencyBound } from '../invariants/latency_bound.ts';
+import { LatencyBound } from '../invariants/latency_bound.ts';
 import type { Call } from '../load/every_call.ts';
 import type { Login } from '../load/permissions_load.ts';
 import { LARGE_VALUE_BYTES, TIMED_CALLS, throughOpenWatch, writeRows } from '../load/timed_calls.ts';
@@ -37,6 +37,14 @@ const KIND_DRAWS: readonly SlowdownKind[] = [
   'snapshot',
   'allDisks',
 ];
+/**
+ * From these factors on, the cluster must do without the slow part. A sync, a large value, or an event that
+ * waits for its process then takes 100 ms on average: twice the delay at which a node stands aside.
+ */
+const CLEAR_FACTORS = { disk: 100, link: 100, node: 200, full: 0 };
+type MinorityKind = keyof typeof CLEAR_FACTORS;
+/** With slower disks, writes time out. */
+const ALL_DISKS_FACTORS = [25, 500] as const;
 /** A sync then takes up to 4 s. */
 const MAX_FACTOR = 2_000;
 const WRITE_EVERY_MS = 200;
@@ -114,19 +122,19 @@ export class Slowdown {
     }
   }
 
-  async #slowMinority(kind: 'disk' | 'node' | 'link' | 'full'): Promise<void> {
+  async #slowMinority(kind: MinorityKind): Promise<void> {
     const random = this.#random;
     const [leader, ...followers] = await this.#voters();
     const size = random.int(1, Math.floor(followers.length / 2));
     const minority = (random.chance(0.5) ? [leader, ...followers] : followers).slice(0, size);
-    const factor =
-      kind === 'full' ? CLEAR_FACTOR : logUniform(2, MAX_FACTOR, random);
+    const factor = logUniform(2, MAX_FACTOR, random);
+    const isClear = factor >= CLEAR_FACTORS[kind];
     const lifts = minority.map((node) => this.#impair(node, kind, factor));
     await this.#waitOutGrace();
     // Neither end of a slow link can know that it is the one at fault.
-    const atFault = factor >= CLEAR_FACTOR && kind !== 'link' ? minority : [];
+    const atFault = isClear && kind !== 'link' ? minority : [];
     const silent = atFault.filter((node) => healthOf(node) === 'ok');
-    await this.#expectFastCalls(factor);
+    await this.#expectFastCalls(isClear ? 0 : factor);
     for (const node of atFault) {
       if (silent.includes(node) || healthOf(node) === 'ok')
         this.#account.report('health', `node ${node.id} calls itself healthy`);
@@ -136,7 +144,7 @@ export class Slowdown {
   }
 
   /** Returns a function that lifts the fault. */
-  #impair(node: SimNode, kind: 'disk' | 'node' | 'link' | 'full', factor: number): () => void {
+  #impair(node: SimNode, kind: MinorityKind, factor: number): () => void {
     const { disk } = node;
     const who = `${node === this.#world.leader() ? 'leader' : 'node'} ${node.id}`;
     switch (kind) {
@@ -193,11 +201,11 @@ export class Slowdown {
     this.#writeBytes = WRITE_BYTES;
   }
 
-  async #expectFastCalls(factor: number): Promise<void> {
+  async #expectFastCalls(toleratedFactor: number): Promise<void> {
     for (const [kind, call] of this.#random.shuffled(this.#calls)) {
-      const problem = this.#bound.judge(kind, await this.#caller.expect(kind, call), factor);
+      const problem = this.#bound.judge(kind, await this.#caller.expect(kind, call), toleratedFactor);
       if (problem !== undefined) this.#account.report('latency', problem, { call: kind });
-      this.#count(factor < CLEAR_FACTOR ? 'calls beside a mild fault' : 'calls beside a clear fault');
+      this.#count(toleratedFactor > 0 ? 'calls beside a mild fault' : 'calls beside a clear fault');
     }
   }
 
@@ -206,8 +214,7 @@ export class Slowdown {
     const voters = await this.#voters();
     const { raft } = partsOf(voters[0]).replication;
     const { term } = raft;
-    // Beyond this factor, writes time out.
-    const factor = logUniform(CLEAR_FACTOR / 4, MAX_FACTOR / 4, this.#random);
+    const factor = logUniform(...ALL_DISKS_FACTORS, this.#random);
     const lifts = voters.map((node) => this.#impair(node, 'disk', factor));
     await this.#waitOutGrace();
     if (raft.role !== 'leader' || raft.term !== term)
@@ -241,7 +248,7 @@ export class Slowdown {
     const hasArrived = (): boolean => partsOf(node).replication.applier.appliedIndex >= neededIndex;
     const arrival = waitUntil(world, hasArrived, withinMs);
     await Promise.race([arrival, world.sleep(GRACE_MS)]);
-    if (!hasArrived()) await this.#expectFastCalls(CLEAR_FACTOR);
+    if (!hasArrived()) await this.#expectFastCalls(0);
     if (!(await arrival)) this.#account.report('snapshot', `no snapshot has arrived in ${withinMs} ms`);
     if (sentBytes === 0) throw new Error(`node ${node.id} has caught up without a snapshot`);
     this.#hazards.checks.onFrame = undefined;

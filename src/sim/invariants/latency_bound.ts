@@ -1,17 +1,9 @@
 /**
  * Bounds the latency of each kind of call beside a slow minority, by what it was in the healthy cluster.
  *
- * A fault's `factor` says how many times longer the slow part takes. A healthy step, such as a sync or a
- * round trip, takes about a millisecond, so the factor is also about the milliseconds of a slow step.
- *
  * Invariant: no latency passes without a reference, and no reference is so slow that it would hide a timeout.
  */
 
-/**
- * From this factor on, the cluster must do without the slow part. It is twice the 50 ms of a sync at which a
- * leader steps aside. A smaller factor may slow every step of a call, but no more than that.
- */
-export const CLEAR_FACTOR = 100;
 /** A bare majority waits for its slowest member, and other work goes on beside the call. */
 const MAJORITY_FACTOR = 3;
 /** Allows for one hedged read, or one round of expiry, but not for a timeout or an election. */
@@ -26,13 +18,16 @@ export class LatencyBound {
     this.#healthyMs.set(kind, Math.min(tookMs, this.#healthyMs.get(kind) ?? tookMs));
   }
 
-  /** Describes what is wrong with a latency beside a part that is slow by `factor`, if anything is. */
-  judge(kind: string, tookMs: number, factor: number): string | undefined {
+  /**
+   * Describes what is wrong with a latency, if anything is.
+   * @param toleratedFactor How much slower a part is that the cluster may go on using, or else 0.
+   */
+  judge(kind: string, tookMs: number, toleratedFactor: number): string | undefined {
     const healthyMs = this.#healthyMs.get(kind);
     if (healthyMs === undefined) throw new Error(`${kind} was not measured in the healthy cluster`);
     const reference = `${healthyMs.toFixed(1)} ms in the healthy cluster`;
     if (healthyMs > MAX_REFERENCE_MS) return `${kind} took ${reference}`;
-    const boundMs = FLOOR_MS + healthyMs * (MAJORITY_FACTOR + (factor < CLEAR_FACTOR ? factor : 0));
+    const boundMs = FLOOR_MS + healthyMs * (MAJORITY_FACTOR + toleratedFactor);
     if (tookMs <= boundMs) return undefined;
     return `${kind} takes ${Math.round(tookMs)} ms (${reference}, ${Math.round(boundMs)} ms allowed)`;
   }
