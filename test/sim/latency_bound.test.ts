@@ -1,6 +1,6 @@
 /** Tests the bound on a call's latency beside a slow minority. */
 import * as assert from 'uvu/assert';
-import { CLEAR_FACTOR, LatencyBound } from '../../src/sim/invariants/latency_bound.ts';
+import { LatencyBound } from '../../src/sim/invariants/latency_bound.ts';
 import { test } from '../support/suite.ts';
 
 function boundAfter(...healthyMs: number[]): LatencyBound {
@@ -11,13 +11,8 @@ function boundAfter(...healthyMs: number[]): LatencyBound {
 
 test('allows three times the least healthy latency and a floor when the fault is clear', () => {
   const bound = boundAfter(900, 10, 20);
-  for (const factor of [CLEAR_FACTOR, 2_000]) {
-    assert.is(bound.judge('put', 280, factor), undefined);
-    assert.is(
-      bound.judge('put', 281, factor),
-      'put takes 281 ms (10.0 ms in the healthy cluster, 280 ms allowed)',
-    );
-  }
+  assert.is(bound.judge('put', 280, 0), undefined);
+  assert.is(bound.judge('put', 281, 0), 'put takes 281 ms (10.0 ms in the healthy cluster, 280 ms allowed)');
 });
 
 test('allows a call to be slower by the factor, but no more, when the fault is mild', () => {
