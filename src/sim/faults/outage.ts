@@ -20,15 +20,13 @@ import type { SlowdownKind } from './fault_plan.ts';
 import { type Hazards, partsOf, waitUntil } from './hazards.ts';
 import { Slowdown } from './slowdown.ts';
 
-/** Tight disks get 4 MiB of data, so that the data outweighs a node's fixed working space. */
+/** Tight disks get 4 MiB of data first, so that the data outweighs a node's fixed working space. */
 const FILLER_VALUES = 64;
 const FILLER_VALUE_BYTES = 64 * 1024;
 /** A shorter run would spend most of its time on that data. */
 const MIN_OPS_FOR_FILLER = 400;
 /** The filler values that a lagging member misses: more than any run retains of its log. */
 const MISSED_VALUES = 24;
-/** Within this time, every node measures its free space. */
-const SPACE_CHECK_MS = 1_100;
 const LOG_TRUNCATION_MS = 10_000;
 
 const FAILURES = {
@@ -118,14 +116,9 @@ export class Outage {
     await Promise.all(nodes.map(({ id }) => this.#world.startNode(id)));
   }
 
-  /** Limits every disk and fills half of it. `lagging` is down for the last writes, and stays down. */
+  /** Limits every disk to twice the data. `lagging` is down for the last writes, and stays down. */
   async #tightenDisks(lagging: SimNode | undefined): Promise<void> {
     const world = this.#world;
-    const treeBytes = world.running().map((node) => partsOf(node).storage.engine.stats().tree.sizeBytes);
-    const diskBytes = 2 * (Math.max(...treeBytes) + FILLER_VALUES * FILLER_VALUE_BYTES);
-    for (const { disk } of world.nodes.values()) disk.memory.capacityBytes = diskBytes;
-    this.#account.note(`disks hold ${diskBytes} bytes`);
-    await world.sleep(SPACE_CHECK_MS);
     const value = this.#random.bytes(FILLER_VALUE_BYTES);
     let neededIndex = 0;
     for (let left = FILLER_VALUES; left > 0; left--) {
@@ -139,6 +132,10 @@ export class Outage {
     const isTruncated = (): boolean => storages.every(({ log }) => log.firstIndex() > neededIndex);
     if ((await waitUntil(world, isTruncated, LOG_TRUNCATION_MS)) && lagging !== undefined)
       this.#account.note(`node ${lagging.id} needs a snapshot`);
+    const treeBytes = storages.map(({ engine }) => engine.stats().tree.sizeBytes);
+    const diskBytes = 2 * Math.max(FILLER_VALUES * FILLER_VALUE_BYTES, ...treeBytes);
+    for (const { disk } of world.nodes.values()) disk.memory.capacityBytes = diskBytes;
+    this.#account.note(`disks hold ${diskBytes} bytes`);
   }
 
   async #replace({ id }: SimNode): Promise<void> {
