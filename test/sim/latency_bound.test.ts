@@ -15,9 +15,9 @@ test('allows three times the least healthy latency and a floor when the fault is
   assert.is(bound.judge('put', 281, 0), 'put takes 281 ms (10.0 ms in the healthy cluster, 280 ms allowed)');
 });
 
-test('allows a call to be slower by the factor, but no more, when the fault is mild', () => {
-  assert.is(boundAfter(10).judge('put', 780, 50), undefined);
-  assert.match(boundAfter(10).judge('put', 781, 50) ?? '', '780 ms allowed');
+test('allows each step of a call to meet the delay, but no more, when the fault is mild', () => {
+  assert.is(boundAfter(10).judge('put', 1_380, 50), undefined);
+  assert.match(boundAfter(10).judge('put', 1_381, 50) ?? '', '1380 ms allowed');
 });
 
 test('passes no call when its reference is missing or slow', () => {

@@ -49,8 +49,8 @@ const ALL_DISKS_FACTORS = [25, 500] as const;
 const MAX_FACTOR = 2_000;
 const WRITE_EVERY_MS = 200;
 const WRITE_BYTES = 256;
-/** Enough to use up the reserve of a full disk early in the grace period. */
-const FILLING_WRITE_BYTES = 16 * 1024;
+/** Links that are slower by this factor carry only half of the steady writes, so their node falls behind. */
+const SATURATED_LINK_FACTOR = 2 * WRITE_EVERY_MS;
 const MISSED_VALUE_BYTES = 32 * 1024;
 const MIN_MISSED_VALUES = 16;
 /** More than any run retains of its log. */
@@ -130,16 +130,14 @@ export class Slowdown {
     const factor = logUniform(2, MAX_FACTOR, random);
     const isClear = factor >= CLEAR_FACTORS[kind];
     const lifts = minority.map((node) => this.#impair(node, kind, factor));
+    // Small values would neither use up the reserve of a full disk, nor show that a link is slow.
+    if (kind === 'full' || kind === 'link') this.#writeBytes = LARGE_VALUE_BYTES;
     await this.#waitOutGrace();
-    // Neither end of a slow link can know that it is the one at fault.
-    const atFault = isClear && kind !== 'link' ? minority : [];
-    const silent = atFault.filter((node) => healthOf(node) === 'ok');
+    const atFault = (kind === 'link' ? factor >= SATURATED_LINK_FACTOR : isClear) ? minority : [];
+    const afterGrace = atFault.map(healthOf);
+    // Each factor is also about the milliseconds that it adds to a step.
     await this.#expectFastCalls(isClear ? 0 : factor);
-    for (const node of atFault) {
-      if (silent.includes(node) || healthOf(node) === 'ok')
-        this.#account.report('health', `node ${node.id} calls itself healthy`);
-      this.#count('nodes that said so');
-    }
+    for (const [at, node] of atFault.entries()) this.#expectComplaint(node, afterGrace[at]!, healthOf(node));
     for (const lift of lifts) lift();
   }
 
@@ -162,7 +160,6 @@ export class Slowdown {
         return this.#limitLinks(node.id, who, Math.round((1_000 * LARGE_VALUE_BYTES) / factor));
       case 'full': {
         this.#account.note(`another program fills the disk of ${who}`);
-        this.#writeBytes = FILLING_WRITE_BYTES;
         disk.memory.takeSpace();
         const filling = this.#world.ports.timers.every(WRITE_EVERY_MS, () => disk.memory.takeSpace());
         return () => {
@@ -198,15 +195,19 @@ export class Slowdown {
     };
     void callOn();
     await world.sleep(GRACE_MS);
-    this.#writeBytes = WRITE_BYTES;
   }
 
-  async #expectFastCalls(toleratedFactor: number): Promise<void> {
+  async #expectFastCalls(toleratedDelayMs: number): Promise<void> {
     for (const [kind, call] of this.#random.shuffled(this.#calls)) {
-      const problem = this.#bound.judge(kind, await this.#caller.expect(kind, call), toleratedFactor);
+      const problem = this.#bound.judge(kind, await this.#caller.expect(kind, call), toleratedDelayMs);
       if (problem !== undefined) this.#account.report('latency', problem, { call: kind });
-      this.#count(toleratedFactor > 0 ? 'calls beside a mild fault' : 'calls beside a clear fault');
+      this.#count(toleratedDelayMs > 0 ? 'calls beside a mild fault' : 'calls beside a clear fault');
     }
+  }
+
+  #expectComplaint({ id }: SimNode, ...healths: string[]): void {
+    if (healths.includes('ok')) this.#account.report('health', `node ${id} calls itself healthy`);
+    this.#count('nodes that said so');
   }
 
   /** No node would lead better than the present leader. */
@@ -248,7 +249,10 @@ export class Slowdown {
     const hasArrived = (): boolean => partsOf(node).replication.applier.appliedIndex >= neededIndex;
     const arrival = waitUntil(world, hasArrived, withinMs);
     await Promise.race([arrival, world.sleep(GRACE_MS)]);
-    if (!hasArrived()) await this.#expectFastCalls(0);
+    if (!hasArrived()) {
+      this.#expectComplaint(node, healthOf(node));
+      await this.#expectFastCalls(0);
+    }
     if (!(await arrival)) this.#account.report('snapshot', `no snapshot has arrived in ${withinMs} ms`);
     if (sentBytes === 0) throw new Error(`node ${node.id} has caught up without a snapshot`);
     this.#hazards.checks.onFrame = undefined;

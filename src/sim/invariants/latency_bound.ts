@@ -8,6 +8,10 @@
 const MAJORITY_FACTOR = 3;
 /** Allows for one hedged read, or one round of expiry, but not for a timeout or an election. */
 const FLOOR_MS = 250;
+/** A healthy message or sync takes about this long. Each may meet a tolerated delay. */
+const STEP_MS = 0.5;
+/** A call may also wait for the sync or the round of reads that is under way. */
+const STEPS_OF_OTHERS = 2;
 const MAX_REFERENCE_MS = 1_000;
 
 export class LatencyBound {
@@ -20,14 +24,15 @@ export class LatencyBound {
 
   /**
    * Describes what is wrong with a latency, if anything is.
-   * @param toleratedFactor How much slower a part is that the cluster may go on using, or else 0.
+   * @param toleratedDelayMs What a part that the cluster may go on using adds to a step, or else 0.
    */
-  judge(kind: string, tookMs: number, toleratedFactor: number): string | undefined {
+  judge(kind: string, tookMs: number, toleratedDelayMs: number): string | undefined {
     const healthyMs = this.#healthyMs.get(kind);
     if (healthyMs === undefined) throw new Error(`${kind} was not measured in the healthy cluster`);
     const reference = `${healthyMs.toFixed(1)} ms in the healthy cluster`;
     if (healthyMs > MAX_REFERENCE_MS) return `${kind} took ${reference}`;
-    const boundMs = FLOOR_MS + healthyMs * (MAJORITY_FACTOR + toleratedFactor);
+    const steps = healthyMs / STEP_MS + STEPS_OF_OTHERS;
+    const boundMs = FLOOR_MS + MAJORITY_FACTOR * healthyMs + steps * toleratedDelayMs;
     if (tookMs <= boundMs) return undefined;
     return `${kind} takes ${Math.round(tookMs)} ms (${reference}, ${Math.round(boundMs)} ms allowed)`;
   }
