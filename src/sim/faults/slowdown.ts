@@ -134,10 +134,12 @@ export class Slowdown {
     if (kind === 'full' || kind === 'link') this.#writeBytes = LARGE_VALUE_BYTES;
     await this.#waitOutGrace();
     const atFault = (kind === 'link' ? factor >= SATURATED_LINK_FACTOR : isClear) ? minority : [];
-    const afterGrace = atFault.map(healthOf);
+    const complains = kind === 'link' ? isUnready : isUnhealthy;
+    const afterGrace = atFault.map(complains);
     // Each factor is also about the milliseconds that it adds to a step.
     await this.#expectFastCalls(isClear ? 0 : factor);
-    for (const [at, node] of atFault.entries()) this.#expectComplaint(node, afterGrace[at]!, healthOf(node));
+    for (const [at, node] of atFault.entries())
+      this.#expectComplaint(node, afterGrace[at]! && complains(node));
     for (const lift of lifts) lift();
   }
 
@@ -205,8 +207,8 @@ export class Slowdown {
     }
   }
 
-  #expectComplaint({ id }: SimNode, ...healths: string[]): void {
-    if (healths.includes('ok')) this.#account.report('health', `node ${id} calls itself healthy`);
+  #expectComplaint({ id }: SimNode, hasComplained: boolean): void {
+    if (!hasComplained) this.#account.report('health', `node ${id} calls itself healthy`);
     this.#count('nodes that said so');
   }
 
@@ -250,7 +252,7 @@ export class Slowdown {
     const arrival = waitUntil(world, hasArrived, withinMs);
     await Promise.race([arrival, world.sleep(GRACE_MS)]);
     if (!hasArrived()) {
-      this.#expectComplaint(node, healthOf(node));
+      this.#expectComplaint(node, isUnready(node));
       await this.#expectFastCalls(0);
     }
     if (!(await arrival)) this.#account.report('snapshot', `no snapshot has arrived in ${withinMs} ms`);
@@ -286,7 +288,7 @@ export class Slowdown {
     const voters = await this.#voters();
     const index = Math.max(...voters.map((node) => partsOf(node).replication.raft.commitIndex));
     const isWell = (node: SimNode): boolean =>
-      node.isUp && partsOf(node).replication.applier.appliedIndex >= index && healthOf(node) === 'ok';
+      node.isUp && partsOf(node).replication.applier.appliedIndex >= index && !isUnhealthy(node);
     if (!(await waitUntil(this.#world, () => voters.every(isWell))))
       this.#account.report('liveness', 'not every voter becomes healthy and catches up');
   }
@@ -296,7 +298,11 @@ export class Slowdown {
   }
 }
 
-/** What the node tells an operator. */
-function healthOf({ node, state }: SimNode): string {
-  return node?.service.status().health ?? state;
+function isUnhealthy(node: SimNode): boolean {
+  return node.node?.service.status().health !== 'ok';
+}
+
+/** A node behind slow links may hear no leader, and then says that instead, as one does that is cut off. */
+function isUnready(node: SimNode): boolean {
+  return isUnhealthy(node) || node.node?.service.status().leader === 0;
 }

@@ -10,7 +10,10 @@ import type { RunOptions } from '../../../src/sim/run.ts';
 import type { Scenario } from '../months/levels.ts';
 
 /** Options of a simulator run other than the seed. */
-export type RunSettings = Pick<RunOptions, 'kinds' | 'parts' | 'faults' | 'config' | 'nodes' | 'broker'>;
+export type RunSettings = Pick<
+  RunOptions,
+  'kinds' | 'parts' | 'faults' | 'config' | 'nodes' | 'broker' | 'slowdown'
+>;
 
 export interface PlantedBug {
   readonly name: string;
@@ -1040,6 +1043,36 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
         replace:
           'cluster.endpoints.usable.find((one) => one.isLeaderless) ?? await cluster.connectionForStream(',
       },
+    ],
+  },
+  {
+    name: 'slowdown-slow-leader-stays',
+    what: 'A leader whose disk is much slower than those of its followers goes on leading: every write waits for its syncs.',
+    file: 'assess.ts',
+    settings: { ...ONLY_THE_OUTAGE, slowdown: 'disk' },
+    ops: 20,
+    by: ['latency'],
+    edits: [{ find: 'isSlow || yieldsToQuorum ||', replace: 'yieldsToQuorum ||' }],
+  },
+  {
+    name: 'slowdown-full-follower-is-used',
+    what: 'A client keeps sending reads to a follower whose disk is full: transactions and scans wait there for seconds.',
+    file: 'endpoints.ts',
+    settings: { ...ONLY_THE_OUTAGE, slowdown: 'full' },
+    ops: 20,
+    by: ['latency'],
+    edits: [{ find: 'if (!isAvoided(connection)) return 0;', replace: 'return 0;' }],
+  },
+  {
+    name: 'slowdown-chunks-multiply',
+    what: 'A leader resends a chunk that is only slow, and sends the next one for each answer: the copies fill a slow link.',
+    file: 'chunk_flow.ts',
+    settings: { ...ONLY_THE_OUTAGE, slowdown: 'snapshot' },
+    ops: 20,
+    by: ['snapshot'],
+    edits: [
+      { find: 'this.#unansweredBytes > 0 ? 0 :', replace: '' },
+      { find: 'if (nextOffset === this.offset && !this.#hasAsked) return false;', replace: '' },
     ],
   },
 ];
