@@ -1052,7 +1052,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { ...ONLY_THE_OUTAGE, slowdown: 'disk' },
     ops: 20,
     by: ['latency'],
-    edits: [{ find: 'isSlow || yieldsToQuorum ||', replace: 'yieldsToQuorum ||' }],
+    edits: [{ find: 'isSlow || yieldsToQuorum ||', replace: '(isSlow && !facts.isLeader) || yieldsToQuorum ||' }],
   },
   {
     name: 'slowdown-full-follower-is-used',
