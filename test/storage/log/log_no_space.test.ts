@@ -57,6 +57,29 @@ for (const durability of ['fsync', 'os'] satisfies Durability[]) {
   });
 }
 
+test('cuts the log and frees its space when an append waits for that space', async () => {
+  const disk = new MemoryDisk();
+  const ports = new VirtualPorts();
+  const options = { segmentSizeBytes: 64 * 1024, preallocateBytes: 4096, ports };
+  const log = await openLog(disk, options);
+  for (let i = 1; i <= 20; i++) await log.append(i === 1 ? HARD_STATE : undefined, [entry(i, 1, 9000)], true);
+  await log.append(undefined, [entry(21, 1, 10)], true);
+  await ports.advance(2000);
+  disk.takeSpace(0);
+  let isWritten = false;
+  void Promise.resolve(log.append(undefined, [entry(22, 1, 20_000)], true)).then(() => (isWritten = true));
+  await ports.advance(2000);
+  assert.not(isWritten, 'the append waits');
+  void log.cut(20);
+  await ports.advance(3000);
+  assert.ok(isWritten);
+  assert.ok(log.firstIndex() > 1);
+  const before = contents(log);
+  disk.crash('all', () => 0);
+  assert.equal(await verifyLog(disk, LOG_PATH), []);
+  assert.equal(contents(await openLog(disk, options)), before);
+});
+
 test('never restores a log entry that was rejected for lack of disk space', async () => {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();

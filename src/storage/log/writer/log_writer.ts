@@ -5,6 +5,8 @@
  * position. A write that hits a full disk is retried in place before any later one. Any other write error or
  * a failed sync stops all writing. The durable mark (durable_mark.ts) is updated on a new segment, on a term
  * or vote change, when idle, and on close.
+ *
+ * Only a cut overtakes batches that wait for space, because it may be what frees that space.
  */
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
@@ -16,6 +18,7 @@ import {
   encodeHeader,
   HEADER_BYTES,
   KIND_CLOSE,
+  KIND_CUT,
   KIND_HARD_STATE,
   KIND_WATERMARK,
   RecordEncoder,
@@ -59,6 +62,8 @@ export class LogWriter implements SealableLog {
   #paused = false;
   /** True if the last write that ran out of space left partial data on disk. */
   #isTorn = false;
+  /** The position of a refused write that may have left whole records, which a shorter one would expose. */
+  #debrisPosition = -1;
   #commitPending = false;
   #bytesSinceCommit = 0;
   #flushTimer: TimerHandle | undefined;
@@ -212,7 +217,7 @@ export class LogWriter implements SealableLog {
     });
   }
 
-  /** Writes a control record. Resolves when it and all earlier records are durable. */
+  /** Writes a control record. Resolves when it and all records before it in the log are durable. */
   mark(mark: ControlRecord): Promise<void> {
     return this.#enqueue(this.#commitPending, NO_ENTRIES, mark, true);
   }
@@ -227,7 +232,10 @@ export class LogWriter implements SealableLog {
     if (this.failure !== undefined || this.#paused) return;
     try {
       const stuck = this.#queue.drain(this.#writeBatch);
-      if (stuck !== undefined) this.space.request(stuck.bytes + HARD_STATE_BYTES);
+      if (stuck !== undefined) {
+        this.#queue.overtake(this.#writeIfCut);
+        this.space.request(stuck.bytes + HARD_STATE_BYTES);
+      }
     } catch (error) {
       this.fail(error);
       return;
@@ -242,6 +250,9 @@ export class LogWriter implements SealableLog {
     this.#settle(batch);
     return true;
   };
+
+  readonly #writeIfCut = (batch: Batch): boolean =>
+    batch.mark?.kind === KIND_CUT && this.#debrisPosition !== this.endPosition && this.#writeBatch(batch);
 
   #settle(batch: Batch): void {
     const waiter = batch.waiter;
@@ -271,6 +282,7 @@ export class LogWriter implements SealableLog {
     const outcome = writeUnlessFull(segment.file, parts, segment.end);
     if (outcome !== 'written') {
       this.#isTorn = outcome === 'torn';
+      if (this.#isTorn || withCommit || entries.length > 1) this.#debrisPosition = this.endPosition;
       this.#commitPending ||= withCommit;
       this.space.onNoSpace(segment.end + total <= segment.allocatedEnd);
       return false;
@@ -616,6 +628,12 @@ class BatchQueue {
     } finally {
       this.#batches.splice(0, done);
     }
+  }
+
+  /** Dequeues the first batch behind the head for which `tryWrite` returns true. */
+  overtake(tryWrite: (batch: Batch) => boolean): void {
+    const at = this.#batches.findIndex((batch, i) => i > 0 && tryWrite(batch));
+    if (at > 0) this.bytes -= this.#batches.splice(at, 1)[0]!.bytes;
   }
 
   /** Removes and returns all batches. */
