@@ -48,6 +48,7 @@ export class SnapshotSpace {
   /** Bytes of tables for each byte of a snapshot, once an estimate has proved too low. */
   #learnedFactor = 0;
   #overflows = 0;
+  #rolledIndex: number | undefined;
   #retryAtMs = Number.NEGATIVE_INFINITY;
   #reportAtMs = Number.NEGATIVE_INFINITY;
 
@@ -216,7 +217,13 @@ export class SnapshotSpace {
   async #cutLog({ index, term }: SnapshotKey): Promise<void> {
     const { log, engine, storage, applier } = this.#host;
     const { durable } = engine;
-    if (durable === undefined || durable.index < log.firstIndex() || log.term(index) === term) return;
+    if (durable === undefined || log.term(index) === term) return;
+    // The last segment may also hold the zeros for a large append that never came.
+    const mayRoll = durable.index === log.lastIndex() && durable.index !== this.#rolledIndex;
+    if (mayRoll) {
+      this.#rolledIndex = durable.index;
+      await log.roll();
+    } else if (durable.index < log.firstIndex()) return;
     await backUpAppliedState(storage.stateBackup, applier.appliedConfiguration, durable.index, durable);
     await log.cut(durable.index);
   }
