@@ -28,6 +28,9 @@ const MIN_OPS_FOR_FILLER = 400;
 /** The filler values that a lagging member misses: more than any run retains of its log. */
 const MISSED_VALUES = 24;
 const LOG_TRUNCATION_MS = 10_000;
+/** What a node needs besides two copies: its reserve, its log, and the margin of an install. */
+const WORKING_BYTES = 1280 * 1024;
+const OPERATOR_POLL_MS = 5_000;
 
 const FAILURES = {
   hung: (_world, { disk }) => disk.setStuck(true),
@@ -94,8 +97,10 @@ export class Outage {
     const order = random.chance(0.7) ? [...followers, leader] : [leader, ...followers];
     const majority = order.slice(0, Math.floor(voters.length / 2) + 1);
     const minority = order.slice(majority.length);
-    if (random.chance(0.2) && ops >= MIN_OPS_FOR_FILLER)
+    if (random.chance(0.2) && ops >= MIN_OPS_FOR_FILLER) {
       await this.#tightenDisks(minority.length > 0 ? followers[0] : undefined);
+      world.ports.timers.every(OPERATOR_POLL_MS, () => this.#makeRoomForTwoCopies(majority));
+    }
     for (const node of minority) this.#fail(node, random.pick(FAILURE_DRAWS));
     await this.#restart(random.chance(0.5) ? majority : majority.filter(({ isUp }) => !isUp));
 
@@ -136,6 +141,23 @@ export class Outage {
     const diskBytes = 2 * Math.max(FILLER_VALUES * FILLER_VALUE_BYTES, ...treeBytes);
     for (const { disk } of world.nodes.values()) disk.memory.capacityBytes = diskBytes;
     this.#account.note(`disks hold ${diskBytes} bytes`);
+  }
+
+  /**
+   * A member that needs a snapshot keeps its own copy while too few others are intact. If its disk cannot
+   * hold both, it asks an operator for space, which is a stated limit (docs/internals/testing.md).
+   */
+  #makeRoomForTwoCopies(majority: readonly SimNode[]): void {
+    const running = majority.filter(({ isUp }) => isUp);
+    const treeBytesOf = (node: SimNode): number => partsOf(node).storage.engine.stats().tree.sizeBytes;
+    const dataBytes = Math.max(...running.map(treeBytesOf));
+    for (const node of running) {
+      const { memory } = node.disk;
+      const fitsBoth = treeBytesOf(node) + dataBytes + WORKING_BYTES <= memory.capacityBytes;
+      if (fitsBoth || !partsOf(node).replication.snapshots.installer.space.lacksCopies) continue;
+      this.#account.note(`node ${node.id} gets space for a second copy`);
+      memory.makeSpace();
+    }
   }
 
   async #replace({ id }: SimNode): Promise<void> {
