@@ -58,7 +58,7 @@ export interface RunOptions {
    * whether it includes a broker fault.
    */
   readonly broker?: boolean | undefined;
-  /** What is slow or full before the outage that ends a run. Default: drawn from the seed, often nothing. */
+  /** What is slow or full before the outage that ends a run. Default: drawn from the seed. */
   readonly slowdown?: SlowdownKind | undefined;
   /** Overrides the settings drawn from the seed. */
   readonly config?: ConfigInput | undefined;

@@ -209,7 +209,7 @@ function formatValue(value: unknown): string {
 
 /**
  * What is slow or full near the end of a run: the disks, processes or links of a minority, the links of a
- * follower that needs a snapshot, or every disk.
+ * follower that needs a snapshot, every disk, or nothing.
  */
-export const SLOWDOWN_KINDS = ['disk', 'node', 'link', 'full', 'snapshot', 'allDisks'] as const;
+export const SLOWDOWN_KINDS = ['disk', 'node', 'link', 'full', 'snapshot', 'allDisks', 'none'] as const;
 export type SlowdownKind = (typeof SLOWDOWN_KINDS)[number];

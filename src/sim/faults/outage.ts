@@ -72,7 +72,7 @@ export class Outage {
    * @param ops The number of calls in the run's workload.
    * @param slowdown What is slow before the outage, if the cluster can spare a voter (slowdown.ts).
    */
-  async run(ops: number, slowdown: SlowdownKind | undefined): Promise<void> {
+  async run(ops: number, slowdown: SlowdownKind): Promise<void> {
     const [world, random] = [this.#world, this.#random];
     const { budget } = this.#hazards;
     // Undetected damage is a failed disk too, and may prevent a restart.
@@ -88,7 +88,7 @@ export class Outage {
     });
 
     const ids = (await world.untilLeader()).configuration!.voters;
-    if (slowdown !== undefined && ids.length >= 3 && ids.every((id) => world.nodes.get(id)?.isUp))
+    if (slowdown !== 'none' && ids.length >= 3 && ids.every((id) => world.nodes.get(id)?.isUp))
       await new Slowdown(this.#hazards, this.#login, this.slowdowns).run(slowdown);
 
     const leader = await world.untilLeader();

@@ -60,9 +60,8 @@ const TRANSFER_MS = [4_000, 64_000] as const;
 /** The chunks may add up to this many snapshots, and take this many times as long as they must. */
 const MAX_SNAPSHOT_COPIES = 1.5;
 
-/** Draws the kind of a run's slowdown. Undefined if it has none. */
-export function drawSlowdown(random: SeededRandom): SlowdownKind | undefined {
-  return random.chance(CHANCE) ? random.pick(KIND_DRAWS) : undefined;
+export function drawSlowdown(random: SeededRandom): SlowdownKind {
+  return random.chance(CHANCE) ? random.pick(KIND_DRAWS) : 'none';
 }
 
 export class Slowdown {
@@ -91,7 +90,7 @@ export class Slowdown {
   }
 
   /** REQUIRES: there are at least three voters, and all of them run. */
-  async run(kind: SlowdownKind): Promise<void> {
+  async run(kind: Exclude<SlowdownKind, 'none'>): Promise<void> {
     await this.#expectAllWell();
     await this.#measureHealthy();
     void this.#writeSteadily();

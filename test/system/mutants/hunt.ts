@@ -53,7 +53,7 @@ async function failureOf(
     return (await operator.runOperator(seed, { favourite: bug.operatorStep })).failure;
   }
   const simulator = await load<{ runSeed: typeof runSeed }>('src/sim/run.js');
-  return (await simulator.runSeed({ ...bug.settings, seed, ops })).failure;
+  return (await simulator.runSeed({ slowdown: 'none', ...bug.settings, seed, ops })).failure;
 }
 
 /** The outcomes of runs without a bug. A run is deterministic, and several bugs share one. */

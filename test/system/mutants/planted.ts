@@ -22,7 +22,7 @@ export interface PlantedBug {
   /** The name of a source file in any folder of src/. */
   readonly file: string;
   readonly edits: readonly Edit[];
-  /** Faults, sizes and settings that expose the bug. By default the seed determines them. */
+  /** Faults, sizes and settings that expose the bug. Default: by the seed, with no slowdown. */
   readonly settings?: RunSettings;
   /** If set, the careless operator (test/system/operator) must find the bug, and takes this step often. */
   readonly operatorStep?: string;
@@ -1052,7 +1052,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { ...ONLY_THE_OUTAGE, slowdown: 'disk' },
     ops: 20,
     by: ['latency'],
-    edits: [{ find: 'isSlow || yieldsToQuorum ||', replace: '(isSlow && !facts.isLeader) || yieldsToQuorum ||' }],
+    edits: [
+      { find: 'isSlow || yieldsToQuorum ||', replace: '(isSlow && !facts.isLeader) || yieldsToQuorum ||' },
+    ],
   },
   {
     name: 'slowdown-full-follower-is-used',
