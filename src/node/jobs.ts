@@ -24,7 +24,7 @@ interface NodeWork {
 
 export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork): Job[] {
   const { config, raft, health, snapshots, logRoom, clockCheck } = replicator;
-  const { monitor, gauge, housekeeping, duties, alarms, quotas, replacement, pinReports } = parts;
+  const { monitor, gauge, housekeeping, duties, alarms, quotas, replacement, pinReports, links } = parts;
   const { tickMs } = config.raft;
   const { hashIntervalMs } = config.node;
   const isAlive = (): boolean => health.condition.life !== 'failed';
@@ -50,6 +50,7 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     each(SWEEP_MS, undefined, () => pinReports.run()),
 
     each(SAMPLE_MS, isAlive, () => monitor.run(), { isGuarded: true }),
+    each(SAMPLE_MS, isAlive, () => links.run(), { isGuarded: true }),
     duty(node.sendStoreTime),
     duty(() => duties.run(raft.term)),
     duty(() => alarms.syncSpaceAlarm(), { failure: 'failed to raise or clear an alarm; retrying' }),

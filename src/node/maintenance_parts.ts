@@ -9,6 +9,7 @@ import { alarmDuties } from './background/alarm_duties.ts';
 import { HistoryLimits } from './background/history_limits.ts';
 import { followersNeedAfter, Housekeeping } from './background/housekeeping.ts';
 import { LeaderDuties } from './background/leader_duties.ts';
+import { LinkCheck } from './background/link_check.ts';
 import { MemberReplacement } from './background/member_replacement.ts';
 import { Monitor } from './background/monitor.ts';
 import { PinReports } from './background/pin_reports.ts';
@@ -19,7 +20,7 @@ import { QuotaCounter } from './calls/quota_service.ts';
 import { ArchiveHold } from './calls/reads/log_pages.ts';
 import type { Watches } from './calls/reads/watches.ts';
 import { backUpAppliedState } from './directory/applied_state_backup.ts';
-import { SpaceGauge } from './directory/space_gauge.ts';
+import { MIN_RESERVE_BYTES, SpaceGauge } from './directory/space_gauge.ts';
 import type { PeerRpc } from './peers/peer_rpc.ts';
 import { largestUnitBytes } from './replication/fitted_sizes.ts';
 import { dataBytesOf } from './replication/node_status.ts';
@@ -64,9 +65,14 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
     membership.replace(id, by, clock.monotonicMs() + REPLACE_TIMEOUT_MS),
   );
   replicator.metrics.push(hold.metrics, () => memberHealthMetrics(replacement.memberConditions()));
+  const links = new LinkCheck(replicator, rpc);
   return {
-    ...{ hold, history, replacement },
-    monitor: new Monitor(replicator, (id) => forwarding.statusOf(id, deadline()), watches),
+    ...{ hold, history, replacement, links },
+    monitor: new Monitor(replicator, {
+      links,
+      watches,
+      fetchStatus: (id) => forwarding.statusOf(id, deadline()),
+    }),
     gauge: makeSpaceGauge(replicator),
     alarms: alarmDuties(replicator, services.maintenance),
     pinReports: new PinReports(replicator, rpc),
@@ -114,11 +120,13 @@ function makeSpaceGauge(replicator: Replicator): SpaceGauge {
       const { frozenMemtables, tree } = engine.stats();
       // Covers a flush plus either a two-table merge or log space that is freed only in whole segments.
       const unitBytes = Math.max(largestUnitBytes(storage), tree.largestFileBytes ?? 0);
-      const workingBytes = WORKING_SPACE_FACTOR * Math.min(unitBytes, tree.sizeBytes + log.sizeBytes());
+      const sizeBytes = tree.sizeBytes + log.sizeBytes();
+      const workingBytes = WORKING_SPACE_FACTOR * Math.min(unitBytes, sizeBytes);
       const dropsHistory = raft.role === 'leader' && !keepsAllHistory(config.node);
       const hasHistory = stateMachine.compactRevision < stateMachine.revision;
       return {
-        neededBytes: workingBytes + storage.preallocateBytes,
+        neededBytes:
+          workingBytes + Math.min(storage.preallocateBytes, Math.max(MIN_RESERVE_BYTES, sizeBytes)),
         temporaryBytes: tree.compactionTempBytes ?? 0,
         hasFailedWrite: replicator.logRoom.isFull,
         isFreeing: frozenMemtables > 0 || tree.isCompacting === true || (dropsHistory && hasHistory),

@@ -265,6 +265,7 @@ export class KvorumNode {
       queueActivity: (query) => this.#queues.answerActivity(query),
       reclaim: async (query) => (await this.#reclaims()).answer(query),
       pin: (query) => this.#background.pinReports.answer(query),
+      link: (query) => this.#background.links.answer(query),
       clocks: () => this.#queues.answerClocks(),
     });
   }

@@ -1,6 +1,6 @@
 /**
- * Tests cluster nodes with full disks. The other nodes keep serving. If too many disks are full, the cluster
- * accepts only deletes.
+ * Tests that a leader learns of its followers' full disks. condition/scenarios/space.txt has the rules, and
+ * slow_node.slow.test.ts a full leader.
  */
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
@@ -26,34 +26,6 @@ const VALUE = 'x'.repeat(40 * KIB);
 function limitFreeSpace(disk: MemoryDisk, leftBytes: number): void {
   disk.capacityBytes = disk.usedBytes() + leftBytes;
 }
-
-test("transfers leadership when the leader's disk is full, and catches up once space is free", async () => {
-  const lab = await ClusterLab.start(3, CONFIG, new Map(), SPEEDUP);
-  try {
-    const full = await lab.leader();
-    for (let i = 0; i < 100; i++) await putWithRetry(lab, `key-${i}`, VALUE);
-    await until(async () => {
-      // The other program also takes the space that the node frees.
-      limitFreeSpace(lab.disks.get(full.id)!, MIB);
-      return (await lab.leader()).id !== full.id;
-    }, 'another leader');
-    for (let i = 100; i < 115; i++) await putWithRetry(lab, `key-${i}`, VALUE);
-    // Each attempt through the full node waits for its timeout.
-    const withSpace = [...lab.nodes.values()].filter((node) => node !== full);
-    for (let i = 115; i < 400; i++) await putWithRetry(lab, `key-${i}`, VALUE, withSpace);
-    const leader = await lab.leader();
-    assert.is.not(leader.id, full.id);
-    assert.equal(leader.node.service.status().alarms, []);
-    lab.disks.get(full.id)!.capacityBytes = Number.POSITIVE_INFINITY;
-    await until(
-      () => full.node.service.status().appliedIndex === leader.node.service.status().appliedIndex,
-      'the node to catch up',
-    );
-    assert.is((await full.store.get('key-399', { level: 'eventual' }))?.length, VALUE.length);
-  } finally {
-    await lab.stop();
-  }
-});
 
 test('accepts only deletes while a majority of disks is full, even when the leader has space', async () => {
   const lab = await ClusterLab.start(3, CONFIG, new Map(), SPEEDUP);

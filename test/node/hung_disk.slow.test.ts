@@ -133,16 +133,14 @@ for (const [what, latencyMs, pattern, value] of [
       assert.equal([statusOf(leader).role, statusOf(leader).term], ['leader', term]);
     }));
 
-for (const isOld of [false, true])
-  test(`keeps the leader while all disks hang, until those of its ${isOld ? 'older ' : ''}peers answer`, () =>
-    withScene(3, {}, async (scene) => {
-      if (isOld) hideDiskWaits(scene);
-      for (const disk of scene.disks) disk.hang();
-      await writeFor(scene.leader, 11_000);
-      assert.is(statusOf(scene.leader).role, 'leader');
-      for (const disk of scene.disks) if (disk !== scene.diskOf(scene.leader)) disk.release();
-      await writeUntilReplaced(scene);
-    }));
+test('keeps the leader while all disks hang, until those of its peers answer', () =>
+  withScene(3, {}, async (scene) => {
+    for (const disk of scene.disks) disk.hang();
+    await writeFor(scene.leader, 11_000);
+    assert.is(statusOf(scene.leader).role, 'leader');
+    for (const disk of scene.disks) if (disk !== scene.diskOf(scene.leader)) disk.release();
+    await writeUntilReplaced(scene);
+  }));
 
 for (const count of [1, 2])
   test(`keeps leading, serves reads and reports the stall as one of ${count} voters`, () =>

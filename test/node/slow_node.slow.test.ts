@@ -1,6 +1,7 @@
 /** Tests nodes that work, but slowly: the others serve without them, and only if the others are faster. */
 
 import * as assert from 'uvu/assert';
+import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { sleep, until } from '../support/waiting.ts';
@@ -25,11 +26,11 @@ async function withCluster(work: (lab: ClusterLab, leader: LabNode, disks: Hangi
 }
 
 /** Writes through a node for a while, and returns the longest time that a write took, or Infinity. */
-async function writeFor({ store }: LabNode, ms: number): Promise<number> {
+async function writeFor({ store }: LabNode, ms: number, value = 'value', pauseMs = 200): Promise<number> {
   let longestMs = 0;
-  for (const endMs = nowMs() + ms; nowMs() < endMs; await sleep(200)) {
+  for (const endMs = nowMs() + ms; nowMs() < endMs; await sleep(pauseMs)) {
     const startMs = nowMs();
-    const tookMs = await store.put('key', 'value').then(
+    const tookMs = await store.put('key', value).then(
       () => nowMs() - startMs,
       () => Number.POSITIVE_INFINITY,
     );
@@ -49,6 +50,7 @@ for (const syncMs of [80, 1_200, 2_900])
       assert.ok((await writeFor(follower, 12_000)) < 50);
       assert.match(health(leader), syncMs < 1_000 ? /^SLOW$/ : /^(SLOW|DISK_STALLED)$/);
       assert.equal([health(follower), statusOf(follower).term], ['ok', term]);
+      assert.is(await codeOf((await lab.leader()).node.service.moveLeader(leader.id)), 'MEMBER_UNAVAILABLE');
       disks[leader.id - 1]!.release();
       await writeFor(follower, GRACE_MS);
       assert.is(health(leader), 'ok');
@@ -80,21 +82,84 @@ test('keeps a leader that has one slow sync now and then', () =>
     assert.equal([health(leader), statusOf(leader).term], ['ok', term]);
   }));
 
-test('replaces a leader whose process runs for only a tenth of the time', () =>
-  withCluster(async (lab, leader) => {
+for (const periodMs of [110, 500])
+  test(`replaces a leader whose process runs for only a tenth of every ${periodMs} ms`, () =>
+    withCluster(async (lab, leader) => {
+      const follower = lab.follower(leader);
+      const throttle = testPorts.timers.every(periodMs, () => {
+        lab.sleep(leader.id);
+        testPorts.timers.after(0.9 * periodMs, () => lab.wake(leader.id, 'timers'));
+      });
+      try {
+        await writeFor(follower, GRACE_MS);
+        assert.ok((await writeFor(follower, 10_000)) < 50);
+        assert.is(health(leader), 'SLOW');
+      } finally {
+        throttle.cancel();
+      }
+    }));
+
+test('refuses no write for space when another program fills the disk of the leader', () =>
+  withCluster(async (lab, leader, disks) => {
     const follower = lab.follower(leader);
-    const throttle = testPorts.timers.every(500, () => {
-      lab.sleep(leader.id);
-      testPorts.timers.after(450, () => lab.wake(leader.id, 'timers'));
-    });
-    try {
-      await writeFor(follower, GRACE_MS);
-      assert.ok((await writeFor(follower, 10_000)) < 50);
-      assert.is(health(leader), 'SLOW');
-    } finally {
-      throttle.cancel();
-    }
+    await writeFor(follower, 2_000);
+    const filling = testPorts.timers.every(50, () => disks[leader.id - 1]!.disk.takeSpace());
+    const codes = new Set<string>();
+    for (const endMs = nowMs() + 8_000; nowMs() < endMs; await sleep(20))
+      codes.add(await codeOf(follower.store.put('key', 'value')));
+    filling.cancel();
+    assert.is.not(statusOf(follower).leader, leader.id);
+    assert.not(codes.has('NO_SPACE'), String([...codes]));
   }));
+
+/** Gives the links from some nodes a delay and a rate, of which the first `burstBytes` pass at once. */
+function limitLinks(
+  { network }: ClusterLab,
+  ids: number[],
+  bytesPerS: number,
+  burstBytes: number,
+  delayMs = 0,
+) {
+  const transmit = network.transmit.bind(network);
+  const links = new Map<string, { freeAtMs: number; sent: Promise<void> }>();
+  network.transmit = (from, target, payload) => {
+    if (!ids.includes(from.id)) return transmit(from, target, payload);
+    const link = links.get(`${from.id}>${target.id}`) ?? { freeAtMs: 0, sent: Promise.resolve() };
+    links.set(`${from.id}>${target.id}`, link);
+    const earliestMs = nowMs() - (1_000 * burstBytes) / bytesPerS;
+    link.freeAtMs = Math.max(link.freeAtMs, earliestMs) + (1_000 * payload.length) / bytesPerS;
+    const dueMs = Math.max(link.freeAtMs, nowMs()) + delayMs;
+    link.sent = link.sent.then(async () => {
+      if (dueMs > nowMs()) await sleep(dueMs - nowMs());
+      transmit(from, target, payload);
+    });
+    return true;
+  };
+}
+
+const LARGE = 'v'.repeat(40_000);
+
+for (const [what, bytesPerS, delayMs] of [
+  ['carry 100 kB a second', 100_000, 0],
+  ['take 300 ms', Number.MAX_SAFE_INTEGER, 300],
+] as const)
+  test(`replaces a leader whose links ${what}`, () =>
+    withCluster(async (lab, leader) => {
+      const follower = lab.follower(leader);
+      limitLinks(lab, [leader.id], bytesPerS, 0, delayMs);
+      await writeFor(follower, GRACE_MS, LARGE, 10);
+      assert.is.not(statusOf(follower).leader, leader.id);
+      assert.ok((await writeFor(follower, 5_000, LARGE)) < 50);
+    }));
+
+for (const burstBytes of [0, 64_000])
+  test(`keeps the leader when all links are slow, with bursts of ${burstBytes} bytes`, () =>
+    withCluster(async (lab, leader) => {
+      const { term } = statusOf(leader);
+      limitLinks(lab, [1, 2, 3], 100_000, burstBytes);
+      await writeFor(leader, 2 * GRACE_MS, LARGE, 10);
+      assert.equal([health(leader), statusOf(leader).term], ['ok', term]);
+    }));
 
 test('lets a slow node lead again when the majority needs it', () =>
   withCluster(async (lab, slow, disks) => {

@@ -161,6 +161,15 @@ test('fills the reserve with bytes that do not compress, and replaces the zeros 
   }
 });
 
+test('makes the reserve again after somebody has removed it', async () => {
+  const disk = await newDisk();
+  const life = createReserve(disk);
+  await runRounds(life, 2);
+  await disk.remove(RESERVE);
+  await runRounds(life, 32);
+  assert.is((await disk.readFile(RESERVE)).length, 6 * MIB);
+});
+
 test('rechecks free disk space by the bytes written', async () => {
   const disk = await newDisk();
   const { gauge, health, gate, applyUpTo } = createReserve(disk, { is: false }, 0);

@@ -19,6 +19,7 @@ for (const [nodes, durability, valueBytes, isFlushed] of [
   [1, 'os', 100, false],
   [1, 'fsync', 100 * KIB, false],
   [1, 'os', 100 * KIB, true],
+  [1, 'fsync', 100 * KIB, true],
   [3, 'fsync', 100 * KIB, false],
 ] as const)
   test(`deletes values of ${valueBytes} bytes from a disk that another program has filled (${nodes}, ${durability}, flushed: ${isFlushed})`, async () => {
@@ -28,7 +29,8 @@ for (const [nodes, durability, valueBytes, isFlushed] of [
     try {
       const first = await lab.leader();
       for (let i = 0; i < 30; i++) await first.store.put(`k${i}`, randomBytes(valueBytes));
-      await sleep(isFlushed ? 12_000 : 2_500);
+      await sleep(2_500);
+      if (isFlushed) await first.store.maintenance.reclaim();
       for (const disk of disks) disk.capacityBytes = disk.usedBytes();
       await until(() => [...lab.nodes.values()].every((node) => health(node) === 'NO_SPACE'), 'full disks');
       const { store } = await lab.leader();
@@ -38,8 +40,9 @@ for (const [nodes, durability, valueBytes, isFlushed] of [
         await sleep(100);
       }
       assert.is(await store.count({ prefix: 'k' }), 0);
-      if (valueBytes > KIB)
-        await until(() => disks.every((disk) => disk.freeBytes() > 2 * MIB), 'the space of the values');
+      if (valueBytes <= KIB) return;
+      await until(() => disks.every((disk) => disk.freeBytes() > 2 * MIB), 'the space of the values');
+      await until(async () => (await codeOf(store.put('more', 'x'))) === 'fine', 'a put');
     } finally {
       await lab.stop();
     }

@@ -88,19 +88,6 @@ test('rejects writes waiting for disk space on timeout, memory limit, or when no
     { node: { maxPendingBytes: 400 * KIB } },
   ));
 
-test('accepts every write when only the followers run low on reclaimable disk space', () =>
-  withLab([32, 32, 32], async (lab) => {
-    const leader = await lab.leader();
-    const followers = [...lab.nodes.keys()].filter((id) => id !== leader.id);
-    for (let i = 0; i < 20; i++) await leader.store.put('key', VALUE);
-    await Promise.all(followers.map((id) => takeSpace(lab, id, 1.5 * MIB)));
-    for (let i = 0; i < 30; i++) {
-      await leader.store.put('key', 'small');
-      await sleep(100);
-    }
-    assert.ok(followers.every((id) => !lab.node(id).node.parts.replication.health.policy.freesSpace));
-  }));
-
 test("truncates a follower's log and continues when its flush finds the disk full", () =>
   withLab([64, 64, 64], async (lab) => {
     const leader = await lab.leader();

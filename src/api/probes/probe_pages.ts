@@ -46,7 +46,7 @@ const PROBES: Readonly<Record<string, Checks>> = {
       const { candidacy, pace } = conditionOf(status);
       if (candidacy === 'eligible') return snapshotNotes([status])[0];
       return pace === 'slow'
-        ? "the disk or the processor is much slower than the other nodes'"
+        ? "the disk, processor or links are much slower than the other nodes'"
         : 'the disk does not answer';
     }),
     serializable_read: serializableRead,

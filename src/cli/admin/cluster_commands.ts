@@ -1,6 +1,7 @@
 /** `kvorum status`, `member ...` and `move-leader`: inspect and reconfigure a cluster. */
 
 import type { Command } from 'commander';
+import type { AdminClient } from '../../client/cluster/admin.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { alarmText, conditionTexts } from '../../service/member_conditions.ts';
@@ -12,6 +13,17 @@ import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.t
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
 import { deleteAliases, note, print, printJson, table } from '../terminal/output.ts';
 
+/** Each answer is one node's view, and one behind a slow link may miss the leader that the others have. */
+async function statusesOf(admin: Pick<AdminClient, 'clusterStatus'>): Promise<NodeStatus[]> {
+  const first = await admin.clusterStatus();
+  if (first.some(({ role }) => role === 'leader')) return first;
+  const others = await Promise.all([1, 2].map(() => undefinedIfRetryable(() => admin.clusterStatus())));
+  const byId = new Map(
+    [first, ...others].flatMap((view = []) => view.map((node) => [node.id, node] as const)),
+  );
+  return [...byId.values()].sort((a, b) => a.id - b.id);
+}
+
 export function addClusterCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
 
@@ -21,7 +33,7 @@ export function addClusterCommands(program: Command): void {
     .addHelpText('after', '\nExamples:\n  kvorum status\n  kvorum status --json --endpoints 127.0.0.1:7400')
     .action(() =>
       withAdmin(globals(), async (admin) => {
-        const nodes = await admin.clusterStatus();
+        const nodes = await statusesOf(admin);
         if (globals().json) return printJson({ nodes: nodes.map(statusJson), notes: notesOf(nodes) });
         print(statusTable(nodes));
         // The member list is unavailable without a leader. Only the table is shown then.

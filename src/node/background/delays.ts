@@ -18,6 +18,8 @@ const MEMORY_MS = 10_000;
 const OUTLIERS = 2;
 /** A sync seems longer by up to two turns of a busy event loop, and a timer is late by half a turn. */
 const LATENESS_FACTOR = 4;
+/** A write waits for the process when it arrives, and when it is acknowledged. */
+const TURNS_OF_A_WRITE = 2;
 const READ_PROBE_MS = 1_000;
 
 type Host = Uses<
@@ -37,11 +39,11 @@ class Wait {
   }
 }
 
-/** The durations of the last `MEMORY_MS`. */
+/** The samples of the last `MEMORY_MS`. */
 class Recent {
   #samples: { readonly atMs: number; readonly ms: number }[] = [];
 
-  /** Returns the durations, longest first. */
+  /** Returns them, largest first. */
   add(atMs: number, ms: number | undefined): number[] {
     this.#samples = this.#samples.filter((one) => atMs - one.atMs < MEMORY_MS);
     if (ms !== undefined) this.#samples.push({ atMs, ms });
@@ -54,7 +56,13 @@ export class Delays {
   readonly #intervalMs: number;
   readonly #waits = { sync: new Wait(), flush: new Wait(), append: new Wait(), room: new Wait() };
   readonly #apply = { waiting: new Wait(), since: new Wait() };
-  readonly #recent = { waits: new Recent(), syncs: new Recent(), late: new Recent(), starved: new Recent() };
+  readonly #recent = {
+    waits: new Recent(),
+    syncs: new Recent(),
+    late: new Recent(),
+    starved: new Recent(),
+    queued: new Recent(),
+  };
   #counted = { syncs: 0, syncMs: 0, cpuMs: 0 };
   /** The last read that was timed: its leader, when it began, and how long it or the one before took. */
   #read = { leader: 0, atMs: 0, tookMs: 0, isRunning: false };
@@ -67,7 +75,7 @@ export class Delays {
 
   /** @param elapsedMs The observed time since the last sample, and `gapMs` the real time. */
   sample(nowMs: number, elapsedMs: number, gapMs: number): Partial<Facts> {
-    const { log, engine, readyLoop, applier, health, logRoom, pendingInstall } = this.#host;
+    const { log, engine, readyLoop, applier, health, logRoom, raft, pendingInstall } = this.#host;
     const { sync, flush, append, room } = this.#waits;
     // Work also waits for a full disk, a repair or a snapshot, each of which has its own remedy.
     const isExcused = logRoom.isFull || pendingInstall() !== undefined;
@@ -91,8 +99,10 @@ export class Delays {
     const waits = { waitMs, blockedMs, longestWaitMs };
     if (health.facts.peers.length === 0) return { ...waits, leastDelayMs: 0, readMs: 0 };
     const sinceApplyMs = this.#apply.since.sample(applier.appliedIndex, elapsedMs);
+    const [queuedBytes = 0] = this.#recent.queued.add(nowMs, raft.status().uncommittedBytes || undefined);
     return {
       ...waits,
+      queuedBytes,
       ...this.#delays(nowMs, gapMs, earlierSyncMs),
       readMs: this.#timeRead(nowMs),
       sinceApplyMs,
@@ -101,7 +111,7 @@ export class Delays {
 
   /** The node is judged by the least delay, and its peers by the most, so that doubt moves nothing. */
   #delays(nowMs: number, gapMs: number, earlierSyncMs: number): Pick<Facts, 'leastDelayMs' | 'mostDelayMs'> {
-    const { log, options, config } = this.#host;
+    const { log, options, config, readyLoop } = this.#host;
     const { counts, sum } = log.syncSeconds;
     const before = this.#counted;
     const now = { syncs: counts.reduce((a, b) => a + b), syncMs: sum * 1_000, cpuMs: options.cpuMs?.() ?? 0 };
@@ -109,15 +119,18 @@ export class Delays {
     // Only with `fsync` does a write wait for a sync.
     const hasSynced = now.syncs > before.syncs && config.storage.durability === 'fsync';
     const syncMs = Math.max(earlierSyncMs, (now.syncMs - before.syncMs) / (now.syncs - before.syncs));
-    const lateMs = Math.max(0, gapMs - this.#intervalMs);
+    // A slow timer may fall in step with a throttle, and then is never late.
+    const lateMs = Math.max(0, gapMs - this.#intervalMs, readyLoop.longestTickGapMs - config.raft.tickMs);
+    readyLoop.longestTickGapMs = 0;
     const syncs = this.#recent.syncs.add(nowMs, hasSynced ? syncMs : undefined);
     const late = this.#typical(this.#recent.late.add(nowMs, lateMs));
-    // A timer that is late while the process does not run shows a throttled or crowded machine.
-    const starved = this.#recent.starved.add(nowMs, Math.max(0, lateMs - (now.cpuMs - before.cpuMs)));
+    // A timer that is late while the process hardly runs shows a throttled or crowded machine.
+    const cpuMs = now.cpuMs - before.cpuMs;
+    const starved = this.#recent.starved.add(nowMs, cpuMs < gapMs / 4 ? lateMs : Math.max(0, lateMs - cpuMs));
     const diskMs = Math.max(0, this.#typical(syncs.slice(OUTLIERS)) - LATENESS_FACTOR * late);
     return {
-      leastDelayMs: diskMs + this.#typical(starved.slice(OUTLIERS)),
-      mostDelayMs: Math.max(this.#typical(syncs), this.#waits.sync.ms) + late,
+      leastDelayMs: diskMs + TURNS_OF_A_WRITE * this.#typical(starved.slice(OUTLIERS)),
+      mostDelayMs: Math.max(this.#typical(syncs), this.#waits.sync.ms) + TURNS_OF_A_WRITE * late,
     };
   }
 

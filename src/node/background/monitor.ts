@@ -16,6 +16,7 @@ import { handOver } from '../condition/policy.ts';
 import { successors } from '../condition/successor.ts';
 import type { Uses } from '../replication/replicator.ts';
 import { Delays } from './delays.ts';
+import type { LinkCheck } from './link_check.ts';
 
 export const SAMPLE_MS = 200;
 const MAX_STEP_MS = 500;
@@ -47,7 +48,7 @@ const TROUBLES: readonly [(condition: Condition) => boolean, 'warn' | 'error', s
   [
     ({ pace }) => pace === 'slow',
     'warn',
-    'the disk or the processor is much slower than those of the other nodes: this node will not lead meanwhile',
+    "this node's disk, processor or links are much slower than the others': it will not lead meanwhile",
     '',
   ],
   [({ candidacy }) => candidacy === 'aside', 'warn', '', 'this node may lead again'],
@@ -73,6 +74,12 @@ type Host = Uses<
   | 'waiters'
 >;
 
+interface Parts {
+  readonly fetchStatus: (id: NodeId) => Promise<NodeStatus>;
+  readonly links: LinkCheck;
+  readonly watches: { abandon(): void };
+}
+
 /** The last question to a peer, and the last answer with the time of its question. */
 interface Poll {
   askedMs: number;
@@ -82,17 +89,15 @@ interface Poll {
 
 export class Monitor {
   readonly #host: Host;
-  readonly #fetchStatus: (id: NodeId) => Promise<NodeStatus>;
-  readonly #watches: { abandon(): void };
+  readonly #parts: Parts;
   readonly #delays: Delays;
   readonly #polls = new Map<NodeId, Poll>();
   #sampledAtMs: number;
   #term = 0;
 
-  constructor(host: Host, fetchStatus: (id: NodeId) => Promise<NodeStatus>, watches: { abandon(): void }) {
-    this.#watches = watches;
+  constructor(host: Host, parts: Parts) {
     this.#host = host;
-    this.#fetchStatus = fetchStatus;
+    this.#parts = parts;
     this.#delays = new Delays(host, SAMPLE_MS);
     this.#sampledAtMs = host.clock.monotonicMs();
     host.health.onAssessed = (before) => this.#carryOut(before);
@@ -139,6 +144,7 @@ export class Monitor {
       return {
         ...{ id, match, state, isActive: recentlyActive, silentMs: goesOn && !recentlyActive ? silentMs : 0 },
         report: report && ageMs <= STALE_MS ? { ...report, ageMs } : undefined,
+        complaint: this.#parts.links.complaintOf(id),
       };
     };
     const peers = configuration.members.flatMap(({ id }) => (id === raft.id ? [] : peerOf(id)));
@@ -160,7 +166,7 @@ export class Monitor {
     if (poll.isRunning || atMs - poll.askedMs < POLL_MS) return;
     this.#polls.set(id, Object.assign(poll, { askedMs: atMs, isRunning: true }));
     const end = (answer: Poll['answer']) => Object.assign(poll, { answer, isRunning: false });
-    this.#fetchStatus(id).then(
+    this.#parts.fetchStatus(id).then(
       (status) => end({ atMs, report: reportOf(status) }),
       (error: unknown) => {
         end(undefined);
@@ -188,7 +194,7 @@ export class Monitor {
       raft.standAside(successors(facts).flatMap(({ id, fitness }) => (fitness === 'troubled' ? [] : id)));
       readyLoop.schedule();
     }
-    if (policy.isLeftBehind) this.#watches.abandon();
+    if (policy.isLeftBehind) this.#parts.watches.abandon();
     waiters.check();
   }
 }

@@ -212,9 +212,16 @@ export class Membership {
     return raft.leader;
   }
 
-  /** Refuses a successor that is down, because the leader accepts no writes while a transfer waits. */
+  /** Refuses a successor that is down or aside, because the leader accepts no writes during a transfer. */
   async #checkSuccessor(id: NodeId, deadlineMs: number): Promise<void> {
-    if (!this.#replicator.raft.status().configuration.voters.includes(id)) return;
+    const { raft, health, waiters, clock } = this.#replicator;
+    if (!raft.status().configuration.voters.includes(id)) return;
+    const mayStand = (): boolean =>
+      health.facts.peers.find((peer) => peer.id === id)?.report?.condition.candidacy !== 'aside';
+    const message = `cannot transfer leadership: node ${id} is slow or stalled, and will not lead; choose another voter`;
+    // Its last report may be a second old.
+    const untilMs = Math.min(deadlineMs, clock.monotonicMs() + TRANSFER_ATTEMPT_MS);
+    await waiters.until(mayStand, untilMs, () => new KvError('MEMBER_UNAVAILABLE', message));
     const shortfall = await awaitMajorities(this.#replicator, [[id]], 0, deadlineMs);
     if (shortfall === undefined) return;
     throw new KvError(

@@ -9,7 +9,7 @@
  */
 import { electionResult } from '../../raft/configuration.ts';
 import { type Condition, HEALTHY, isHealthy, lacksSpace } from '../../service/condition.ts';
-import type { Facts, PeerReport, SpaceReading } from './facts.ts';
+import type { Complaint, Facts, PeerFacts, PeerReport, SpaceReading } from './facts.ts';
 
 const MIB = 1024 * 1024;
 /** Writes resume with this share of `neededBytes` to spare, so that they do not flap with each new table. */
@@ -29,7 +29,7 @@ const CALM_MS = 2_000;
 /** A stalled node stands aside for peers whose longest wait is shorter by this factor. */
 const STALL_FACTOR = 3;
 /** A node is slow from this delay on, at `SLOW_FACTOR` times its peers'. It recovers at half of either. */
-const SLOW_MS = 50;
+export const SLOW_MS = 50;
 const SLOW_FACTOR = 4;
 /** Release 0.6.0 samples its waits, and so may miss this much of one. */
 const SAMPLING_ERROR_MS = 450;
@@ -85,8 +85,12 @@ export function assess(facts: Facts, previous: Assessment): Assessment {
   const lastIndexAtStall = was.pace === 'stalled' ? previous.lastIndexAtStall : facts.lastIndex;
   const leniency = was.candidacy === 'aside' ? 2 : 1;
   const isDelayed = facts.leastDelayMs * leniency >= SLOW_MS;
-  const isSlow = isDelayed && hasQuorum(facts, (peer) => isQuicker(peer, facts.leastDelayMs * leniency));
-  const yieldsToQuorum = hangs && hasQuorum(facts, (peer) => waitsLess(peer, waitMs, lastIndexAtStall));
+  const isSlow =
+    (isDelayed &&
+      hasQuorum(facts, ({ report }) => report && isQuicker(report, facts.leastDelayMs * leniency))) ||
+    hasQuorum(facts, ({ complaint }) => complaint && hasFasterLinks(complaint, facts));
+  const yieldsToQuorum =
+    hangs && hasQuorum(facts, ({ report }) => report && waitsLess(report, waitMs, lastIndexAtStall));
   const isAside = isSlow || yieldsToQuorum || (isStalled && was.candidacy === 'aside');
 
   const currentAtMs = facts.readMs < PROMPT_MS ? nowMs : previous.currentAtMs;
@@ -120,8 +124,8 @@ function dataOf({ isDamaged, isEmptied, peers }: Facts): Condition['data'] {
 }
 
 /** Whether the peers that pass `test` could elect a leader without this node. */
-function hasQuorum({ configuration, peers }: Facts, test: (peer: PeerReport) => boolean): boolean {
-  const passing = peers.filter(({ report }) => report !== undefined && test(report));
+function hasQuorum({ configuration, peers }: Facts, test: (peer: PeerFacts) => boolean | undefined): boolean {
+  const passing = peers.filter(test);
   return electionResult(configuration, new Map(passing.map(({ id }) => [id, true]))) === 'won';
 }
 
@@ -130,6 +134,15 @@ function isQuicker({ condition, mostDelayMs, longestWaitMs }: PeerReport, ownDel
   const delayMs = mostDelayMs ?? (longestWaitMs ?? Number.POSITIVE_INFINITY) + SAMPLING_ERROR_MS;
   const isFit = isHealthy(condition.lag === 'behind' ? { ...condition, lag: 'current' } : condition);
   return isFit && SLOW_FACTOR * delayMs <= ownDelayMs;
+}
+
+/**
+ * Whether a follower would get this leader's load across much sooner. A busy leader only seems far away, and
+ * one with a higher priority may be far away on purpose.
+ */
+function hasFasterLinks({ priority, tripMs, probeMs, probeBytes }: Complaint, own: Facts): boolean {
+  const leastMs = Math.max(priority < own.priority ? PROMPT_MS : SLOW_MS, 2 * SLOW_FACTOR * own.mostDelayMs);
+  return tripMs >= leastMs && SLOW_FACTOR * probeMs * Math.max(1, own.queuedBytes / probeBytes) <= tripMs;
 }
 
 function waitsLess(

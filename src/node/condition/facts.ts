@@ -40,6 +40,16 @@ export interface PeerReport {
   readonly mostDelayMs: number | undefined;
 }
 
+/** What a follower says if its link to the leader is slow (background/link_check.ts). */
+export interface Complaint {
+  readonly priority: number;
+  /** How long its small queries to the leader take. */
+  readonly tripMs: number;
+  /** How long it has taken to send this many bytes to a majority without the leader. */
+  readonly probeMs: number;
+  readonly probeBytes: number;
+}
+
 /** Only a leader knows how a peer replicates. Other nodes list it as inactive, with a match of 0. */
 export interface PeerFacts {
   readonly id: NodeId;
@@ -50,6 +60,7 @@ export interface PeerFacts {
   readonly state: 'probe' | 'replicate' | 'snapshot';
   /** Undefined unless it has answered recently. */
   readonly report: PeerReport | undefined;
+  readonly complaint: Complaint | undefined;
 }
 
 export interface Facts {
@@ -92,6 +103,8 @@ export interface Facts {
   readonly handOvers: number;
   readonly handOverAtMs: number;
   readonly lastIndex: number;
+  /** The most bytes of its log that were uncommitted at once in the last ten seconds. */
+  readonly queuedBytes: number;
   readonly configuration: Configuration;
   readonly peers: readonly PeerFacts[];
 }
@@ -112,5 +125,5 @@ export const initialFacts = (given: Given): Facts => ({
     readMs: 0,
     sinceApplyMs: 0,
   },
-  ...{ isLeader: false, tenureMs: 0, handOvers: 0, handOverAtMs: 0, lastIndex: 0, peers: [] },
+  ...{ isLeader: false, tenureMs: 0, handOvers: 0, handOverAtMs: 0, lastIndex: 0, queuedBytes: 0, peers: [] },
 });

@@ -1,6 +1,6 @@
 /** What a node does in each condition. Its parts read these decisions and do not judge the facts. */
 import type { NodeId } from '../../raft/types.ts';
-import { isDamaged } from '../../service/condition.ts';
+import { isDamaged, isHealthy } from '../../service/condition.ts';
 import type { Assessment } from './assess.ts';
 import type { Facts } from './facts.ts';
 import { successors } from './successor.ts';
@@ -31,6 +31,8 @@ export interface Policy {
   readonly isLeftBehind: boolean;
   /** Whether its watches get progress notifications, which pass for a sign that they are current. */
   readonly reportsProgress: boolean;
+  /** Whether a follower could take over if only its leader's links are at fault. */
+  readonly mayLead: boolean;
   /** Whether its scans may hold up the cluster's compaction. Those of a stuck node would do so for ever. */
   readonly pinsHistory: boolean;
 }
@@ -39,11 +41,11 @@ export function policyOf({ condition, majoritySpace }: Assessment): Policy {
   const { life, data, space, refused, lag, candidacy } = condition;
   const freesSpace = space === 'reclaiming' || space === 'full';
   const dropsHistory = freesSpace || majoritySpace !== 'ample';
-  const isFull = space === 'full' || majoritySpace === 'full';
   const expectsRoom = life === 'running' && !isDamaged(condition) && space !== 'full' && refused !== 'write';
   const divertsClients = lag !== 'current' || candidacy === 'aside' || data === 'missing';
   return {
-    growingWrites: isFull ? 'refuse' : dropsHistory ? 'wait' : 'admit',
+    // A full leader whose majority has space is about to hand over.
+    growingWrites: majoritySpace === 'full' ? 'refuse' : dropsHistory ? 'wait' : 'admit',
     expectsRoom,
     spendsSpace: space === 'ample',
     freesSpace,
@@ -52,6 +54,7 @@ export function policyOf({ condition, majoritySpace }: Assessment): Policy {
     divertsClients,
     isLeftBehind: lag === 'stuck',
     reportsProgress: lag === 'current' && data !== 'missing',
+    mayLead: isHealthy({ ...condition, lag: 'current' }),
     pinsHistory: expectsRoom && data === 'whole' && lag !== 'stuck',
   };
 }

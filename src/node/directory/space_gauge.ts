@@ -24,12 +24,14 @@ const MIB = 1024 * 1024;
 const NAME = 'reserve';
 const NEW_NAME = 'reserve.new';
 /** Room for the log's next deletes, and then for a small flush and a new segment. */
-const MIN_BYTES = MIB / 2;
+export const MIN_RESERVE_BYTES = MIB / 2;
 /** A program that ends sooner does not pay for the least reserve. */
 const MIN_UPTIME_MS = 500;
+/** The file is made again within this time if somebody has removed or emptied it. */
+const INSPECT_MS = 30_000;
 /** Maximum growth of the file per round. */
 const STEP_BYTES = 4 * MIB;
-/** The file's target size is the data size divided by this, between `MIN_BYTES` and `maxBytes`. */
+/** The file's target size is the data size divided by this, within its bounds. */
 const DATA_SIZE_DIVISOR = 8;
 /** The file grows only while free space is at least this multiple of its target size. */
 const FREE_FACTOR = 4;
@@ -67,6 +69,7 @@ export class SpaceGauge {
   /** Size of the reserve file. Undefined until it is first checked. */
   #bytes: number | undefined;
   #isSpent = false;
+  #inspectAtMs = 0;
   readonly #startedMs: number;
   #currentRound: Promise<void> | undefined;
 
@@ -78,7 +81,7 @@ export class SpaceGauge {
 
   /** Whether the file is well below its target size. */
   get isGrowing(): boolean {
-    return (this.#bytes ?? 0) <= this.#target() - MIN_BYTES;
+    return (this.#bytes ?? 0) <= this.#target() - MIN_RESERVE_BYTES;
   }
 
   /** Measures the disk, and brings the file in line. Joins the round that is running. Never rejects. */
@@ -110,8 +113,11 @@ export class SpaceGauge {
   }
 
   async #round(): Promise<void> {
-    const { disk, path, health } = this.#options;
-    this.#bytes ??= await this.#load();
+    const { disk, path, ports, health } = this.#options;
+    if (this.#bytes === undefined || (!this.#isSpent && ports.clock.monotonicMs() >= this.#inspectAtMs)) {
+      this.#bytes = await this.#load();
+      this.#inspectAtMs = ports.clock.monotonicMs() + INSPECT_MS;
+    }
     const { freeBytes, hasFailedWrite } = await this.#measure(this.#bytes);
     // The policy has restricted writes by now, so they cannot consume the released space.
     if (health.policy.freesSpace) {
@@ -148,7 +154,7 @@ export class SpaceGauge {
     });
   }
 
-  /** Recovers the state that the previous process left, and returns the reserve file's size. */
+  /** Recovers the state that another process has left, and returns the reserve file's size. */
   async #load(): Promise<number> {
     const { disk, path } = this.#options;
     if (await disk.exists(`${path}/${NEW_NAME}`)) await disk.remove(`${path}/${NEW_NAME}`);
@@ -169,7 +175,7 @@ export class SpaceGauge {
 
   #target(): number {
     const { maxBytes, dataBytes } = this.#options;
-    return Math.max(MIN_BYTES, Math.min(maxBytes, Math.floor(dataBytes() / DATA_SIZE_DIVISOR)));
+    return Math.max(MIN_RESERVE_BYTES, Math.min(maxBytes, Math.floor(dataBytes() / DATA_SIZE_DIVISOR)));
   }
 
   async #grow(bytes: number, freeBytes: number): Promise<void> {
@@ -177,7 +183,7 @@ export class SpaceGauge {
     const target = this.#target();
     if (bytes > 2 * target) return this.#shrink(target);
     if (!this.isGrowing || freeBytes < FREE_FACTOR * target) return;
-    if (target === MIN_BYTES && ports.clock.monotonicMs() - this.#startedMs < MIN_UPTIME_MS) return;
+    if (target === MIN_RESERVE_BYTES && ports.clock.monotonicMs() - this.#startedMs < MIN_UPTIME_MS) return;
     const step = ports.random.bytes(Math.min(STEP_BYTES, target - bytes));
     const name = `${path}/${bytes === 0 ? NEW_NAME : NAME}`;
     const file = await disk.open(name, 'open');

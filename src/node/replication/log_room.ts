@@ -61,7 +61,10 @@ export class LogRoom {
     const bytes = Math.min(queuedBytes, largestEntry) + ENTRY_OVERHEAD_BYTES;
     const awaitsEngine = engine.behind && !engine.noSpace && !(writesNoKeys && engine.hasHeadroom);
     if (awaitsEngine || (!log.diskFull && !log.hasSpace(bytes))) return true;
-    if (!health.policy.expectsRoom || !(this.#awaitsFlush || (log.diskFull && !log.hasSpace(bytes))))
+    if (
+      !(health.policy.expectsRoom || health.policy.growingWrites === 'wait') ||
+      !(this.#awaitsFlush || (log.diskFull && !log.hasSpace(bytes)))
+    )
       return false;
     // A merge or a log cut may free space. On a disk that stays full, proposals are rejected instead.
     const nowMs = clock.monotonicMs();

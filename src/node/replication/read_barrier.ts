@@ -126,7 +126,7 @@ export class ReadBarrier {
       round.groups = expire(
         round.groups,
         'TIMEOUT',
-        'waiting for a quorum: the leader or its majority is silent',
+        'waiting for a quorum: the leader is out of reach, or reaches no majority',
       );
       if (round.groups.length > 0 && nowMs - round.requestedMs < this.#options.retryMs) continue;
       this.#inFlight.delete(context);

@@ -121,6 +121,8 @@ export class ReadyLoop {
   leaderChanges = 0;
   /** The time of the last tick at which this node knew a leader. */
   leaderSeenMs = Number.NEGATIVE_INFINITY;
+  /** Since its reader last reset it. */
+  longestTickGapMs = 0;
   readonly #knownPeers = new Map<NodeId, string>();
   /** Peers that have introduced themselves but are not yet in the local configuration. */
   readonly #unlistedPeers = new Set<NodeId>();
@@ -215,7 +217,9 @@ export class ReadyLoop {
   }
 
   tick(): void {
+    const beforeMs = this.#lastTick.monotonicMs;
     this.#lastTick = momentOf(this.#options.clock);
+    this.longestTickGapMs = Math.max(this.longestTickGapMs, this.#lastTick.monotonicMs - beforeMs);
     if (this.#raft.leader !== 0) this.leaderSeenMs = this.#lastTick.monotonicMs;
     this.guard(this.#tickRaft);
     this.scheduleIfNeeded();

@@ -41,7 +41,7 @@ const KIND_DRAWS: readonly SlowdownKind[] = [
  * From these factors on, the cluster must do without the slow part. A sync, or an event that waits for
  * its link or its process, then takes 100 ms on average: twice the delay at which a node stands aside.
  */
-const CLEAR_FACTORS = { disk: 100, link: 200, node: 200, full: 0 };
+const CLEAR_FACTORS = { disk: 100, link: 200, node: 100, full: 0 };
 type MinorityKind = keyof typeof CLEAR_FACTORS;
 /** With slower disks, writes time out. */
 const ALL_DISKS_FACTORS = [25, 500] as const;

@@ -476,7 +476,8 @@ export class Compactor implements TreeSpace {
     // Assume that a small store has small flushes.
     const flushBytes = Math.min(tableSizeBytes, totalFileBytes(levels.files()));
     // Writes continue during the merge, so use up the flush headroom only as a last resort.
-    for (const flushes of [HEADROOM_FLUSHES, 1]) {
+    // Once space has run out, nothing but deletes is flushed.
+    for (const flushes of [HEADROOM_FLUSHES, 1, ...(this.#reclaimer.need === 'short' ? [0] : [])]) {
       const availableBytes = freeBytes - flushes * flushBytes;
       const fitting =
         this.#plan(compaction, availableBytes) ??

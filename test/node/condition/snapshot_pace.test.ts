@@ -35,7 +35,14 @@ function run({ data, snapshotBytes, spareBytes, diesAtS = 1_000 }: Case) {
     outcome.wasLevel ||= unsentBytes === 0 && commit - match < MB;
     const condition = { ...HEALTHY, data: unsentBytes > 0 ? data : 'whole' } as const;
     const peer: PeerFacts = {
-      ...{ id: 2, isActive: true, silentMs: 0, match, state: unsentBytes > 0 ? 'snapshot' : 'replicate' },
+      ...{
+        id: 2,
+        isActive: true,
+        silentMs: 0,
+        complaint: undefined,
+        match,
+        state: unsentBytes > 0 ? 'snapshot' : 'replicate',
+      },
       report: { ...REPORT, condition, longestWaitMs: 0, mostDelayMs: 0 },
     };
     const logBytesAfter = (index: number): number => commit - index;
