@@ -112,6 +112,7 @@ function makeSpaceGauge(replicator: Replicator): SpaceGauge {
   return new SpaceGauge({
     ...{ disk, path, ports, health, applier },
     gate: engine.spaceGate,
+    isInstalling: () => replicator.snapshots.installing,
     maxBytes: 2 * largestMemtableBytes(storage) + storage.tableSizeBytes,
     // Memtables that exceed the log are flushed, and serve only as a cache.
     dataBytes: () =>

@@ -2,7 +2,6 @@
  * Tests that a leader learns of its followers' full disks. condition/scenarios/space.txt has the rules, and
  * slow_node.slow.test.ts a full leader.
  */
-import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../support/outcomes.ts';

@@ -54,6 +54,7 @@ function createReserve(
       random: { next: Math.random, bytes: randomBytes },
     },
     maxBytes: 6 * MIB,
+    isInstalling: () => false,
     dataBytes: () => dataBytes,
     demand: () => ({ neededBytes: 5 * MIB, temporaryBytes: 0, hasFailedWrite: full.is, isFreeing: false }),
     warn: (message) => warnings.push(message),
@@ -168,6 +169,21 @@ test('makes the reserve again after somebody has removed it', async () => {
   await disk.remove(RESERVE);
   await runRounds(life, 32);
   assert.is((await disk.readFile(RESERVE)).length, 6 * MIB);
+});
+
+test('spends the reserve for a snapshot that does not fit, and makes it again after the install', async () => {
+  const disk = await newDisk();
+  let isInstalling = true;
+  const life = createReserve(disk, { is: false }, 0, { isInstalling: () => isInstalling });
+  life.health.note({ hasRefusedSnapshot: true });
+  await runRounds(life, 1);
+  assert.is((await disk.readFile(RESERVE)).length, 0);
+  life.health.note({ hasRefusedSnapshot: false });
+  await runRounds(life, 2);
+  assert.equal(await names(disk), []);
+  isInstalling = false;
+  await runRounds(life, 1);
+  assert.is((await disk.readFile(RESERVE)).length, MIB / 2);
 });
 
 test('rechecks free disk space by the bytes written', async () => {

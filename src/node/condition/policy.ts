@@ -20,7 +20,9 @@ export interface Policy {
   readonly expectsRoom: boolean;
   /** Whether the node may use space to save work, and may put off giving space back. */
   readonly spendsSpace: boolean;
-  /** Whether it gives up its reserve file, its snapshots, and the log that it keeps for others. */
+  /** Whether it empties its reserve file. */
+  readonly spendsReserve: boolean;
+  /** Whether it gives up its snapshots, and the log that it keeps for others. */
   readonly freesSpace: boolean;
   /** Whether a leader drops the history, without which deletes free nothing. */
   readonly dropsHistory: boolean;
@@ -48,6 +50,7 @@ export function policyOf({ condition, majoritySpace }: Assessment): Policy {
     growingWrites: majoritySpace === 'full' ? 'refuse' : dropsHistory ? 'wait' : 'admit',
     expectsRoom,
     spendsSpace: space === 'ample',
+    spendsReserve: freesSpace || refused === 'snapshot',
     freesSpace,
     dropsHistory,
     raisesSpaceAlarm: majoritySpace === 'full',

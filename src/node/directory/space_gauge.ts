@@ -52,6 +52,8 @@ export interface SpaceGaugeOptions {
   readonly ports: Pick<Ports, 'clock' | 'random'>;
   readonly maxBytes: number;
   readonly dataBytes: () => number;
+  /** Whether a snapshot counts on the free space. */
+  readonly isInstalling: () => boolean;
   /** Returns the store's part of a reading. */
   readonly demand: () => Pick<
     SpaceReading,
@@ -120,7 +122,7 @@ export class SpaceGauge {
     }
     const { freeBytes, hasFailedWrite } = await this.#measure(this.#bytes);
     // The policy has restricted writes by now, so they cannot consume the released space.
-    if (health.policy.freesSpace) {
+    if (health.policy.spendsReserve) {
       if (this.#isSpent) return;
       this.#isSpent = true;
       await resize(disk, path, 0);
@@ -130,7 +132,7 @@ export class SpaceGauge {
     if (this.#isSpent) await this.#remove();
     this.#isSpent = false;
     // The log's full flag may be stale. It clears the next time the log allocates space.
-    if (!hasFailedWrite) await this.#grow(this.#bytes, freeBytes);
+    if (!hasFailedWrite && !this.#options.isInstalling()) await this.#grow(this.#bytes, freeBytes);
   }
 
   async #measure(reserveBytes: number): Promise<SpaceReading> {

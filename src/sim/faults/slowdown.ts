@@ -38,8 +38,8 @@ const KIND_DRAWS: readonly SlowdownKind[] = [
   'allDisks',
 ];
 /**
- * From these factors on, the cluster must do without the slow part. A sync, or an event that waits for
- * its link or its process, then takes 100 ms on average: twice the delay at which a node stands aside.
+ * From these factors on, the cluster must do without the slow part. A sync, a wait for the link, or a write's
+ * two waits for its process then take 100 ms on average: twice the delay at which a node stands aside.
  */
 const CLEAR_FACTORS = { disk: 100, link: 200, node: 100, full: 0 };
 type MinorityKind = keyof typeof CLEAR_FACTORS;
