@@ -126,11 +126,12 @@ function limitLinks(
     if (!ids.includes(from.id)) return transmit(from, target, payload);
     const link = links.get(`${from.id}>${target.id}`) ?? { freeAtMs: 0, sent: Promise.resolve() };
     links.set(`${from.id}>${target.id}`, link);
+    if (link.freeAtMs > nowMs() + 30_000) return false;
     const earliestMs = nowMs() - (1_000 * burstBytes) / bytesPerS;
     link.freeAtMs = Math.max(link.freeAtMs, earliestMs) + (1_000 * payload.length) / bytesPerS;
     const dueMs = Math.max(link.freeAtMs, nowMs()) + delayMs;
     link.sent = link.sent.then(async () => {
-      if (dueMs > nowMs()) await sleep(dueMs - nowMs());
+      if (dueMs > nowMs() && !target.isClosed) await sleep(dueMs - nowMs());
       transmit(from, target, payload);
     });
     return true;
@@ -160,6 +161,41 @@ for (const burstBytes of [0, 64_000])
       await writeFor(leader, 2 * GRACE_MS, LARGE, 10);
       assert.equal([health(leader), statusOf(leader).term], ['ok', term]);
     }));
+
+test('reports a follower whose link is so slow that it keeps losing its leader', () =>
+  withCluster(async (lab, leader) => {
+    const follower = lab.follower(leader);
+    const transmit = lab.network.transmit.bind(lab.network);
+    limitLinks(lab, [leader.id], 15_000, 0);
+    const limited = lab.network.transmit;
+    lab.network.transmit = (from, target, payload) =>
+      (target.id === follower.id ? limited : transmit)(from, target, payload);
+    await writeFor(leader, GRACE_MS, LARGE);
+    for (let sample = 0; sample < 20; sample++) {
+      assert.is(health(follower), 'BEHIND', `sample ${sample}`);
+      await writeFor(leader, 200, LARGE);
+    }
+  }));
+
+test('reports no stall when entries that had to wait for the log are not sent again', () =>
+  withCluster(async (lab, leader, disks) => {
+    const follower = lab.follower(leader);
+    // On a small disk, the log takes only entries for which it has zeros.
+    lab.disks.get(follower.id)!.capacityBytes = 64 * 1024 * 1024;
+    await writeFor(leader, 2_000, LARGE);
+    disks[follower.id - 1]!.hang();
+    const { readyLoop } = follower.node.parts.replication;
+    for (let puts = 0; readyLoop.awaitedSpace === undefined; puts++) {
+      assert.ok(puts < 100, 'the follower refuses entries');
+      await leader.store.put('key', LARGE.repeat(5));
+    }
+    const transmit = lab.network.transmit.bind(lab.network);
+    lab.network.transmit = (from, target, payload) =>
+      payload.length > 10_000 || transmit(from, target, payload);
+    disks[follower.id - 1]!.release();
+    await sleep(6_000);
+    assert.is(health(follower), 'BEHIND');
+  }));
 
 test('lets a slow node lead again when the majority needs it', () =>
   withCluster(async (lab, slow, disks) => {

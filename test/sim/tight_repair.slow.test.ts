@@ -17,6 +17,13 @@ for (const kind of ['bitRot', 'truncation'] as const) {
       const random = world.random.fork('values');
       await begin({ kind: 'crash', node: away, loss: 'all', durationMs: 5_500 });
       for (let i = 0; i < 24; i++) await store.put(`k/${i}`, random.bytes(32 * KIB));
+      // Otherwise the node could rebuild its tree from its log.
+      const { engine, log, applier, storage } = world.node(node).node!.parts.replication;
+      await world.sleep(100);
+      await engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
+      await storage.backUpState();
+      await log.roll();
+      await log.cut(engine.durable!.index);
       await begin({ kind: 'noSpace', node, durationMs: 60_000, freeBytes: 272 * KIB, treeShare: 0.4 });
       await world.sleep(2_500);
       await begin(

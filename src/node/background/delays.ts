@@ -22,6 +22,10 @@ const LATENESS_FACTOR = 4;
 const TURNS_OF_A_WRITE = 2;
 const READ_PROBE_MS = 1_000;
 
+const NEVER = Number.NEGATIVE_INFINITY;
+/** A term's last timed read: when it began, and how long it or the one before took. */
+const NO_READ = { term: 0, atMs: 0, tookMs: 0, isRunning: false, lostAtMs: NEVER, regainedAtMs: NEVER };
+
 type Host = Uses<
   'applier' | 'engine' | 'health' | 'log' | 'logRoom' | 'pendingInstall' | 'raft' | 'reads' | 'readyLoop'
 >;
@@ -64,8 +68,7 @@ export class Delays {
     queued: new Recent(),
   };
   #counted = { syncs: 0, syncMs: 0, cpuMs: 0 };
-  /** The last read that was timed: its leader, when it began, and how long it or the one before took. */
-  #read = { leader: 0, atMs: 0, tookMs: 0, isRunning: false };
+  #read = { ...NO_READ };
 
   /** @param intervalMs The planned time between samples. */
   constructor(host: Host, intervalMs: number) {
@@ -144,9 +147,14 @@ export class Delays {
   /** A follower times a read of its own, which meets every cause of lag: its disk, its link, a snapshot. */
   #timeRead(nowMs: number): number {
     const { raft, reads, readyLoop, health } = this.#host;
-    const leader = raft.role === 'leader' ? 0 : raft.leader;
-    if (leader !== this.#read.leader) this.#read = { leader, atMs: nowMs, tookMs: 0, isRunning: false };
+    const { leader, term } = raft;
+    if (term !== this.#read.term) this.#read = { ...NO_READ, term };
     const read = this.#read;
+    if (raft.role === 'leader') return 0;
+    // Without a leader, the others may have none either. But if it comes back, they have gone on meanwhile.
+    if (leader === 0 && read.atMs > 0) read.lostAtMs = nowMs;
+    else if (read.lostAtMs > read.regainedAtMs) read.regainedAtMs = nowMs;
+    if (leader === 0 && nowMs - read.regainedAtMs > MEMORY_MS) return 0;
     if (read.isRunning) return Math.max(read.tookMs, nowMs - read.atMs);
     if (leader === 0 || nowMs - read.atMs < READ_PROBE_MS) return read.tookMs;
     Object.assign(read, { atMs: nowMs, isRunning: true });

@@ -52,6 +52,8 @@ const TURNS_BETWEEN_IO = 128;
 const BYTES_PER_TURN = 8 * 1024;
 /** Reads yield to I/O after this many in a row, for the same reason. */
 const READS_BETWEEN_IO = 512;
+/** Entries that the leader has not sent again within this time wait for no disk. */
+const REFUSAL_MS = 1_500;
 const FORGET_PEER_MS = 5_000;
 /** The maximum number of peers known only from their introduction, not from the configuration. */
 const MAX_UNLISTED_PEERS = 64;
@@ -107,6 +109,7 @@ export class ReadyLoop {
   #writable: Promise<void> | undefined;
   /** The last index at which the log could not take the leader's entries. */
   #refusedAtIndex: number | undefined;
+  #refusedAtMs = 0;
   #appendsDone = 0;
   #delayTimer: TimerHandle | undefined;
   #turns = 0;
@@ -156,7 +159,9 @@ export class ReadyLoop {
 
   /** Identifies the current wait of new entries for the engine or for space in the log, if any. */
   get awaitedSpace(): object | number | undefined {
-    const isRefusing = this.#raft.leader !== 0 && this.#refusedAtIndex === this.#options.log.lastIndex();
+    const { log, clock } = this.#options;
+    const isRefusing =
+      this.#refusedAtIndex === log.lastIndex() && clock.monotonicMs() - this.#refusedAtMs < REFUSAL_MS;
     return this.#writable ?? (isRefusing ? this.#refusedAtIndex : undefined);
   }
 
@@ -249,7 +254,6 @@ export class ReadyLoop {
    * Returns true for an append that this node cannot accept now. The leader resends it like a lost message.
    */
   #mustDrop(message: Message): boolean {
-    if (message.type === 'snapshotChunkRequest') this.#refusedAtIndex = undefined;
     if (message.type !== 'appendRequest' || message.entries.length === 0) return false;
     const { snapshots, log, storage } = this.#options;
     if (snapshots.installer.refusesEntries(message.commit)) return true;
@@ -258,6 +262,7 @@ export class ReadyLoop {
     for (const entry of message.entries) bytes += entry.data.length + RECORD_OVERHEAD_BYTES;
     const isRefused = !log.hasSpace(bytes) || !storage.levelMark.admits(message.entries);
     this.#refusedAtIndex = isRefused && !log.diskFull ? log.lastIndex() : undefined;
+    if (isRefused) this.#refusedAtMs = this.#options.clock.monotonicMs();
     return isRefused;
   }
 
