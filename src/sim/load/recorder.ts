@@ -8,6 +8,7 @@
  * that never settles keeps the outcome `info`.
  */
 
+import { internalsOf } from '../../client/internals.ts';
 import type { Channel } from '../../client/types/channel.ts';
 import type {
   BatchOperation,
@@ -222,7 +223,8 @@ export class ClientRecorder implements ChannelObserver {
       filters: range.filters,
       fromRevision,
       openedMs: recorder.nowMs(),
-      seenRevision: this.seenRevision,
+      // A store also sees revisions in answers that are not recorded, and starts its watch after those.
+      seenRevision: Math.max(this.seenRevision, this.#store ? internalsOf(this.#store).core.seen.highest : 0),
       batches: [],
       ended: undefined,
     };
