@@ -16,7 +16,7 @@ const FLUSH_GRACE_MS = 30_000;
 const MEMORY_MS = 10_000;
 /** The longest samples, which the least delay leaves out. */
 const OUTLIERS = 2;
-/** A sync seems longer by up to two turns of a busy event loop, and a timer is late by half a turn. */
+/** A busy event loop adds up to two turns to a measured sync. It delays a timer by half a turn. */
 const LATENESS_FACTOR = 4;
 /** A write waits for the process when it arrives, and when it is acknowledged. */
 const TURNS_OF_A_WRITE = 2;

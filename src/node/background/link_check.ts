@@ -7,7 +7,7 @@
  *
  *     query := { link: COMPLAINT } | { link: PADDING }      answer := { link: true }      (status_queries.ts)
  *
- * Invariant: a follower measures once for each period of slow reads, so a distant leader costs no traffic.
+ * Invariant: a follower sends its padded probes only once for each period of slow reads.
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';

@@ -64,7 +64,7 @@ export class MemberReplacement {
     return [...silent, ...(isReplacing ? this.#spares().map(({ id }) => ({ id, isSpare: true })) : [])];
   }
 
-  /** Called on the leader, right after the facts were sampled. */
+  /** The leader calls this right after it has sampled the facts. */
   run(): Promise<void> | undefined {
     const { health, clock, config } = this.#host;
     if (config.membership.replaceAfterMs === 0) return undefined;

@@ -1,7 +1,7 @@
 /**
  * Runs a node's background jobs (jobs.ts), with one timer for each interval.
- * While the node has nothing to do it may sleep: one
- * slow timer then runs all the tasks, at the latest when something is due.
+ * While the node has nothing to do it may sleep.
+ * One slow timer then runs all the tasks, at the latest when something is due.
  *
  * Invariants:
  * - A job that returns a promise does not run again before that has settled.

@@ -1,5 +1,5 @@
 /**
- * Turns the facts into the node's condition. Every threshold is here, with its reason
+ * Turns the facts into the node's condition. Each threshold here has its reason
  * (docs/operations/self_protection.md has the resulting table).
  *
  * Invariants:
@@ -31,7 +31,7 @@ const STALL_FACTOR = 3;
 /** A node is slow from this delay on, at `SLOW_FACTOR` times its peers'. It recovers at half of either. */
 export const SLOW_MS = 50;
 const SLOW_FACTOR = 4;
-/** Release 0.6.0 samples its waits, and so may miss this much of one. */
+/** A 0.6.0 node samples its disk latency, so it may report up to this much too little. */
 const SAMPLING_ERROR_MS = 450;
 /** A follower is behind once its reads have taken `PROMPT_MS` for this long. An election is shorter. */
 const BEHIND_MS = 2_000;

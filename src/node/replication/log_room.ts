@@ -52,7 +52,7 @@ export class LogRoom {
   }
 
   /**
-   * Whether queued proposals must wait, because flushes are behind or the log may yet get space for them.
+   * Returns true if queued proposals must wait for a flush, or for space that the log may still get.
    * @param writesNoKeys The proposals add nothing to a memtable, and need not wait for flushes.
    */
   isStalled(queuedBytes: number, writesNoKeys = false): boolean {

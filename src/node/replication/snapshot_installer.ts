@@ -162,7 +162,8 @@ export class SnapshotInstaller {
     if (transfer.pushedAt !== undefined) {
       const { idleMs } = transfer;
       transfer.idleMs = 0;
-      // Releases up to 0.6.0 resend a slow chunk, and would send the next one for each answer.
+      // Ignore a duplicate chunk. A leader of 0.6.0 or older resends a chunk that is slow to arrive.
+      // It sends the next chunk for every answer, so a second answer would double the traffic.
       if (offset < incoming.receivedBytes && data.length > 0 && idleMs < LOST_ANSWER_MS) return undefined;
       incoming.add(offset, data);
       if (offset === incoming.receivedBytes) await this.#sleep(NOT_READY_RETRY_MS);

@@ -23,7 +23,7 @@ export class LatencyBound {
   }
 
   /**
-   * Describes what is wrong with a latency, if anything is.
+   * Returns a message if the latency exceeds the bound.
    * @param toleratedDelayMs What a part that the cluster may go on using adds to a step, or else 0.
    */
   judge(kind: string, tookMs: number, toleratedDelayMs: number): string | undefined {

@@ -100,7 +100,7 @@ export class SpaceGate {
   pressure = 0;
   /** True if space has run out and only writes that free space are accepted. */
   isShort = false;
-  /** True while space must last for a snapshot, whose tables a merge would only copy. */
+  /** True while a snapshot pins tables. Compacting them would use space and free none. */
   isPinned = false;
   #held: Promise<void> | undefined;
 
