@@ -206,7 +206,8 @@ test('keeps acknowledged entries after any crash when appends outgrow the preall
   const clean = new MemoryDisk();
   await run(clean, new DurabilityOracle());
   // Zero-filling ahead of every append would cost a write and a sync per KB, or 8 operations per append.
-  assert.ok(clean.operations < 24 * 5, `${clean.operations} operations`);
+  const closeRecords = 1;
+  assert.ok(clean.operations <= 24 * 5 + closeRecords, `${clean.operations} operations`);
   await crashThroughout(run, clean.operations, options);
 });
 

@@ -12,6 +12,7 @@ import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
 import type { Durability } from '../../../src/storage/log/writer/segment_space.ts';
 import { codeOf } from '../../support/outcomes.ts';
+import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog, settle, VirtualPorts } from './log_fixture.ts';
 
@@ -79,6 +80,54 @@ test('cuts the log and frees its space when an append waits for that space', asy
   assert.equal(await verifyLog(disk, LOG_PATH), []);
   assert.equal(contents(await openLog(disk, options)), before);
 });
+
+for (const durability of ['fsync', 'os', 'relaxed'] satisfies Durability[]) {
+  test(`saves votes and cuts the log when the disk fills after any appends (${durability})`, async () => {
+    for (let seed = 1; seed <= 40; seed++) {
+      const random = seeded(seed);
+      const disk = new MemoryDisk();
+      const ports = new VirtualPorts(seed);
+      const options = { segmentSizeBytes: 256 * 1024, preallocateBytes: 16 * 1024, durability, ports };
+      let log = await openLog(disk, options);
+      const largestBytes = random() < 0.5 ? 4_000 : 100_000;
+      const append = async (totalBytes: number): Promise<void> => {
+        for (const end = log.sizeBytes() + totalBytes; log.sizeBytes() < end; await log.sync())
+          await log.append(HARD_STATE, [entry(log.lastIndex() + 1, 1, (random() * largestBytes) | 0)], true);
+      };
+      await append(600_000);
+      // Later segments are then recycled files.
+      if (random() < 0.5) await log.cut(log.lastIndex());
+      await append(300_000 + random() * 300_000);
+
+      const ending = ['running', 'crashed', 'closed'][seed % 3];
+      await settle();
+      // As under a lowered quota, what the log frees is not given back.
+      disk.capacityBytes = 0;
+      if (ending === 'closed') await log.close();
+      if (ending === 'crashed') disk.crash('all', () => 0);
+      disk.capacityBytes = 0;
+      if (ending !== 'running') log = await openLog(disk, options);
+
+      const [firstIndex, lastIndex] = [log.firstIndex(), log.lastIndex()];
+      let isDone = false;
+      void (async () => {
+        for (let term = 2; term <= 20; term++) await log.append({ term, vote: 2, commit: 0 }, [], true);
+        // The log may not know yet that the disk is full, and then writes these in part.
+        const refused = entries(lastIndex + 1, lastIndex + 3, 20, 60_000);
+        if (seed % 2 === 0) void log.append(undefined, refused, true);
+        await log.cut(lastIndex);
+        isDone = true;
+      })();
+      await ports.advance(3000);
+      assert.ok(isDone && log.firstIndex() > firstIndex, `seed ${seed}, ${ending}`);
+      const kept = contents(log).entries.slice(0, lastIndex - log.firstIndex() + 1);
+      disk.crash('all', () => 0);
+      const reopened = await openLog(disk, options);
+      assert.is(reopened.hardState.term, 20);
+      assert.equal(contents(reopened).entries.slice(0, kept.length), kept);
+    }
+  });
+}
 
 test('never restores a log entry that was rejected for lack of disk space', async () => {
   const disk = new MemoryDisk();

@@ -28,7 +28,7 @@ import {
 import type { EntryPositions } from '../segments/segment.ts';
 import { isNoSpace, type Segment, storageFailed } from '../segments/segment.ts';
 import { GroupCommit, IdleSeal, type SealableLog } from './group_commit.ts';
-import { type Durability, ObsoleteSegments, SegmentSpace } from './segment_space.ts';
+import { type Durability, ObsoleteSegments, SegmentSpace, ZEROS } from './segment_space.ts';
 
 /** In relaxed mode, the queue is written as soon as it reaches this size. */
 const RELAXED_BATCH_BYTES = 1024 * 1024;
@@ -62,8 +62,8 @@ export class LogWriter implements SealableLog {
   #paused = false;
   /** True if the last write that ran out of space left partial data on disk. */
   #isTorn = false;
-  /** The position of a refused write that may have left whole records, which a shorter one would expose. */
-  #debrisPosition = -1;
+  /** A refused write that may have left whole records on the disk, which a shorter one would expose. */
+  #debris: { readonly position: number } | undefined;
   #commitPending = false;
   #bytesSinceCommit = 0;
   #flushTimer: TimerHandle | undefined;
@@ -252,7 +252,7 @@ export class LogWriter implements SealableLog {
   };
 
   readonly #writeIfCut = (batch: Batch): boolean =>
-    batch.mark?.kind === KIND_CUT && this.#debrisPosition !== this.endPosition && this.#writeBatch(batch);
+    batch.mark?.kind === KIND_CUT && this.#debris?.position !== this.endPosition && this.#writeBatch(batch);
 
   #settle(batch: Batch): void {
     const waiter = batch.waiter;
@@ -278,24 +278,42 @@ export class LogWriter implements SealableLog {
     if (withCommit) this.#encodeHardState();
     for (let i = 0; i < entries.length; i++) encoder.entry(entries[i]!);
     if (mark !== undefined) encoder.record(mark.kind, mark.index, mark.term, mark.data);
-    const parts = segment.toWholePages(encoder.finish(), total, this.#options.preallocateBytes);
+    const tailBytes = this.space.tailFor(total, entries.length === 0);
+    const parts =
+      tailBytes > 0
+        ? [...encoder.finish(), ZEROS.subarray(0, tailBytes)]
+        : segment.toWholePages(encoder.finish(), total, this.#options.preallocateBytes);
     const outcome = writeUnlessFull(segment.file, parts, segment.end);
     if (outcome !== 'written') {
       this.#isTorn = outcome === 'torn';
-      if (this.#isTorn || withCommit || entries.length > 1) this.#debrisPosition = this.endPosition;
+      if (this.#isTorn || withCommit || entries.length > 1) this.#noteDebris(outcome === 'erased');
       this.#commitPending ||= withCommit;
-      this.space.onNoSpace(segment.end + total <= segment.allocatedEnd);
+      this.space.onNoSpace(tailBytes === 0);
       return false;
     }
     recordWritten(this.#state, entries, segment.endPosition + (withCommit ? HARD_STATE_BYTES : 0));
     segment.end += total;
-    if (segment.end > segment.allocatedEnd) segment.allocatedEnd = segment.end;
+    if (tailBytes > 0) segment.allocatedEnd = segment.end + tailBytes;
     this.space.appended(total);
     this.#bytesSinceCommit = withCommit ? 0 : this.#bytesSinceCommit + bytes;
     if (segment.availableBytes < this.#options.preallocateBytes) this.space.preallocate();
     if (hardState) this.#markAtPosition = segment.endPosition;
     this.#seal.arm();
     return true;
+  }
+
+  #noteDebris(isErased: boolean): void {
+    const debris = { position: this.endPosition };
+    this.#debris = debris;
+    if (!isErased) return;
+    this.commit.durable().then(
+      () => {
+        if (this.#debris !== debris) return;
+        this.#debris = undefined;
+        this.drain();
+      },
+      (error) => this.fail(error),
+    );
   }
 
   #encodeHardState(): void {
@@ -675,7 +693,7 @@ function beginSegment(
   );
   const { file } = segment;
   const outcome = writeUnlessFull(file, [header], 0);
-  if (outcome === 'refused') return false;
+  if (outcome === 'erased' || outcome === 'blanked') return false;
   // Recovery might accept the partial header as valid, so fail the log.
   if (outcome === 'torn') {
     const error = new DiskError(
@@ -690,20 +708,20 @@ function beginSegment(
 }
 
 /** Enough zeros to erase a segment header or a record header. */
-const ZERO_HEADER = new Uint8Array(HEADER_BYTES);
 
 /**
  * - written: the whole write succeeded.
  * - refused: the disk is full, and nothing remains that could parse as a record or header.
  * - torn: the disk is full, and the partial write could not be erased.
  */
-type WriteOutcome = 'written' | 'refused' | 'torn';
+/** Of a write that failed, nothing is left (`erased`), all but its start (`blanked`), or its start too. */
+type WriteOutcome = 'written' | 'erased' | 'blanked' | 'torn';
 
 /**
  * Handles log writes that unexpectedly hit a full disk.
  *
  * Such a write may be partly on disk, and zeros preallocated after it could complete it into a valid record.
- * Its start is therefore overwritten with zeros.
+ * It is therefore overwritten with zeros.
  *
  * Attempts a write. If it does not succeed, the caller must retry at the same offset before writing past it.
  * @throws DiskError
@@ -714,19 +732,24 @@ function writeUnlessFull(file: DiskFile, parts: readonly Uint8Array[], offset: n
     return 'written';
   } catch (error) {
     if (!isNoSpace(error)) throw error;
-    return erasePartialWrite(file, offset) ? 'refused' : 'torn';
+    return erasePartialWrite(
+      file,
+      offset,
+      parts.reduce((sum, { length }) => sum + length, 0),
+    );
   }
 }
 
-function erasePartialWrite(file: DiskFile, offset: number): boolean {
+function erasePartialWrite(file: DiskFile, offset: number, bytes: number): WriteOutcome {
+  const span = new Uint8Array(Math.max(bytes, HEADER_BYTES));
   try {
     // Overwriting needs no free space, except on copy-on-write file systems.
-    file.writeSync([ZERO_HEADER], offset);
+    file.writeSync([span], offset);
   } catch (error) {
     // Ignore NO_SPACE, because the read below determines the result.
     if (!isNoSpace(error)) throw error;
   }
-  const found = new Uint8Array(HEADER_BYTES);
-  file.readSync(found, offset);
-  return found.every((byte) => byte === 0);
+  file.readSync(span, offset);
+  const left = span.findIndex((byte) => byte !== 0);
+  return left < 0 ? 'erased' : left < HEADER_BYTES ? 'torn' : 'blanked';
 }

@@ -9,6 +9,8 @@
  * Invariants:
  * - Zeroing never overlaps an append. Zeros go past `allocatedEnd`, and appends go there only while that
  *   segment is not being zeroed.
+ * - Some preallocated space follows the last entry, even where appends extend the file. A log whose disk fills
+ *   without warning can thus still save a vote, and record the cut that frees its old segments.
  * - A spare segment's directory entry is durable before the segment is used.
  * - A full disk is retried every second. Any other error fails the log, as does a sync that fails with
  *   NO_SPACE.
@@ -28,8 +30,10 @@ const RETRY_MS = 1000;
 const IDLE_POLL_MS = 10;
 /** Maximum zeros written and synced per step. Bounds the delay that they add to an append's fdatasync. */
 const MAX_STEP_BYTES = 1024 * 1024;
-const ZEROS = new Uint8Array(MAX_STEP_BYTES);
+export const ZEROS = new Uint8Array(MAX_STEP_BYTES);
 const RESERVE_BYTES = 64 * 1024;
+/** The part of the reserve that an append which extends the file writes itself: 42 hard states or cuts. */
+const TAIL_BYTES = 2 * 1024;
 const MIN_AHEAD_BYTES = 2 * RESERVE_BYTES;
 /** The zeros ahead take at most the free space divided by this. */
 const SPACE_DIVISOR = 4;
@@ -102,6 +106,7 @@ export class SegmentSpace {
   readonly #largeBytes: number;
   readonly #stepBytes: number;
   readonly #paddingBytes: number;
+  readonly #tailBytes: number;
   readonly #options: SpaceOptions;
   readonly #onSpace: () => void;
   readonly #onFailure: (error: unknown) => void;
@@ -126,6 +131,7 @@ export class SegmentSpace {
     this.#largeBytes = options.durability === 'fsync' ? Math.min(LARGE_APPEND_BYTES, preallocateBytes) : 0;
     this.#paddingBytes = options.durability === 'os' ? Math.min(PADDING_BYTES, preallocateBytes) : 0;
     this.reserveBytes = Math.floor(Math.min(RESERVE_BYTES, preallocateBytes / 4, segmentSizeBytes / 8));
+    this.#tailBytes = Math.min(TAIL_BYTES, this.reserveBytes);
   }
 
   get spareBytes(): number {
@@ -234,6 +240,12 @@ export class SegmentSpace {
     return 2 * bytes > this.#paddingBytes || this.#pad(current, current.end + bytes);
   }
 
+  /** Returns the zeros that must follow an append of `bytes`, which are none unless it extends the file. */
+  tailFor(bytes: number, mayUseReserve: boolean): number {
+    const neededBytes = mayUseReserve ? bytes : bytes + this.#tailBytes;
+    return neededBytes > this.#current.availableBytes ? this.#tailBytes : 0;
+  }
+
   /** Writes zeros up to the first multiple of the padding from `end` on. Returns false on a full disk. */
   #pad(segment: Segment, end: number): boolean {
     const padded = Math.min(
@@ -339,7 +351,9 @@ export class SegmentSpace {
     for (const segment of [this.#current, this.spare]) {
       if (!segment?.isRecycled) continue;
       try {
-        await segment.file.truncate(segment.end);
+        const tailBytes = segment === this.spare ? 0 : Math.min(this.#tailBytes, segment.availableBytes);
+        await segment.file.write([ZEROS.subarray(0, tailBytes)], segment.end);
+        await segment.file.truncate(segment.end + tailBytes);
       } catch (error) {
         // Recovery truncates them instead.
         if (!isNoSpace(error)) throw error;
