@@ -51,6 +51,9 @@ export const heapShareBytes = (share: keyof typeof HEAP_SHARES): number =>
 /** The heap that running calls have reserved, in all stores. */
 export const callHeap = { limitBytes: heapShareBytes('calls'), heldBytes: 0 };
 
+/** The heap that watches and connections have reserved, in all stores. */
+export const clientHeap = { limitBytes: heapShareBytes('clients'), heldBytes: 0 };
+
 export const memoryPlanOf = (config: StorageConfig, memory = processMemory()): MemoryPlan =>
   planMemory(config.memoryBytes ?? defaultBudgetBytes(memory.limitBytes));
 
@@ -75,7 +78,8 @@ type Part =
   | 'requests'
   | 'responses'
   | 'heap_sessions'
-  | 'heap_calls';
+  | 'heap_calls'
+  | 'heap_clients';
 
 export interface PartUsage {
   readonly part: Part;
