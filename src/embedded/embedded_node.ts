@@ -9,6 +9,7 @@ import type { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import { withTimerBoundary } from '../foundation/observability/timer_boundary.ts';
 import type { Clock } from '../foundation/ports.ts';
+import { residentBytes } from '../foundation/process_usage.ts';
 import { unrefPorts } from '../foundation/real_ports.ts';
 import type { Config } from '../foundation/settings/config.ts';
 import { VERSION } from '../foundation/version.ts';
@@ -54,7 +55,7 @@ export async function startEmbeddedNode(options: EmbeddedNodeOptions): Promise<K
     logger,
     version: VERSION,
     pid: process.pid,
-    rssBytes: () => process.memoryUsage.rss(),
+    rssBytes: residentBytes,
     create: async () =>
       singleNodeIdentity(ports.random, { peerAddress: ADDRESS, clientAddress: ADDRESS }, config.storage.tree),
     transport: (identity) => new MemoryNetwork({ ports }).transport(identity.nodeId),

@@ -26,6 +26,7 @@ import type { Logger } from '../foundation/observability/logger.ts';
 import { BoundedWarnings, processWarnings } from '../foundation/observability/logger.ts';
 import { withTimerBoundary } from '../foundation/observability/timer_boundary.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
+import { residentBytes } from '../foundation/process_usage.ts';
 import { realPorts } from '../foundation/real_ports.ts';
 import type { Config, ConfigInput } from '../foundation/settings/config.ts';
 import { type ChoosePort, holdingPorts } from '../foundation/streams/held_ports.ts';
@@ -269,7 +270,7 @@ async function startNodeAndListeners(
     logger: options.logger,
     version: VERSION,
     pid: process.pid,
-    rssBytes: () => process.memoryUsage.rss(),
+    rssBytes: residentBytes,
     cpuMs: () => {
       const { user, system } = process.cpuUsage();
       return (user + system) / 1_000;

@@ -3,11 +3,11 @@
  *
  * The `process_*` names are the standard Prometheus ones.
  */
-import { readdirSync, readFileSync } from 'node:fs';
 import { constants, PerformanceObserver } from 'node:perf_hooks';
 import { Histogram } from '../../foundation/observability/metrics/instruments.ts';
 import type { Metrics } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
+import { countOpenFiles, openFileLimit } from '../../foundation/process_usage.ts';
 
 const GC_BOUNDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1];
 const DELAY_BOUNDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
@@ -36,8 +36,8 @@ export function addProcessMetrics(metrics: Metrics, ports: Ports): () => void {
     'When the process started, in seconds since 1970.',
     () => startedAtSeconds,
   );
-  metrics.gauge('process_open_fds', 'Open file descriptors; on Linux only.', openFiles);
-  metrics.gauge('process_max_fds', 'Maximum number of open file descriptors; on Linux only.', maxFiles);
+  metrics.gauge('process_open_fds', 'Open file descriptors; on Linux only.', countOpenFiles);
+  metrics.gauge('process_max_fds', 'Maximum number of open file descriptors; on Linux only.', openFileLimit);
   metrics.gauge('kvorum_heap_used_bytes', 'JavaScript heap in use.', () => memory().heapUsed);
   metrics.gauge('kvorum_heap_total_bytes', 'Total size of the JavaScript heap.', () => memory().heapTotal);
   metrics.gauge(
@@ -82,15 +82,4 @@ function addDelayMetrics(metrics: Metrics, { clock, timers }: Ports): () => void
   });
   metrics.histogram('kvorum_event_loop_delay_seconds', 'Event loop lag.', delays);
   return () => timer.cancel();
-}
-
-function openFiles(): number | undefined {
-  // Subtract the descriptor used to list the directory.
-  return process.platform === 'linux' ? readdirSync('/proc/self/fd').length - 1 : undefined;
-}
-
-function maxFiles(): number | undefined {
-  if (process.platform !== 'linux') return undefined;
-  const soft = /^Max open files\s+(\S+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1];
-  return soft === 'unlimited' ? Number.POSITIVE_INFINITY : Number(soft);
 }

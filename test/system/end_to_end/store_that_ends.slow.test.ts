@@ -58,32 +58,49 @@ for (const what of ['removed', 'renamed']) {
   });
 }
 
-const FD_EXHAUSTION_PROGRAM = `
+const entry = (name: string): string =>
+  JSON.stringify(new URL(`../../../esm/${name}.js`, import.meta.url).href);
+const STORAGE = "storage: { durability: 'os', memtableSizeBytes: 1 << 20 }";
+const OPENERS = {
+  store: `const store = await open({ path: 'data', config: { ${STORAGE} } });
+const close = () => store.close();`,
+  server: `const { memoryNetwork } = await import(${entry('transports')});
+const server = await startServer({ path: 'data', config: { ${STORAGE}, server: { clientListen: "127.0.0.1:0" } }, transport: memoryNetwork().transport("a") });
+const { store } = server;
+const close = () => server.stop();`,
+};
+
+/** The descriptors run out before the first flush, and stay so for several rounds of every periodic job. */
+const exhaustionProgram = (opener: string): string => `
 import * as fs from 'node:fs';
-const { open } = await import(${JSON.stringify(new URL('../../../src/index.js', import.meta.url).href)});
-const store = await open({ path: 'data', config: { storage: { durability: 'os', memtableSizeBytes: 1 << 20 } } });
+const { open, startServer } = await import(${entry('index')});
+${opener}
+await store.put('first', '');
 const taken = [];
 try { for (;;) taken.push(fs.openSync('/dev/null')); } catch (error) { console.log(error.code); }
 const waits = new Promise((resolve) => process.on('warning', resolve));
 for (let i = 0; i < 3000; i++) await store.put('k' + i, 'v'.repeat(500));
 await waits;
+await new Promise((resolve) => setTimeout(resolve, 2500));
 for (const fd of taken) fs.closeSync(fd);
 for (let i = 0; i < 9000; i++) await store.put('k' + i, 'v'.repeat(500));
-await store.close();
+await close();
 console.log('all written');
 `;
 
-test('a store survives when the process temporarily runs out of file descriptors', () => {
-  if (process.platform === 'win32') return skip('needs ulimit, which Windows lacks');
-  const words = ['-c', 'ulimit -n 400 && exec "$@"', 'sh', process.execPath, '--input-type=module', '-'];
-  const { stdout, stderr } = spawnSync('sh', words, {
-    cwd: temporaryDirectory(),
-    input: FD_EXHAUSTION_PROGRAM,
-    encoding: 'utf8',
+for (const [what, opener] of Object.entries(OPENERS)) {
+  test(`a ${what} survives when the process temporarily runs out of file descriptors`, () => {
+    if (process.platform === 'win32') return skip('needs ulimit, which Windows lacks');
+    const words = ['-c', 'ulimit -n 400 && exec "$@"', 'sh', process.execPath, '--input-type=module', '-'];
+    const { stdout, stderr } = spawnSync('sh', words, {
+      cwd: temporaryDirectory(),
+      input: exhaustionProgram(opener),
+      encoding: 'utf8',
+    });
+    assert.match(stdout, /EMFILE\n.*all written\n$/s, stderr);
+    assert.match(stderr, 'out of file descriptors');
   });
-  assert.is(stdout, 'EMFILE\nall written\n', stderr);
-  assert.match(stderr, 'out of file descriptors');
-});
+}
 
 test.after(killAll);
 

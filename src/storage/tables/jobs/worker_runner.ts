@@ -12,12 +12,14 @@
  * - The worker never touches stdout, and touches stderr only when it has output, such as Node warnings.
  */
 
+import { closeSync, openSync } from 'node:fs';
+import { devNull } from 'node:os';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { KvError, messageOf } from '../../../foundation/errors.ts';
 import { emitWarning } from '../../../foundation/warnings.ts';
 import { workerFile } from '../../../foundation/worker_file.ts';
-import { NodeDisk } from '../../disk/node_disk.ts';
+import { NodeDisk, retryOnShortage } from '../../disk/node_disk.ts';
 import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import type { TableInfo } from '../format/format.ts';
 import { deserializeError, type FromWorker, type ToWorker } from './job_messages.ts';
@@ -129,8 +131,8 @@ export class WorkerRunner implements JobRunner {
   ): Promise<TableInfo[]> {
     if (this.#closing) throw new KvError('CLOSED', 'cannot read or write: the LSM tree is closed');
     if (this.#fatalError !== undefined) throw this.#fatalError;
-    if (this.#lacksCode) await loadBundledCode();
     try {
+      if (this.#lacksCode) await loadBundledCode();
       this.#worker ??= this.#start();
     } catch (error) {
       warnInlineFallback(error);
@@ -237,6 +239,8 @@ export class WorkerRunner implements JobRunner {
 }
 
 async function loadBundledCode(): Promise<void> {
+  // Node.js never repeats an import that has failed, so wait until a descriptor is free.
+  await retryOnShortage(async () => closeSync(openSync(devNull, 'r')));
   bundledCode = (await import('./job_worker_code.js')).code;
 }
 
