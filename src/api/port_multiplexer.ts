@@ -5,17 +5,17 @@
  * Every HTTP version starts with three capital letters, which as a length would be over four million, far
  * more than any HELLO.
  *
- * Connections that send nothing are limited in number and time out (connection_limits.ts).
+ * Connections that send nothing are limited in number and time out (admission/connection_gate.ts).
  */
 import type { ByteStream, Listen } from '../foundation/streams/byte_stream.ts';
 import { listenTcp, peek } from '../foundation/streams/net_streams.ts';
-import { PendingConnections, type PendingOptions } from './connection_limits.ts';
+import { ConnectionGate, type GateOptions } from './admission/connection_gate.ts';
+import { HEAD_BYTES } from './admission/refusal.ts';
 
-const HEAD_BYTES = 4;
 const FIRST_LETTER = 0x41;
 const LAST_LETTER = 0x5a;
 
-export interface MultiplexOptions extends PendingOptions {
+export interface MultiplexOptions extends Pick<GateOptions, 'ports' | 'config' | 'rejections'> {
   /** Receives the connections that do not use Kvorum's own protocol. */
   readonly others: (stream: ByteStream) => void;
   /** Default: listen on TCP. */
@@ -25,12 +25,11 @@ export interface MultiplexOptions extends PendingOptions {
 /** Returns a `Listen` for the TCP listener that diverts HTTP connections to `others`. */
 export function multiplexPort({ others, listen = listenTcp, ...bounds }: MultiplexOptions): Listen {
   return async (address, events) => {
-    const pending = new PendingConnections(bounds);
+    const silent = new ConnectionGate({ ...bounds, isSilent: true });
     const accept = (stream: ByteStream): void => {
-      const slot = pending.track(stream);
-      if (slot === undefined) return;
+      if (silent.admit(stream) === undefined) return;
       peek(stream, HEAD_BYTES, (head) => {
-        slot.release();
+        silent.leave(stream);
         if (looksLikeHttp(head)) others(stream);
         else events.accept(stream);
       });
@@ -40,7 +39,7 @@ export function multiplexPort({ others, listen = listenTcp, ...bounds }: Multipl
       address: listener.address,
       async close() {
         const closed = listener.close();
-        pending.close();
+        silent.close();
         await closed;
       },
     };

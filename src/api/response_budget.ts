@@ -17,14 +17,19 @@
  * - Closing a connection releases all its memory.
  * - Addresses are served round-robin, each in FIFO order. A waiting read never blocks one that fits.
  * - Reads and watches take turns. Watches wait without a deadline, so reads would time out behind them.
- * - A connection stalled for `STALL_TIMEOUT_MS` is closed if other reads are waiting for its memory.
+ * - A connection stalled for `STALL_TIMEOUT_MS` is closed if other reads are waiting for its memory. One
+ *   whose bytes leave the kernel's buffer is not stalled.
  */
 
+import { Socket } from 'node:net';
 import { addressLimitKey } from '../foundation/address.ts';
 import { ChurnMap } from '../foundation/churn_map.ts';
 import { KvError } from '../foundation/errors.ts';
+import { lazy } from '../foundation/lazy.ts';
 import { LinkedMap } from '../foundation/linked_map.ts';
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
+import { unsentBytesByPorts } from '../foundation/process_usage.ts';
+import type { ByteStream } from '../foundation/streams/byte_stream.ts';
 import type { ResponseMemory, ResponseReservation } from '../service/service.ts';
 import { clientGoneError } from './lazy_signal.ts';
 
@@ -32,6 +37,8 @@ import { clientGoneError } from './lazy_signal.ts';
 const MIN_ALLOWANCE_BYTES = 64 * 1024;
 const STALL_TIMEOUT_MS = 3_000;
 const STALL_CHECKS = 6;
+/** After this long without a `drain`, the kernel is asked whether the client reads. */
+const SUSPECT_MS = STALL_TIMEOUT_MS / STALL_CHECKS;
 /** Responses within this fraction of a limit bypass the queue, and usage within it blocks no read. */
 const SMALL_FRACTION = 1 / 16;
 /** Fraction of an address's share available to large responses for clients not yet proven to read. */
@@ -95,7 +102,11 @@ export class ResponseBudget {
    * Registers a connection, which must call `close` when it ends. If the client stalls, the budget calls
    * `closeStalled` to close the stalled streams or the whole connection.
    */
-  connect(remoteAddress: string | undefined, closeStalled: (reason: string) => void): ConnectionBudget {
+  connect(
+    remoteAddress: string | undefined,
+    closeStalled: (reason: string) => void,
+    stream?: ByteStream,
+  ): ConnectionBudget {
     const address = remoteAddress === undefined ? undefined : addressLimitKey(remoteAddress);
     const known = address === undefined ? undefined : this.#shares.get(address);
     const share = known ?? {
@@ -108,7 +119,7 @@ export class ResponseBudget {
     };
     share.connections++;
     if (address !== undefined) this.#shares.set(address, share);
-    return new ConnectionBudget(this, address, share, closeStalled);
+    return Object.assign(new ConnectionBudget(this, address, share, closeStalled), { stream });
   }
 
   /** @internal */
@@ -249,9 +260,12 @@ export class ResponseBudget {
   /** Closes stalled connections that hold memory other reads are waiting for. */
   #closeStalledClients(): void {
     const now = this.nowMs();
+    const unsent = lazy(unsentBytesByPorts);
     for (const connection of this.#backlogged.keys()) {
+      if (now - connection.lastProgressMs < SUSPECT_MS || !this.#blocksOthers(connection)) continue;
+      connection.lookForProgress(unsent, now);
       const stalledMs = now - connection.lastProgressMs;
-      if (stalledMs < STALL_TIMEOUT_MS || !this.#blocksOthers(connection)) continue;
+      if (stalledMs < STALL_TIMEOUT_MS) continue;
       const { address, heldBytes } = connection;
       this.#log?.('disconnected a slow client to free the memory of its unread responses', {
         address,
@@ -284,6 +298,9 @@ export class ConnectionBudget implements ResponseMemory {
   writtenBytes = 0;
   /** When the client last read output. Valid only while it has a large backlog. */
   lastProgressMs = 0;
+  stream: ByteStream | undefined;
+  /** What the kernel had yet to send at the last look, and the last progress that was known then. */
+  #lastLook: { readonly unsentBytes: number; readonly progressMs: number } | undefined;
   readonly #budget: ResponseBudget;
   readonly #holds = new Set<Reservation>();
   #outputBytes = 0;
@@ -334,6 +351,23 @@ export class ConnectionBudget implements ResponseMemory {
     const beforeMs = this.lastProgressMs;
     this.lastProgressMs = this.#budget.nowMs();
     return this.lastProgressMs - beforeMs;
+  }
+
+  /**
+   * @internal A socket drains only when a third of the kernel's buffer is free, which may be over a megabyte.
+   * A client that reads 100 kB a second thus shows its progress only in the kernel's own figures.
+   */
+  lookForProgress(unsent: () => ReadonlyMap<string, number>, nowMs: number): void {
+    const { stream } = this;
+    if (!(stream instanceof Socket)) return;
+    const unsentBytes = unsent().get(`${stream.localPort}:${stream.remotePort}`);
+    if (unsentBytes === undefined) return;
+    const before = this.#lastLook;
+    // The first look has nothing to compare with, so the time before it hardly counts.
+    if (before?.progressMs !== this.lastProgressMs)
+      this.lastProgressMs = Math.max(this.lastProgressMs, nowMs - SUSPECT_MS);
+    else if (before.unsentBytes !== unsentBytes) this.lastProgressMs = nowMs;
+    this.#lastLook = { unsentBytes, progressMs: this.lastProgressMs };
   }
 
   begin(mayOverdraw = false): ResponseReservation {

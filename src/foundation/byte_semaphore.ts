@@ -20,6 +20,10 @@ export class ByteSemaphore {
     this.#limitBytes = limitBytes;
   }
 
+  get heldBytes(): number {
+    return this.#heldBytes;
+  }
+
   get waitingCount(): number {
     return this.#waiting.size;
   }

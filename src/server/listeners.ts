@@ -1,7 +1,8 @@
 /** Opens a server's listeners: the shared client port, the etcd port, the NATS subjects, the local socket. */
 
+import type { RejectionLog } from '../api/admission/rejection_log.ts';
+import { RequestBudget } from '../api/admission/request_budget.ts';
 import { ClientTraffic } from '../api/client_traffic.ts';
-import { ConnectionCounts, type RejectionLog } from '../api/connection_limits.ts';
 import { withConsole } from '../api/console/console_pages.ts';
 import { EtcdApi } from '../api/etcd/etcd_api.ts';
 import type { HttpHandler } from '../api/http/exchange.ts';
@@ -9,15 +10,14 @@ import { http1Server } from '../api/http/http1.ts';
 import { startNatsListener } from '../api/nats/listener.ts';
 import { multiplexPort } from '../api/port_multiplexer.ts';
 import type { NodeLifecycle } from '../api/probes/node_lifecycle.ts';
-import { RequestBudget } from '../api/request_budget.ts';
 import { ResponseBudget } from '../api/response_budget.ts';
 import { restApi } from '../api/rest/rest_api.ts';
 import { startTcpListener } from '../api/tcp/listener.ts';
-import { UploadQueue } from '../api/upload_queue.ts';
 import { serveDirectory } from '../embedded/processes/directory_listener.ts';
 import type { DirectoryOptions } from '../embedded/processes/directory_rest.ts';
 import { DirectorySocket } from '../embedded/processes/directory_socket.ts';
 import { isLoopback } from '../foundation/address.ts';
+import { ChurnMap } from '../foundation/churn_map.ts';
 import { keepProcessAlive } from '../foundation/close_on_exit.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
@@ -26,7 +26,7 @@ import type { Metrics, MetricsRegistry, Sample } from '../foundation/observabili
 import { prometheusText } from '../foundation/observability/metrics/registry.ts';
 import { requestBytes } from '../foundation/settings/memory_budget.ts';
 import type { Service } from '../service/service.ts';
-import type { StoreMemory } from '../storage/process_memory.ts';
+import { clientHeap, type StoreMemory } from '../storage/process_memory.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { NetworkOptions } from './peer_transports.ts';
 import type { ClientTls } from './security/client_tls.ts';
@@ -71,23 +71,23 @@ export async function openListeners(
   lifecycle.natsName = nameGuard;
   await nameGuard?.opened(() => service.summary().leader !== 0);
   const limits = { ...config.limits, strict: options.strict };
-  const { maxConnections, maxConnectionsPerAddress } = config.server;
-  const counts = new ConnectionCounts(maxConnectionsPerAddress);
   const { logger } = options;
   // Clients can cause these lines at will.
   const warnings = new BoundedWarnings(logger, ports.clock);
   const log = (message: string, details?: Readonly<Record<string, unknown>>): void =>
     warnings.warn(message, { ...details });
-  const { bounds } = tls;
+  const { rejections } = tls;
   const traffic = new ClientTraffic();
   const answers = new ResponseBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
-  const largeRequestBytes = requestBytes(config.node.maxPendingBytes, config.server.maxFrameBytes);
-  const requests = new RequestBudget(largeRequestBytes);
-  memory.track('requests', largeRequestBytes, () => requests.heldBytes);
-  memory.track('responses', config.server.maxQueuedBytes, () => answers.heldBytes);
+  const limitBytes = requestBytes(config.node.maxPendingBytes, config.server.maxFrameBytes);
   // Beyond either limit, the node would read a write only to reject it.
-  const acceptedBytes = Math.min(config.node.maxPendingBytes, config.raft.maxUncommittedBytes);
-  requests.uploads = new UploadQueue(acceptedBytes, ports.timers);
+  const inProgressBytes = Math.min(config.node.maxPendingBytes, config.raft.maxUncommittedBytes);
+  const smallBytes = memory.plan.smallRequestBytes;
+  const requests = new RequestBudget({ limitBytes, inProgressBytes, smallBytes }, ports.timers);
+  memory.track('requests', limitBytes, () => requests.heldBytes);
+  memory.track('responses', config.server.maxQueuedBytes, () => answers.heldBytes);
+  memory.track('heap_clients', clientHeap.limitBytes, () => clientHeap.heldBytes);
+  const shared = { addresses: new ChurnMap<string, number>(), rejections, answers, requests };
   const isLocal = [addresses.clientListen, config.server.etcdListen ?? 'none'].every(
     (address) => address === 'none' || isLoopback(address),
   );
@@ -97,10 +97,7 @@ export async function openListeners(
     limits,
     ports,
     log,
-    addresses: counts,
-    bounds,
-    answers,
-    requests,
+    ...shared,
     listen: traffic.wrapListen('http', tls.listen),
     strict: options.strict,
     allowsAnonymousKeepAlive: config.auth.checkLeaseRights === 'no',
@@ -116,17 +113,14 @@ export async function openListeners(
         onError: (error, requestId) => log('a request failed', { error, requestId }),
       }),
   });
-  addClientMetrics(metrics, traffic, answers, requests, bounds);
+  addClientMetrics(metrics, traffic, answers, requests, rejections);
   addGrpcMetrics(metrics, etcd.counts);
   const protocol = {
     service,
     config: { ...config.server, clientListen: addresses.clientListen },
     limits,
     ports,
-    addresses: counts,
-    bounds,
-    answers,
-    requests,
+    ...shared,
     traces,
   };
   const listeners: { close(): Promise<void> }[] = [etcd];
@@ -141,9 +135,8 @@ export async function openListeners(
         etcd.accept(stream);
       },
       ports,
-      maxWaiting: maxConnections,
-      addresses: new ConnectionCounts(maxConnectionsPerAddress),
-      bounds,
+      config: config.server,
+      rejections,
     });
     const tcp = await startTcpListener({ ...protocol, listen: traffic.wrapListen('kvorum', listen) });
     listeners.push(tcp);
@@ -210,7 +203,7 @@ function addClientMetrics(
   traffic: ClientTraffic,
   responseBudget: ResponseBudget,
   requests: RequestBudget,
-  bounds: RejectionLog,
+  rejections: RejectionLog,
 ): void {
   const protocols = Object.entries(traffic.protocols);
   const byProtocol = (read: (one: (typeof protocols)[number][1]) => number): Sample<number>[] =>
@@ -228,7 +221,7 @@ function addClientMetrics(
     byProtocol(({ sentBytes }) => sentBytes),
   );
   metrics.counter('kvorum_client_refusals_total', 'Rejected client connections and streams, by reason.', () =>
-    Object.entries(bounds.counts).map(([limit, value]) => ({ labels: { limit }, value })),
+    Object.entries(rejections.counts).map(([limit, value]) => ({ labels: { limit }, value })),
   );
   metrics.gauge(
     'kvorum_requests_held_bytes',

@@ -6,13 +6,14 @@
  * authentication, because a kubelet has no client certificate.
  */
 
+import { Admission, SMALL_PORT_LIMITS } from '../api/admission/admission.ts';
 import type { HttpHandler, HttpResponse, IncomingRequest } from '../api/http/exchange.ts';
+import { encodeRefusal } from '../api/http/http_refusal.ts';
 import { http1Server } from '../api/http/http1.ts';
+import { MAX_HEAD_BYTES } from '../api/http2/request_head.ts';
 import { NodeLifecycle } from '../api/probes/node_lifecycle.ts';
 import { PROBED_KEY, probePage } from '../api/probes/probe_pages.ts';
-import { RequestBudget } from '../api/request_budget.ts';
 import { RequestIds } from '../api/request_contexts.ts';
-import { ResponseBudget } from '../api/response_budget.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import type { Ports } from '../foundation/ports.ts';
@@ -24,8 +25,6 @@ import type { KvorumNode } from '../node/node.ts';
 import { INTERNAL_IDENTITY } from '../service/identity.ts';
 import type { Service } from '../service/service.ts';
 
-const MAX_CONNECTIONS = 256;
-const MAX_RESPONSE_BYTES = 16 * 1024 * 1024;
 const MAX_BODY_BYTES = 1024;
 /**
  * If no leader appears within this time, startup counts as complete and `/readyz` reports what is missing.
@@ -154,23 +153,16 @@ async function openPort(
   logger: Logger,
   handler: HttpHandler,
 ): Promise<{ close(): Promise<void> }> {
-  const answers = new ResponseBudget({ limitBytes: MAX_RESPONSE_BYTES, ports });
-  const ids = new RequestIds(ports.random);
+  const admission = new Admission({ config: SMALL_PORT_LIMITS, ports }, MAX_HEAD_BYTES, encodeRefusal);
   const http = http1Server({
     handler,
     maxBodyBytes: MAX_BODY_BYTES,
-    budget: new RequestBudget(0),
-    responseBudget: answers,
-    ids,
+    ids: new RequestIds(ports.random),
     ports,
   });
-  const open = new Set<ByteStream>();
   const accept = (stream: ByteStream): void => {
-    stream.on('error', () => stream.destroy());
-    if (open.size >= MAX_CONNECTIONS) return void stream.destroy();
-    open.add(stream);
-    stream.on('close', () => open.delete(stream));
-    http.accept(stream);
+    const client = admission.admit(stream);
+    if (client !== undefined) http.accept(stream, client);
   };
   const failed = (error: unknown): void => logger.warn('the probe listener failed', { error });
   const listener = await listenTcp(address, { accept, failed });
@@ -179,7 +171,7 @@ async function openPort(
     async close() {
       const closed = listener.close();
       http.destroy();
-      for (const stream of open) stream.destroy();
+      admission.close();
       await closed;
     },
   };

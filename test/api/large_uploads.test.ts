@@ -1,33 +1,48 @@
 /** Tests that large requests wait in their sockets, and that nothing waits for them for long. */
+
 import { once } from 'node:events';
 import { type OutgoingHttpHeaders, request } from 'node:http';
 import { type ClientHttp2Session, connect } from 'node:http2';
 import * as assert from 'uvu/assert';
+import {
+  RequestBudget,
+  type RequestSource,
+  type Reservation,
+  SMALL_REQUEST_BYTES,
+} from '../../src/api/admission/request_budget.ts';
 import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
-import { MessageAssembler } from '../../src/api/etcd/grpc_call.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
-import { RequestBudget } from '../../src/api/request_budget.ts';
 import { restApi } from '../../src/api/rest/rest_api.ts';
-import { UploadQueue, UploadTurn } from '../../src/api/upload_queue.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { decodeError } from '../../src/wire/error_codec.ts';
+import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
 import { TestTime } from '../support/test_time.ts';
 import { until } from '../support/waiting.ts';
 import { u32 } from './etcd/h2_server.ts';
 import { FakeService } from './fake_service.ts';
-import { getFields, putFields, type RawClient, withListener } from './raw_client.ts';
+import { frame as frameOf, getFields, putFields, type RawClient, withListener } from './raw_client.ts';
 
 const MIB = 1024 * 1024;
 const VALUE = Buffer.alloc(2 * MIB);
-const EVENTS = { admitted: () => undefined };
+const SOURCE: RequestSource = { pause() {}, resume() {}, extendTimeout() {} };
+const FIRST_BYTES = SMALL_REQUEST_BYTES + 1;
+
+function start(budget: RequestBudget, sizeBytes: number | undefined, source = SOURCE): Reservation {
+  const reservation = budget.begin(source);
+  assert.ok(reservation.update(FIRST_BYTES, sizeBytes));
+  return reservation;
+}
 
 /** A queue with room for one value, a budget for three, and writes that last until `finishWrites`. */
 class Lab {
   readonly time = new TestTime();
-  readonly queue = new UploadQueue(3 * MIB, this.time.ports().timers);
-  readonly requests = Object.assign(new RequestBudget(7 * MIB), { uploads: this.queue });
+  readonly requests = new RequestBudget(
+    { limitBytes: 8 * MIB, inProgressBytes: 3 * MIB },
+    this.time.ports().timers,
+  );
   writes = 0;
   finishWrites = (): void => undefined;
 
@@ -42,7 +57,7 @@ class Lab {
 
   reaches(writes: number, waiting: number): Promise<void> {
     return until(
-      () => this.writes === writes && this.queue.waitingCount === waiting,
+      () => this.writes === writes && this.requests.waitingCount === waiting,
       `${writes} writes run and ${waiting} wait`,
     );
   }
@@ -94,12 +109,12 @@ overTcp('pings a waiting client, and reads its later calls when writes stall', a
   await lab.reaches(1, 1);
   await lab.time.advance(1_000);
   await until(() => client.frames.filter(({ opcode }) => opcode === OPCODE.PING).length >= 4, 'the pings');
-  assert.is(lab.queue.waitingCount, 1);
+  assert.is(lab.requests.waitingCount, 1);
   await lab.time.advance(1_000);
   await assertGets(client);
 });
 
-overTcp('does not pause a connection when it renews a lease', async (lab, dial) => {
+overTcp('does not pause a connection on which an earlier release renews a lease', async (lab, dial) => {
   put(await dial());
   await lab.reaches(1, 0);
   const client = await dial();
@@ -168,58 +183,80 @@ for (const [what, send] of Object.entries({
   });
 }
 
-overTcp('charges only the bytes that have arrived when a connection renews a lease', async (lab, dial) => {
-  const client = await dial();
-  client.send(OPCODE.LEASE_KEEP_ALIVE, 3, (out) => out.varint(0).bigU64(7n));
-  await client.next(3);
-  const start = Buffer.alloc(MIB);
-  start.writeUInt32LE(6 * MIB);
-  client.socket.write(start);
-  await until(() => lab.requests.heldBytes >= MIB, 'the bytes have arrived');
-  assert.is(lab.requests.heldBytes, MIB);
-});
+overTcp(
+  'reserves the whole size of a request that cannot wait, or refuses it at its start',
+  async (lab, dial) => {
+    const holders = await Promise.all([dial(), dial(), dial()]);
+    for (const client of holders) {
+      client.send(OPCODE.LEASE_KEEP_ALIVE, 3, (out) => out.varint(0).bigU64(7n));
+      await client.next(3);
+    }
+    const frame = Buffer.alloc(4 + 4 * MIB);
+    frame.writeUInt32LE(4 * MIB);
+    frame.set([OPCODE.WRITE, 1], 4);
+    for (const [at, { socket }] of holders.slice(0, 2).entries()) {
+      socket.write(frame.subarray(0, MIB));
+      await until(() => lab.requests.heldBytes === (at + 1) * 4 * MIB, 'its size is reserved');
+    }
+    holders[2]!.socket.write(frame);
+    const { opcode, reader } = await holders[2]!.next(1);
+    assert.equal([opcode, decodeError(reader).code], [OPCODE.ERROR, 'OVERLOADED']);
+    assert.is(lab.requests.heldBytes, 8 * MIB);
+  },
+);
+
+overTcp(
+  'charges small requests that are incomplete, and refuses those beyond the budget',
+  async (lab, dial) => {
+    const frame = frameOf(OPCODE.WRITE, 1, putFields('k', Buffer.alloc(150_000)));
+    const clients = await Promise.all(Array.from({ length: 60 }, dial));
+    for (const { socket } of clients) socket.write(frame.subarray(0, -1));
+    await until(() => lab.requests.heldBytes > 4.5 * MIB, 'their bytes are counted');
+    await assertGets(await dial());
+    assert.ok(lab.requests.heldBytes <= 5 * MIB);
+    lab.finishWrites();
+    for (const { socket } of clients) socket.write(frame.subarray(-1));
+    const opcodes = await Promise.all(clients.map(async (client) => (await client.next(1)).opcode));
+    assert.equal(new Set(opcodes), new Set([OPCODE.RESULT, OPCODE.ERROR]));
+    assert.is(lab.requests.heldBytes, 0);
+  },
+);
 
 for (const [what, receivedBytes, lapseMs] of [
-  ['arrives slowly', 1, 500],
-  ['runs long', 9 * MIB, 4_250],
+  ['arrives slowly', FIRST_BYTES, 500],
+  ['runs long', 3 * MIB, 4_250],
 ] as const) {
   test(`admits the next request when one ${what}`, async () => {
-    const { queue, time } = new Lab();
-    queue.add(9 * MIB, EVENTS).received(receivedBytes);
-    const next = queue.add(MIB, EVENTS);
+    const { requests, time } = new Lab();
+    start(requests, 3 * MIB).update(receivedBytes, 3 * MIB);
+    const next = start(requests, MIB);
     await time.advance(lapseMs - 1);
     assert.is(next.isWaiting, true);
     await time.advance(1);
     assert.is(next.isWaiting, false);
+    assert.is(requests.heldBytes, receivedBytes + MIB);
   });
 }
 
-test('charges only the bytes that have arrived when a gRPC message is large', () => {
-  const budget = new RequestBudget(3 * MIB);
-  const assembler = new MessageAssembler(4 * MIB, budget, false);
-  for (const at of [0, MIB / 2]) assembler.push(GRPC_PUT.subarray(at, at + MIB / 2), () => undefined);
-  assert.is(budget.heldBytes, MIB);
-});
-
 test('extends the timeout of a paused request, and resumes it when an estimate was too high', async () => {
-  const { queue, time } = new Lab();
+  const { requests, time } = new Lab();
   const calls: unknown[] = [];
-  const source = {
+  const unsized = start(requests, undefined);
+  const next = start(requests, MIB, {
     pause: () => calls.push('pause'),
     resume: () => calls.push('resume'),
-    extendTimeout: (ms: number) => calls.push(ms),
-  };
-  const unsized = new UploadTurn(queue, source);
-  new UploadTurn(queue, source, MIB);
+    extendTimeout: (ms) => calls.push(ms),
+  });
   await time.advance(250);
-  unsized.received(MIB, true);
+  unsized.update(MIB, MIB);
   await time.advance(1);
+  for (const one of [unsized, next]) one.release();
   assert.equal([calls, time.timers], [['pause', 250, 'resume'], 0]);
 });
 
 test('admits requests in order, also when one leaves the queue', () => {
-  const { queue } = new Lab();
-  const uploads = [2, 2, 1].map((mib) => queue.add(mib * MIB, EVENTS));
+  const { requests } = new Lab();
+  const uploads = [2, 2, 1].map((mib) => start(requests, mib * MIB));
   assert.is(uploads[2]!.isWaiting, true);
   uploads[1]!.release();
   assert.is(uploads[2]!.isWaiting, false);
@@ -227,17 +264,55 @@ test('admits requests in order, also when one leaves the queue', () => {
 
 test('lets small requests overtake while large ones arrive slowly, as far as memory is unused', () => {
   const time = new TestTime();
-  const queue = new UploadQueue(16 * MIB, time.ports().timers);
-  const uploads = [16, 16, 4, 4, 4, 4].map((size) => queue.add(size * MIB, EVENTS));
+  const requests = new RequestBudget(
+    { limitBytes: 72 * MIB, inProgressBytes: 16 * MIB },
+    time.ports().timers,
+  );
+  const uploads = [16, 16, 4, 4, 4, 4].map((size) => start(requests, size * MIB));
   for (const size of [1, 2]) {
-    assert.is(queue.waitingCount, 5);
-    uploads[0]!.received(size * MIB);
+    assert.is(requests.waitingCount, 5);
+    uploads[0]!.update(size * MIB, 16 * MIB);
     time.advance(250);
   }
   assert.equal(
     uploads.map(({ isWaiting }) => isWaiting),
     [false, true, false, false, false, true],
   );
+});
+
+test('completes every upload that can wait, within the budget, at any sizes and speeds', async () => {
+  for (let seed = 1; seed <= 30; seed++) {
+    const random = seeded(seed);
+    const time = new TestTime();
+    const requests = new RequestBudget(
+      { limitBytes: 72 * MIB, inProgressBytes: 16 * MIB },
+      time.ports().timers,
+    );
+    const slowest = random() < 0.5 ? 4_000 : 400_000;
+    let uploads = Array.from({ length: 60 }, () => {
+      const sizeBytes = Math.ceil(FIRST_BYTES + 1 + random() ** 2 * 15 * MIB);
+      const [stepBytes, runSteps] = [Math.ceil(slowest * (1 + 4 * random())), Math.floor(random() ** 4 * 80)];
+      return { sizeBytes, stepBytes, runSteps, reservation: start(requests, sizeBytes) };
+    });
+    for (let step = 0; uploads.length > 0; step++) {
+      assert.ok(step < 200_000, `seed ${seed}: ${uploads.length} uploads never end`);
+      uploads = uploads.filter((upload) => {
+        const { reservation, sizeBytes, stepBytes } = upload;
+        if (reservation.isWaiting) return true;
+        if (reservation.isArriving) {
+          const bytes = Math.min(sizeBytes, reservation.receivedBytes + stepBytes);
+          assert.ok(
+            reservation.update(bytes, sizeBytes),
+            `seed ${seed}: refused at ${bytes} of ${sizeBytes}`,
+          );
+        } else if (upload.runSteps-- === 0) reservation.release();
+        return upload.runSteps >= 0;
+      });
+      assert.ok(requests.heldBytes <= 72 * MIB, `seed ${seed}: ${requests.heldBytes} bytes`);
+      time.advance(100);
+    }
+    assert.equal([requests.heldBytes, time.timers], [0, 0]);
+  }
 });
 
 test.run();

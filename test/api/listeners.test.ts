@@ -176,7 +176,10 @@ test('limits connections per IP address across all listeners, and frees a slot o
       tooMany.includes('too many connections from one address: the limit is 3'),
       tooMany.toString('latin1'),
     );
-    assert.is((await dial(etcdAddress, '127.0.0.1', status).said).length, 0);
+    assert.match(
+      String(await dial(etcdAddress, '127.0.0.1', status).said),
+      /^HTTP\/1.1 429 .*the limit is 3/s,
+    );
     if (!(await skipUnlessLoopbackRange())) {
       const other = dial(etcdAddress, '127.0.0.2', status);
       assert.ok((await other.said).includes('200 OK'));
@@ -187,7 +190,7 @@ test('limits connections per IP address across all listeners, and frees a slot o
     }
     open[1]!.socket.destroy();
     let again = await dial(etcdAddress, '127.0.0.1', status).said;
-    while (again.length === 0) again = await dial(etcdAddress, '127.0.0.1', status).said;
+    while (again.includes(' 429 ')) again = await dial(etcdAddress, '127.0.0.1', status).said;
     assert.ok(again.includes('200 OK'));
     for (const { socket } of open) socket.destroy();
   }));

@@ -4,12 +4,12 @@ import { connect, constants } from 'node:http2';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
+import { parseInTurn } from '../../src/api/admission/parse_queue.ts';
+import { RequestBudget, SMALL_REQUEST_BYTES } from '../../src/api/admission/request_budget.ts';
 import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
 import { PutRequest } from '../../src/api/etcd/messages/kv.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
-import { parseInTurn } from '../../src/api/parse_queue.ts';
-import { RequestBudget, SMALL_REQUEST_BYTES } from '../../src/api/request_budget.ts';
 import { restApi } from '../../src/api/rest/rest_api.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { codeOf } from '../support/outcomes.ts';
@@ -76,7 +76,7 @@ test('queues large REST, gateway and gRPC requests for parsing, but not small on
   const ports = time.ports();
   const service = new FakeService();
   const { server: config, limits } = parseConfig({});
-  const requests = new RequestBudget(limits.maxCommandBytes);
+  const requests = new RequestBudget({ limitBytes: limits.maxCommandBytes }, ports.timers);
   const door = new EtcdApi({
     ...{ service, config, limits, ports, requests, http1: http1Server },
     moreHttp: (others) => restApi({ service, limits, ports, others, onError: console.error }),

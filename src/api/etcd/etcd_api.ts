@@ -4,7 +4,7 @@
  * The first bytes identify the protocol: HTTP/2 starts with `PRI `, which is not an HTTP/1.1 method.
  *
  * Invariants:
- * - Total connections, connections per address, and the bytes of incomplete requests are bounded.
+ * - What a connection holds is counted (admission/admission.ts).
  * - A single timer checks the liveness of all connections.
  * - `close` stops accepting, asks clients to disconnect, waits a bounded time for running requests, and
  *   leaves no socket open.
@@ -15,17 +15,18 @@ import type { ByteStream, StreamListener } from '../../foundation/streams/byte_s
 import { listenTcp, peek } from '../../foundation/streams/net_streams.ts';
 import { callerOf } from '../../service/caller.ts';
 import { maxRequestValues } from '../../wire/bytes/request_size.ts';
+import { Admission, type AdmittedClient, type ApiOptions } from '../admission/admission.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';
-import { beginExchange } from '../http/http2.ts';
+import { encodeRefusal } from '../http/http_refusal.ts';
+import { beginExchange, refuseExchange } from '../http/http2.ts';
 import { withOriginGuard } from '../http/web_guard.ts';
 import { Http2Connection, type Http2Limits } from '../http2/connection.ts';
 import { findHeader } from '../http2/request_head.ts';
-import { ApiLimits, type ApiOptions } from '../listeners.ts';
 import type { NodeLifecycle } from '../probes/node_lifecycle.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
 import { RequestIds } from '../request_contexts.ts';
 import { gateway } from './gateway.ts';
-import { beginCall, isGrpc, RunningCalls } from './grpc_call.ts';
+import { beginCall, isGrpc, RunningCalls, refuseCall } from './grpc_call.ts';
 import { GrpcCounts } from './grpc_counts.ts';
 import type { CallContext } from './method.ts';
 import { admitCaller } from './services/etcd_context.ts';
@@ -62,7 +63,7 @@ export class EtcdApi {
   /** Call and byte counters for metrics. */
   readonly counts: GrpcCounts;
   readonly #options: EtcdApiOptions;
-  readonly #limits: ApiLimits;
+  readonly #admission: Admission;
   readonly #http2Limits: Http2Limits;
   readonly #maxMessageBytes: number;
   readonly #ids: RequestIds;
@@ -89,12 +90,12 @@ export class EtcdApi {
     this.#ids = new RequestIds(ports.random);
     this.#maxMessageBytes =
       limits.maxCommandBytes + MESSAGE_OVERHEAD_BYTES + limits.maxTxnOperations * OPERATION_OVERHEAD_BYTES;
-    this.#limits = new ApiLimits(options, this.#maxMessageBytes);
+    this.#admission = new Admission(options, this.#maxMessageBytes, encodeRefusal);
     this.#http2Limits = {
       maxStreams: STREAMS_PER_REQUEST * config.maxRequestsPerConnection,
       maxQueuedBytes: config.maxQueuedBytesPerConnection,
       idleTimeoutMs: config.idleTimeoutMs,
-      handshakeTimeoutMs: this.#limits.handshakeTimeoutMs,
+      handshakeTimeoutMs: this.#admission.handshakeTimeoutMs,
       requestTimeoutMs: REQUEST_TIMEOUT_MS,
     };
     const httpHandler = gateway({
@@ -118,12 +119,10 @@ export class EtcdApi {
     this.#http1 = options.http1?.({
       handler: this.#handler,
       maxBodyBytes: 2 * this.#maxMessageBytes,
-      budget: this.#limits.requests,
       ports,
-      responseBudget: this.#limits.answers,
       ids: this.#ids,
     });
-    this.#sweeper = this.#limits.sweep(() => this.#sweep());
+    this.#sweeper = this.#admission.sweep(() => this.#sweep());
   }
 
   /** The HTTP handler, for requests that arrive through another listener. */
@@ -152,23 +151,21 @@ export class EtcdApi {
 
   /** Accepts a connection from which nothing has been read yet. */
   accept(stream: ByteStream): void {
-    if (this.#closing !== undefined || this.#limits.admit(stream, this.connections) !== undefined) {
-      // Close without a reason: no error format suits every client protocol.
-      stream.on('error', () => undefined);
-      stream.destroy();
-      return;
-    }
+    const client = this.#admission.admit(stream);
+    if (client === undefined) return;
+    if (this.#closing !== undefined) return void stream.destroy();
     this.#sockets.add(stream);
-    stream.on('error', () => stream.destroy());
     stream.on('close', () => this.#onSocketClosed(stream));
-    const timer = this.#options.ports.timers.after(this.#limits.handshakeTimeoutMs, () => stream.destroy());
+    const timer = this.#options.ports.timers.after(this.#admission.handshakeTimeoutMs, () =>
+      stream.destroy(),
+    );
     stream.on('close', () => timer.cancel());
     peek(stream, HTTP2_PREFIX.length, (head) => {
       timer.cancel();
       if (this.#closing !== undefined) stream.destroy();
       else if (head.length === 0 || HTTP2_PREFIX.equals(head.subarray(0, HTTP2_PREFIX.length))) {
-        this.#acceptHttp2(stream);
-      } else if (this.#http1 !== undefined) this.#http1.accept(stream);
+        this.#acceptHttp2(stream, client);
+      } else if (this.#http1 !== undefined) this.#http1.accept(stream, client);
       else stream.destroy();
     });
   }
@@ -185,17 +182,16 @@ export class EtcdApi {
     return this.#closing;
   }
 
-  #acceptHttp2(stream: ByteStream): void {
+  #acceptHttp2(stream: ByteStream, client: AdmittedClient): void {
     const running = new RunningCalls(this.#http2Limits.maxStreams);
-    const answers = this.#limits.answers.connect(stream.remoteAddress, (reason) =>
-      connection.closeStalled(reason),
-    );
+    const { answers, heap, requests: budget } = client;
+    client.onStalled = (reason) => connection.closeStalled(reason);
     const caller = callerOf('grpc', stream);
     const host = {
       caller,
       counts: this.counts,
       maxMessageBytes: this.#maxMessageBytes,
-      budget: this.#limits.requests,
+      budget,
       running,
       maxValues: maxRequestValues(this.#options.limits),
       ports: this.#options.ports,
@@ -207,7 +203,7 @@ export class EtcdApi {
     const exchanges = {
       handler: this.#handler,
       maxBodyBytes: 2 * this.#maxMessageBytes,
-      budget: this.#limits.requests,
+      budget,
       ids: this.#ids,
       reachedAt: stream.localAddress,
       remote: stream,
@@ -217,11 +213,14 @@ export class EtcdApi {
       limits: this.#http2Limits,
       ports: this.#options.ports,
       responseBudget: answers,
-      request: (one, head, end) =>
-        isGrpc(findHeader(head.fields, 'content-type'))
-          ? beginCall(host, one, head)
-          : beginExchange(exchanges, one, head, end),
-      onLimitHit: (bound) => this.#limits.bounds.record('streams', bound, stream.remoteAddress),
+      heap,
+      request: (one, head, end) => {
+        const isCall = isGrpc(findHeader(head.fields, 'content-type'));
+        const { refusal } = heap;
+        if (refusal !== undefined) return void (isCall ? refuseCall : refuseExchange)(one, refusal);
+        return isCall ? beginCall(host, one, head) : beginExchange(exchanges, one, head, end);
+      },
+      onLimitHit: (bound) => this.#admission.rejections.record('streams', bound, stream.remoteAddress),
       onError: (error) => this.#logError(error),
       closed: (gone) => {
         this.#http2.delete(gone);
@@ -242,10 +241,11 @@ export class EtcdApi {
     const empty = new Promise<void>((resolve) => {
       this.#onEmpty = resolve;
     });
+    this.#admission.close();
     this.#http1?.goAway();
     for (const connection of [...this.#http2]) connection.goAway();
     this.#checkEmpty();
-    const bound = this.#options.ports.timers.after(this.#limits.closeTimeoutMs, () => {
+    const bound = this.#options.ports.timers.after(this.#admission.closeTimeoutMs, () => {
       this.#http1?.destroy();
       for (const stream of this.#sockets) stream.destroy();
       for (const connection of [...this.#http2]) connection.destroy('the node is closing');

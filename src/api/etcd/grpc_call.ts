@@ -9,14 +9,18 @@ import { gunzipSync } from 'node:zlib';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { RequestContext, ResponseMemory } from '../../service/service.ts';
+import { parseInTurn } from '../admission/parse_queue.ts';
+import {
+  type RequestBudget,
+  type Reservation,
+  SMALL_REQUEST_BYTES,
+  tooManyUploads,
+} from '../admission/request_budget.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
 import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';
 import { LazySignal } from '../lazy_signal.ts';
-import { parseInTurn } from '../parse_queue.ts';
-import { type RequestBudget, Reservation, SMALL_REQUEST_BYTES, tooManyUploads } from '../request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
-import { UploadTurn } from '../upload_queue.ts';
 import { etcdError, toGrpcError } from './etcd_errors.ts';
 import type { CountedMethod, GrpcCounts } from './grpc_counts.ts';
 import { LargeResponse, sendLargeMessage } from './large_response.ts';
@@ -124,7 +128,7 @@ export function beginCall(
     const context = new GrpcContext(head, host);
     // A stream's messages hold at most a key range.
     const maxBytes = method.kind === 'unary' ? host.maxMessageBytes : SMALL_REQUEST_BYTES;
-    const assembler = new MessageAssembler(maxBytes, host.budget, encoding === 'gzip');
+    const assembler = new MessageAssembler(maxBytes, encoding === 'gzip');
     if (method.kind === 'unary') return new UnaryCall(host, stream, method, counted, context, assembler);
     return new StreamingCall(host, stream, method, counted, context, assembler);
   } catch (error) {
@@ -132,6 +136,14 @@ export function beginCall(
     return undefined;
   }
 }
+
+/** Keeps the name of the limit, which etcd's own message lacks. */
+const overloadedError = ({ message }: Error): GrpcError =>
+  new GrpcError(CODE.RESOURCE_EXHAUSTED, `grpc: too many requests in flight: ${message}`);
+
+/** Ends a call for which the node has no room. */
+export const refuseCall = (stream: Http2Stream, error: Error): void =>
+  sendError(stream, overloadedError(error));
 
 /** Sends a trailers-only error response. */
 function sendError(stream: Http2Stream, error: GrpcError, more: readonly string[] = []): void {
@@ -179,9 +191,8 @@ class UnaryCall implements StreamReceiver {
   readonly #counted: CountedMethod;
   #startedMs: number;
   #message: Message | undefined;
-  /** Held from the arrival of a large message, or of one whose stream stays open, until the call ends. */
+  /** Held from the arrival of a message that is large or incomplete, or whose stream stays open. */
   #reservation: Reservation | undefined;
-  #turn: UploadTurn | undefined;
   #admission: Promise<void> | undefined;
   #leaveParseQueue: (() => void) | undefined;
   /** Applies backpressure while a large response is streamed. */
@@ -210,13 +221,11 @@ class UnaryCall implements StreamReceiver {
     if (this.#stream.isClosed) return;
     try {
       this.#assembler.push(bytes, (message) => this.#onMessage(message));
-      if (this.#assembler.bufferedBytes > SMALL_REQUEST_BYTES)
-        this.#turn ??= new UploadTurn(this.#host.budget.uploads, this.#stream, this.#assembler.declaredBytes);
-      this.#turn?.received(this.#stream.receivedBytes, this.#message !== undefined);
       if (end) return this.#begin();
+      const { bufferedBytes, declaredBytes } = this.#assembler;
       const heldBytes = this.#message?.length ?? 0;
-      if (heldBytes > 0) this.#reserve(heldBytes);
-      if (this.#admission === undefined && heldBytes + this.#assembler.bufferedBytes > SMALL_REQUEST_BYTES)
+      if (heldBytes + bufferedBytes > 0) this.#reserve(heldBytes + bufferedBytes, heldBytes + declaredBytes);
+      if (this.#admission === undefined && heldBytes + bufferedBytes > SMALL_REQUEST_BYTES)
         this.#admit().catch((error: unknown) => this.#fail(error));
     } catch (error) {
       this.#fail(error);
@@ -248,10 +257,10 @@ class UnaryCall implements StreamReceiver {
     this.#host.counts.receivedBytes += message.length;
   }
 
-  /** @throws KvError OVERLOADED */
-  #reserve(sizeBytes: number): void {
-    this.#reservation ??= new Reservation(this.#host.budget);
-    if (!this.#reservation.resize(sizeBytes)) throw tooManyUploads();
+  /** @throws GrpcError */
+  #reserve(receivedBytes: number, sizeBytes = receivedBytes): void {
+    this.#reservation ??= this.#host.budget.begin(this.#stream);
+    if (!this.#reservation.update(receivedBytes, sizeBytes)) throw overloadedError(tooManyUploads());
   }
 
   #admit(): Promise<void> {
@@ -262,7 +271,6 @@ class UnaryCall implements StreamReceiver {
   #recordEnd(code: Code): void {
     this.#assembler.release();
     this.#reservation?.release();
-    this.#turn?.release();
     this.#leaveParseQueue?.();
     this.#startedMs = this.#counted.end(this.#startedMs, code);
   }
@@ -380,6 +388,8 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
   readonly #countedMethod: CountedMethod;
   readonly #startedMs: number;
   #handler: StreamHandler<GenericMessage> | undefined;
+  /** For an incomplete message. */
+  #reservation: Reservation | undefined;
   #requests = 0;
   #headersSent = false;
   #closed = false;
@@ -449,7 +459,14 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
     if (this.#closed) return;
     try {
       this.#assembler.push(bytes, (message) => this.#onMessage(message));
-      if (!end || this.#closed) return;
+      if (this.#closed) return;
+      const { bufferedBytes, declaredBytes } = this.#assembler;
+      if (bufferedBytes === 0) this.#reservation?.release();
+      else {
+        this.#reservation ??= this.#host.budget.begin();
+        if (!this.#reservation.update(bufferedBytes, declaredBytes)) throw overloadedError(tooManyUploads());
+      }
+      if (!end) return;
       if (this.#assembler.bufferedBytes > 0 || (!this.#method.clientStreams && this.#requests === 0)) {
         throw new GrpcError(CODE.INTERNAL, 'grpc: the request ended without a complete message');
       }
@@ -501,6 +518,7 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
     this.#closed = true;
     this.#countedMethod.end(this.#startedMs, code);
     this.#assembler.release();
+    this.#reservation?.release();
     if (this.#isRunning) this.#host.running.end();
     const handler = this.#handler;
     this.#handler = undefined;
@@ -528,28 +546,23 @@ const bytesOf = (message: Message): Buffer => ('inflate' in message ? message.in
  * Invariants:
  * - The size limit applies both before and after decompression.
  * - Memory is allocated as bytes arrive, not from the declared length.
- * - Incomplete messages are charged to a budget that all connections share.
  */
 export class MessageAssembler {
+  /** The size of the incomplete message so far. */
+  bufferedBytes = 0;
   readonly #maxBytes: number;
-  readonly #buffered: Reservation;
   readonly #gzip: boolean;
   #parts: Buffer[] = [];
 
   /** @param gzip whether the client declared gzip as the encoding of compressed messages */
-  constructor(maxBytes: number, budget: RequestBudget, gzip: boolean) {
+  constructor(maxBytes: number, gzip: boolean) {
     this.#maxBytes = maxBytes;
-    this.#buffered = new Reservation(budget);
     this.#gzip = gzip;
   }
 
-  /** The size of the incomplete message so far. */
-  get bufferedBytes(): number {
-    return this.#buffered.sizeBytes;
-  }
-
-  /** The size of the incomplete message in the end. REQUIRES: its prefix has arrived. */
+  /** The size of the incomplete message in the end, as far as its prefix has arrived. */
   get declaredBytes(): number {
+    if (this.bufferedBytes < PREFIX_BYTES) return this.bufferedBytes;
     return PREFIX_BYTES + this.#lengthOf(this.#parts[0]!);
   }
 
@@ -575,9 +588,9 @@ export class MessageAssembler {
     if (rest.length > 0) this.#buffer(rest);
   }
 
-  /** Discards the buffered bytes and returns them to the budget. */
+  /** Discards the buffered bytes. */
   release(): void {
-    this.#buffered.release();
+    this.bufferedBytes = 0;
     this.#parts = [];
   }
 
@@ -608,12 +621,7 @@ export class MessageAssembler {
   }
 
   #buffer(bytes: Buffer): void {
-    if (!this.#buffered.resize(this.bufferedBytes + bytes.length)) {
-      throw new GrpcError(
-        CODE.RESOURCE_EXHAUSTED,
-        'grpc: too many requests in flight: memory limit reached; retry later',
-      );
-    }
+    this.bufferedBytes += bytes.length;
     // Copy, so that a small part does not retain the whole received chunk.
     this.#parts.push(Buffer.from(bytes));
   }

@@ -4,9 +4,8 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { RequestContext, ResponseMemory } from '../../service/service.ts';
-import type { RequestBudget } from '../request_budget.ts';
+import type { AdmittedClient } from '../admission/admission.ts';
 import type { RequestIds } from '../request_contexts.ts';
-import type { ResponseBudget } from '../response_budget.ts';
 
 const NO_QUERY = new URLSearchParams();
 
@@ -85,7 +84,7 @@ export type HttpHandler = (request: IncomingRequest, response: HttpResponse) => 
 /** An HTTP/1.1 server for connections accepted elsewhere. */
 export interface Http1 {
   /** Serves a connection. Any bytes peeked from it must have been pushed back. */
-  accept(stream: ByteStream): void;
+  accept(stream: ByteStream, client: AdmittedClient): void;
   /** Ends a connection's streaming responses, and closes it after its next response. */
   closeAfterResponse(stream: ByteStream): void;
   /** Called periodically. Ends the requests whose bodies arrive too slowly. */
@@ -98,8 +97,6 @@ export interface Http1 {
 export interface Http1Options {
   readonly handler: HttpHandler;
   readonly maxBodyBytes: number;
-  readonly budget: RequestBudget;
-  readonly responseBudget: ResponseBudget;
   readonly ports: Ports;
   readonly ids: RequestIds;
 }

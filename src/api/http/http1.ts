@@ -1,4 +1,5 @@
 /** Serves the gateway over HTTP/1.1, by passing sockets detected as HTTP/1.1 to Node's HTTP server. */
+
 import {
   createServer,
   type IncomingMessage,
@@ -10,11 +11,12 @@ import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { Ports, Timers } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+import type { AdmittedClient } from '../admission/admission.ts';
+import { earnedMs } from '../admission/request_budget.ts';
+import { RequestPace } from '../admission/request_pace.ts';
 import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
-import { earnedMs } from '../request_budget.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
-import { RequestPace } from '../request_pace.ts';
-import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
+import type { ConnectionBudget } from '../response_budget.ts';
 import {
   type Http1,
   type Http1Options,
@@ -25,11 +27,20 @@ import {
   STREAM_HEADERS,
   splitUrl,
 } from './exchange.ts';
-import { BodyCollector, HEAD_TOO_LARGE, PIPELINE_FULL, PROBLEM_TYPE } from './request_limits.ts';
+import {
+  BodyCollector,
+  HEAD_TOO_LARGE,
+  overloadedProblem,
+  PIPELINE_FULL,
+  PROBLEM_TYPE,
+  RETRY_SOON,
+} from './request_limits.ts';
 
 const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 60_000;
 const KEEP_ALIVE_MS = 60_000;
+/** Node's request and response take this much more than a call of another API. */
+const PIPELINED_BYTES = 3 * 1024;
 const QUEUE_BYTES = 1024 * 1024;
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
 /** With a client certificate, more layers await the close of a socket than Node.js expects by default. */
@@ -110,13 +121,13 @@ class Http1Server implements Http1 {
     this.#server.emit('listening');
   }
 
-  accept(stream: ByteStream): void {
+  accept(stream: ByteStream, client: AdmittedClient): void {
     if (!(stream instanceof Socket)) {
       stream.destroy();
       return;
     }
     stream.setMaxListeners(MAX_SOCKET_LISTENERS);
-    this.#outputs.set(stream, new Http1Output(stream, this.#options.responseBudget, this.#batcher));
+    this.#outputs.set(stream, new Http1Output(stream, client, this.#batcher));
     this.#server.emit('connection', stream);
   }
 
@@ -161,8 +172,24 @@ class Http1Server implements Http1 {
     const answer = this.#wrapResponse(response, output, context.id);
     if (exceedsFieldLimit(request.rawHeaders)) return answer.send(431, PROBLEM_TYPE, HEAD_TOO_LARGE, CLOSE);
     const pipeline = this.#pipelineOf(request.socket);
-    if (response.socket === null && !pipeline.add(response))
-      return answer.send(429, PROBLEM_TYPE, PIPELINE_FULL, { 'retry-after': '1' });
+    const { heap, requests: budget } = output.client;
+    // The connection's own charge covers its first request.
+    if (response.socket === null) {
+      const { refusal } = heap;
+      if (refusal !== undefined || !pipeline.add(response))
+        return answer.send(
+          429,
+          PROBLEM_TYPE,
+          refusal ? overloadedProblem(refusal) : PIPELINE_FULL,
+          RETRY_SOON,
+        );
+      const heldBytes = request.rawHeaders.reduce(
+        (sum, { length }) => sum + length,
+        request.url?.length ?? 0,
+      );
+      heap.beginCall(PIPELINED_BYTES + heldBytes);
+      response.once('close', () => heap.endCall(PIPELINED_BYTES + heldBytes));
+    }
     const handle = (body: IncomingRequest['body']): void => pipeline.start(() => start(body));
     const start = (body: IncomingRequest['body']): void => {
       this.#options.handler(
@@ -183,17 +210,21 @@ class Http1Server implements Http1 {
     // Fast path for requests without a body, which includes most reads.
     if (length === undefined && coding === undefined) return handle(NO_BODY);
     const upload = { deadlineMs: this.#options.ports.clock.monotonicMs() + REQUEST_TIMEOUT_MS };
-    const body = new BodyCollector(this.#options, request.url?.length ?? 0, {
-      source: {
-        pause: () => request.pause(),
-        resume: () => request.resume(),
-        extendTimeout: (ms) => (upload.deadlineMs += ms),
+    const body = new BodyCollector(
+      { maxBodyBytes: this.#options.maxBodyBytes, budget },
+      request.url?.length ?? 0,
+      {
+        source: {
+          pause: () => request.pause(),
+          resume: () => request.resume(),
+          extendTimeout: (ms) => (upload.deadlineMs += ms),
+        },
+        declaredBytes: length === undefined ? undefined : Number(length),
+        handle,
+        reject: (status, problem, headers) =>
+          answer.send(status, PROBLEM_TYPE, problem, { ...CLOSE, ...headers }),
       },
-      declaredBytes: length === undefined ? undefined : Number(length),
-      handle,
-      reject: (status, problem, headers) =>
-        answer.send(status, PROBLEM_TYPE, problem, { ...CLOSE, ...headers }),
-    });
+    );
     let missingBytes = Number(length);
     this.#uploads.set(request, upload);
     response.on('close', () => body.release());
@@ -279,21 +310,22 @@ const MAX_BATCHED_BYTES = 8 * 1024;
  * Invariants: chunks are sent in order. Closing the connection immediately releases the unsent remainder.
  */
 class Http1Output {
+  readonly client: AdmittedClient;
   readonly memory: ConnectionBudget;
   readonly #socket: Socket;
   readonly #batcher: ResponseBatcher;
   /** Body bytes not yet written to the socket. */
   #waitingBytes = 0;
 
-  constructor(socket: Socket, budget: ResponseBudget, batcher: ResponseBatcher) {
+  constructor(socket: Socket, client: AdmittedClient, batcher: ResponseBatcher) {
     this.#socket = socket;
     this.#batcher = batcher;
-    this.memory = budget.connect(socket.remoteAddress, () => socket.destroy());
+    this.client = client;
+    this.memory = client.answers;
     socket.on('drain', () => {
       this.memory.recordProgress();
       this.reportBacklog();
     });
-    socket.on('close', () => this.memory.close());
   }
 
   /** False under backpressure: deferrable writes should wait. */

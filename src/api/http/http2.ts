@@ -6,7 +6,13 @@ import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';
 import { REQUEST_ID, type RequestIds } from '../request_contexts.ts';
 import { type HttpHandler, type HttpResponse, NO_CONTENT, STREAM_HEADERS, splitUrl } from './exchange.ts';
-import { BodyCollector, type BodyLimits, PROBLEM_TYPE } from './request_limits.ts';
+import {
+  BodyCollector,
+  type BodyLimits,
+  overloadedProblem,
+  PROBLEM_TYPE,
+  RETRY_SOON,
+} from './request_limits.ts';
 
 export interface Http2GatewayOptions extends BodyLimits {
   readonly handler: HttpHandler;
@@ -29,6 +35,14 @@ export function beginExchange(
   stream.awaitsRequest = !end;
   exchange.data(Buffer.alloc(0), end);
   return exchange;
+}
+
+/** Answers a request for which the node has no room. */
+export function refuseExchange(stream: Http2Stream, error: Error): void {
+  stream.headers(429, ['content-type', PROBLEM_TYPE, ...Object.entries(RETRY_SOON).flat()], false);
+  const start = stream.beginData();
+  stream.out.utf8(overloadedProblem(error));
+  stream.endData(start, true);
 }
 
 /** Returns a header as HTTP/1.1 delivers it: the lines of a list are joined (RFC 9110, section 5.3). */

@@ -4,9 +4,14 @@
  */
 
 import { ByteWriter } from '../../wire/bytes/varint.ts';
+import {
+  type RequestBudget,
+  type RequestSource,
+  type Reservation,
+  SMALL_REQUEST_BYTES,
+  tooManyUploads,
+} from '../admission/request_budget.ts';
 import { MAX_FIELD_BYTES, MAX_HEAD_BYTES } from '../http2/request_head.ts';
-import { type RequestBudget, Reservation, SMALL_REQUEST_BYTES, tooManyUploads } from '../request_budget.ts';
-import { type UploadQueue, type UploadSource, UploadTurn } from '../upload_queue.ts';
 import type { HttpHeaders, IncomingRequest } from './exchange.ts';
 
 export const PROBLEM_TYPE = 'application/problem+json';
@@ -29,7 +34,9 @@ export const PIPELINE_FULL = problem(
   true,
 );
 
-const TOO_MANY_UPLOADS = problem(429, tooManyUploads().message, 'OVERLOADED', true);
+export const overloadedProblem = ({ message }: Error): string => problem(429, message, 'OVERLOADED', true);
+
+export const RETRY_SOON = { 'retry-after': '1' };
 
 export interface BodyLimits {
   readonly maxBodyBytes: number;
@@ -37,7 +44,7 @@ export interface BodyLimits {
 }
 
 interface BodyOwner {
-  readonly source: UploadSource;
+  readonly source: RequestSource;
   /** The `content-length`, if the request has one. */
   readonly declaredBytes: number | undefined;
   handle(body: IncomingRequest['body']): void;
@@ -45,7 +52,7 @@ interface BodyOwner {
 }
 
 /**
- * Collects a request body of either HTTP version within the limits of request_budget.ts.
+ * Collects a request body of either HTTP version within the limits of admission/request_budget.ts.
  *
  * Invariants:
  * - The handler is called once: with a small body when it is complete, and with a promise as soon as the body
@@ -57,8 +64,6 @@ export class BodyCollector {
   readonly #reservation: Reservation;
   readonly #owner: BodyOwner;
   readonly #urlBytes: number;
-  readonly #uploads: UploadQueue | undefined;
-  #turn: UploadTurn | undefined;
   /** One growing buffer, because a list would hold an object for each part, which may be a single byte. */
   #bytes: ByteWriter | undefined;
   #isOver = false;
@@ -68,8 +73,7 @@ export class BodyCollector {
   /** @param urlBytes The URL is held until the body ends, and can be as long as a key. */
   constructor({ maxBodyBytes, budget }: BodyLimits, urlBytes: number, owner: BodyOwner) {
     this.#maxBodyBytes = maxBodyBytes;
-    this.#reservation = new Reservation(budget);
-    this.#uploads = budget.uploads;
+    this.#reservation = budget.begin(owner.source);
     this.#urlBytes = urlBytes;
     this.#owner = owner;
   }
@@ -79,9 +83,11 @@ export class BodyCollector {
     this.#sizeBytes += bytes.length;
     const isLarge = this.#sizeBytes > SMALL_REQUEST_BYTES;
     if (this.#sizeBytes > this.#maxBodyBytes) return this.#reject(413, bodyTooLarge(this.#maxBodyBytes));
+    const declaredBytes = end ? this.#sizeBytes : this.#owner.declaredBytes;
+    const wholeBytes = declaredBytes && this.#urlBytes + Math.min(declaredBytes, this.#maxBodyBytes);
     if (end && !isLarge) this.#reservation.release();
-    else if (!this.#reservation.resize(this.#urlBytes + this.#sizeBytes))
-      return this.#reject(429, TOO_MANY_UPLOADS, { 'retry-after': '1' });
+    else if (!this.#reservation.update(this.#urlBytes + this.#sizeBytes, wholeBytes))
+      return this.#reject(429, overloadedProblem(tooManyUploads()), RETRY_SOON);
     const isWhole = end && this.#sizeBytes === bytes.length;
     if (!isWhole && bytes.length > 0) {
       this.#bytes ??= new ByteWriter(bytes.length);
@@ -89,11 +95,7 @@ export class BodyCollector {
     }
     if (isLarge && this.#resolveLarge === undefined)
       this.#owner.handle(new Promise((resolve) => (this.#resolveLarge = resolve)));
-    if (this.#isOver) return;
-    if (isLarge && !end)
-      this.#turn ??= new UploadTurn(this.#uploads, this.#owner.source, this.#owner.declaredBytes);
-    this.#turn?.received(this.#sizeBytes, end);
-    if (!end) return;
+    if (this.#isOver || !end) return;
     const all = this.#bytes?.view();
     const body = all === undefined ? bytes : Buffer.from(all.buffer, all.byteOffset, all.length);
     this.#isOver = true;
@@ -105,7 +107,6 @@ export class BodyCollector {
   release(): void {
     this.#isOver = true;
     this.#bytes = undefined;
-    this.#turn?.release();
     this.#reservation.release();
   }
 

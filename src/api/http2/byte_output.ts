@@ -29,7 +29,7 @@ export class ByteOutput {
   ensure(size: number): void {
     const needed = this.length + size;
     if (needed <= this.buffer.length) return;
-    const larger = Buffer.allocUnsafe(Math.max(needed, this.buffer.length * 2));
+    const larger = Buffer.allocUnsafe(Math.max(needed, this.buffer.length * 2, MIN_CAPACITY));
     this.buffer.copy(larger, 0, 0, this.length);
     this.buffer = larger;
   }
@@ -164,8 +164,8 @@ export class ByteOutput {
   }
 
   /** Clears the output and allocates a new buffer, for when the old one has been handed off. */
-  renew(): void {
-    this.buffer = Buffer.allocUnsafe(NEW_CAPACITY);
+  renew(capacity = NEW_CAPACITY): void {
+    this.buffer = Buffer.allocUnsafe(capacity);
     this.length = 0;
   }
 }

@@ -26,9 +26,10 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { TokenBucket } from '../../foundation/token_bucket.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
+import type { ClientHeap } from '../admission/connection_gate.ts';
+import { earnedMs } from '../admission/request_budget.ts';
+import { RequestPace } from '../admission/request_pace.ts';
 import { CLOSING } from '../reconnect_queue.ts';
-import { earnedMs } from '../request_budget.ts';
-import { RequestPace } from '../request_pace.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
 import {
   DEFAULT_WINDOW,
@@ -77,6 +78,8 @@ export interface Http2Options {
   readonly ports: Ports;
   /** This connection's share of the response memory budget. */
   readonly responseBudget: ConnectionBudget;
+  /** Is charged for each open stream. */
+  readonly heap: ClientHeap;
   /**
    * Called for each new request. Returns the receiver for its body, or undefined if the response was already
    * sent.
@@ -168,7 +171,7 @@ export class Http2Connection implements StreamHost {
     const { clock } = options.ports;
     this.options = options;
     this.#socket = socket;
-    this.sender = new Sender(socket);
+    this.sender = new Sender(socket, options.heap);
     this.#now = () => clock.monotonicMs();
     this.#lastReceivedMs = this.#now();
     this.#pace = new RequestPace(options.ports, () => this.#readFrames());
@@ -292,7 +295,7 @@ export class Http2Connection implements StreamHost {
   }
 
   finished(stream: Http2Stream, resetLocally: boolean): void {
-    this.streams.delete(stream.id);
+    if (this.streams.delete(stream.id)) this.options.heap.endCall(stream.headBytes);
     if (resetLocally) this.#recordLocalReset(stream.id);
   }
 
@@ -587,6 +590,8 @@ export class Http2Connection implements StreamHost {
     if (end && stream.contentLength > 0) {
       throw new Http2Error(REASON.PROTOCOL_ERROR, 'body length does not match content-length', streamId);
     }
+    for (const field of fields) stream.headBytes += field.length;
+    this.options.heap.beginCall(stream.headBytes);
     streams.set(streamId, stream);
     if (end) stream.remoteEnd();
     this.#pace.spend();

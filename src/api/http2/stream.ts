@@ -12,8 +12,9 @@
  */
 
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
-import { SMALL_REQUEST_BYTES } from '../request_budget.ts';
-import type { UploadSource } from '../upload_queue.ts';
+import type { ClientHeap } from '../admission/connection_gate.ts';
+import type { RequestSource } from '../admission/request_budget.ts';
+import { SMALL_REQUEST_BYTES } from '../admission/request_budget.ts';
 import { ByteOutput } from './byte_output.ts';
 import {
   beginFrame,
@@ -60,7 +61,7 @@ const STREAM_WINDOW = 1024 * 1024;
 const grpcHeaders = (out: ByteOutput, encoder: HeaderEncoder): void => encoder.grpcHeaders(out);
 const grpcOk = (out: ByteOutput, encoder: HeaderEncoder): void => encoder.grpcOk(out);
 
-export class Http2Stream implements UploadSource {
+export class Http2Stream implements RequestSource {
   readonly id: number;
   readonly openedMs: number;
   receiver: StreamReceiver | undefined;
@@ -76,6 +77,7 @@ export class Http2Stream implements UploadSource {
   hasSentData = false;
   /** The request's `content-length`, or -1 if it has none. */
   contentLength = -1;
+  headBytes = 0;
   receivedBytes = 0;
   /** How long the request has waited for its turn. */
   waitedMs = 0;
@@ -353,11 +355,13 @@ export class Sender {
   /** True if any stream has seen backpressure and awaits a drain notification. */
   hasPausedStreams = false;
   readonly #socket: ByteStream;
+  readonly #heap: ClientHeap;
   readonly #waiting = new Set<Http2Stream>();
   #waitingBytes = 0;
 
-  constructor(socket: ByteStream) {
+  constructor(socket: ByteStream, heap: ClientHeap) {
     this.#socket = socket;
+    this.#heap = heap;
   }
 
   /** All unsent bytes: buffered, pending in the socket, or blocked by flow control. */
@@ -418,6 +422,7 @@ export class Sender {
     // Reuse the buffer only if the OS accepted all of it. Otherwise the socket still references it.
     if (this.#socket.writableLength === 0 && out.buffer.length <= MAX_REUSED_BUFFER_BYTES) out.reset();
     else out.renew();
+    if (!this.#heap.keepsBuffers(out.buffer.length)) out.renew(0);
   }
 
   /** Writes a HEADERS frame. The `write` callback encodes its header block. */

@@ -12,7 +12,7 @@ import type { CallOptions, Service } from '../../service/service.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { asKvError } from '../../wire/error_codec.ts';
-import { requireLogin, SMALL_REQUEST_BYTES } from '../request_budget.ts';
+import { requireLogin, SMALL_REQUEST_BYTES } from '../admission/request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
 import { callOptionsOf } from '../rest/sign_in.ts';
 import { handleRequest } from '../tcp/requests.ts';

@@ -14,6 +14,8 @@ import { isInbox, QUEUE_GROUP, type Subjects } from '../../foundation/nats/subje
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';
 import type { Service } from '../../service/service.ts';
+import { ClientHeap } from '../admission/connection_gate.ts';
+import { type RequestBudget, SMALL_REQUEST_BYTES, tooManyUploads } from '../admission/request_budget.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 import { maxRunning } from '../tcp/connection.ts';
 import type { Call, CallDependencies } from './call.ts';
@@ -34,6 +36,7 @@ export interface CallsOptions {
   readonly config: ListenerConfig;
   readonly ports: Ports;
   readonly answers: ResponseBudget;
+  readonly requests: RequestBudget;
 }
 
 export class Calls {
@@ -43,7 +46,8 @@ export class Calls {
   readonly #json: JsonCalls;
   #subscriptions: readonly BusSubscription[] = [];
   #running = 0;
-  #runningBytes = 0;
+  /** All requests over NATS count as those of one client. */
+  readonly #heap = new ClientHeap();
   #onIdle: () => void = () => undefined;
 
   constructor(options: CallsOptions) {
@@ -109,10 +113,14 @@ export class Calls {
     const startedMs = clock.monotonicMs();
     const sizeBytes = message.data.length;
     this.#running++;
-    this.#runningBytes += sizeBytes;
+    // Requests cannot wait in the NATS connection, which all clients share.
+    const reservation = sizeBytes > SMALL_REQUEST_BYTES ? this.#options.requests.begin() : undefined;
+    const heapBytes = reservation === undefined ? sizeBytes : 0;
+    this.#heap.beginCall(heapBytes);
     let form = BINARY_FORMAT;
     try {
       if (isJsonRequest(call)) form = JSON_FORMAT;
+      if (reservation?.update(sizeBytes, sizeBytes) === false) throw tooManyUploads();
       await this.#handle(call, form);
     } catch (error) {
       endpoint.recordError(error);
@@ -124,7 +132,8 @@ export class Calls {
     } finally {
       endpoint.recordRequest(clock.monotonicMs() - startedMs);
       this.#running--;
-      this.#runningBytes -= sizeBytes;
+      reservation?.release();
+      this.#heap.endCall(heapBytes);
       if (this.#running === 0) this.#onIdle();
     }
   }
@@ -142,12 +151,10 @@ export class Calls {
 
   /** @throws KvError OVERLOADED */
   #checkCapacity(): void {
-    const { config } = this.#options;
-    const limit = maxRunning(config);
+    const limit = maxRunning(this.#options.config);
     if (this.#running > limit)
       throw new KvError('OVERLOADED', `too many NATS requests in flight on this node: the limit is ${limit}`);
-    // A single request may exceed the byte limit.
-    if (this.#running > 1 && this.#runningBytes > config.maxQueuedBytesPerConnection)
-      throw new KvError('OVERLOADED', 'memory limit for in-flight NATS requests reached; retry later');
+    const { refusal } = this.#heap;
+    if (refusal !== undefined) throw refusal;
   }
 }

@@ -13,6 +13,7 @@ import { VERSION } from '../../foundation/version.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { Service } from '../../service/service.ts';
+import type { RequestBudget } from '../admission/request_budget.ts';
 import type { ClientTraffic } from '../client_traffic.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 import { startTcpListener, type TcpListenerOptions } from '../tcp/listener.ts';
@@ -21,6 +22,7 @@ import { Calls } from './calls.ts';
 
 interface NatsListenerOptions extends Omit<TcpListenerOptions, 'listen'> {
   readonly answers: ResponseBudget;
+  readonly requests: RequestBudget;
   readonly bus: Bus;
   readonly traffic?: ClientTraffic | undefined;
   /** The cluster name used in NATS subjects. */

@@ -3,8 +3,8 @@
  */
 import { callerOf } from '../../service/caller.ts';
 import type { CallOptions } from '../../service/service.ts';
+import { requireLogin } from '../admission/request_budget.ts';
 import type { HttpHead, HttpRequest, HttpResponse } from '../http/exchange.ts';
-import { requireLogin } from '../request_budget.ts';
 import { problemOf } from './routing/problem.ts';
 import { type Route, type RouteDependencies, writeIdFromHeader } from './routing/route.ts';
 import { callOptionsOf } from './sign_in.ts';

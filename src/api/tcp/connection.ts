@@ -16,7 +16,7 @@ import type { CommandResult } from '../../kv/model/command.ts';
 import { type ApiName, type Caller, callerOf } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { Identity } from '../../service/identity.ts';
-import type { CallOptions, RequestContext, Service } from '../../service/service.ts';
+import type { RequestContext, Service } from '../../service/service.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   type Hello,
@@ -39,19 +39,15 @@ import { encodeResult } from '../../wire/commands/result_codec.ts';
 import { asKvError, encodeError } from '../../wire/error_codec.ts';
 import { termStarts } from '../../wire/messages/lineage.ts';
 import type { GetResponse } from '../../wire/messages/messages.ts';
+import type { AdmittedClient } from '../admission/admission.ts';
+import type { ClientHeap } from '../admission/connection_gate.ts';
+import { SMALL_REQUEST_BYTES } from '../admission/request_budget.ts';
+import { RequestPace } from '../admission/request_pace.ts';
 import { CLOSING } from '../reconnect_queue.ts';
-import {
-  type RequestBudget,
-  Reservation,
-  requireLogin,
-  SMALL_REQUEST_BYTES,
-  tooManyUploads,
-} from '../request_budget.ts';
 import { tracedRequest } from '../request_contexts.ts';
-import { RequestPace } from '../request_pace.ts';
-import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
-import type { Upload, UploadEvents } from '../upload_queue.ts';
+import type { ConnectionBudget } from '../response_budget.ts';
 import { ConnectionOutput } from './connection_output.ts';
+import { IncomingFrames } from './incoming_frames.ts';
 import { handleAdmin, handleGet, handleWrite } from './requests.ts';
 import { type ApiStream, type StreamOutput, streamOpenerFor } from './streams.ts';
 
@@ -70,8 +66,6 @@ export interface ConnectionContext {
   readonly config: ListenerConfig;
   readonly limits: Limits;
   readonly ports: Ports;
-  readonly answers: ResponseBudget;
-  readonly requests: RequestBudget;
   readonly door: ApiName;
   readonly handshakeTimeoutMs: number;
   readonly traces?: boolean | undefined;
@@ -93,7 +87,10 @@ export class ListenerConnection implements StreamOutput {
   private readonly output: ConnectionOutput;
   private readonly socket: ByteStream;
   private readonly frames = new FrameReader(MAX_HELLO_BYTES);
-  private readonly largeFrames: LargeFrames;
+  private readonly incoming: IncomingFrames;
+  private readonly heap: ClientHeap;
+  /** The complete frames that are charged to `heap`, because they cannot start yet. */
+  private backlogBytes = 0;
   private readonly reader = new ByteReader(new Uint8Array(0));
   private readonly streams = new Map<number, ApiStream>();
   /** End the waits of running requests. */
@@ -118,22 +115,17 @@ export class ListenerConnection implements StreamOutput {
   /** Whether the client was last told to use other nodes. */
   private isDiverted = false;
 
-  constructor(socket: ByteStream, context: ConnectionContext) {
+  constructor(socket: ByteStream, client: AdmittedClient, context: ConnectionContext) {
     this.socket = socket;
     this.context = context;
     this.signedIn = context.identity;
     this.caller = callerOf(context.door, socket);
-    this.answers = context.answers.connect(socket.remoteAddress, (reason) => this.destroy(reason));
-    this.output = new ConnectionOutput(socket, this.answers, context.config.maxQueuedBytesPerConnection);
+    this.answers = client.answers;
+    this.heap = client.heap;
+    client.onStalled = (reason) => this.destroy(reason);
+    this.output = new ConnectionOutput(socket, client, context.config.maxQueuedBytesPerConnection);
     this.out = this.output.frames;
-    this.largeFrames = new LargeFrames(this.frames, context.service, context.requests, this, {
-      admitted: this.flushLater,
-      waiting: () => {
-        // The client's pings are not read meanwhile, so each side would take the other for dead.
-        this.liveness.touch(context.ports.clock.monotonicMs());
-        if (!this.ending) this.ping();
-      },
-    });
+    this.incoming = new IncomingFrames(this.frames, context.service, client.requests, this);
     this.pace = new RequestPace(context.ports, this.flushLater);
     this.liveness = new ClientLiveness(context.ports.clock.monotonicMs());
     socket.on('data', (chunk) => this.onData(chunk));
@@ -195,6 +187,17 @@ export class ListenerConnection implements StreamOutput {
     } else if (this.liveness.isIdlePingDue(nowMs, idleMs)) this.ping();
   }
 
+  /** Called when a large request has waited for its turn. */
+  resumeReading(): void {
+    this.endTurn();
+  }
+
+  /** The client's pings are not read while a request waits, so each side would take the other for dead. */
+  showLife(): void {
+    this.liveness.touch(this.context.ports.clock.monotonicMs());
+    if (!this.ending) this.ping();
+  }
+
   private ping(): void {
     endFrame(this.out, beginFrame(this.out, OPCODE.PING, 0));
     this.output.flush();
@@ -236,7 +239,7 @@ export class ListenerConnection implements StreamOutput {
 
   private abandon(): void {
     this.closed = true;
-    this.largeFrames.close();
+    this.incoming.close();
     for (const stream of this.streams.values()) stream.abandon();
     this.streams.clear();
     for (const listener of this.leavingListeners) listener();
@@ -264,7 +267,10 @@ export class ListenerConnection implements StreamOutput {
         if (this.frames.opcode !== OPCODE.TRACE) this.request = undefined;
         if (this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.output.flush();
       }
-      if (!blocked && !this.closed) blocked = !this.largeFrames.onIncomplete();
+      const backlogBytes = blocked ? this.frames.unreadBytes : 0;
+      if (backlogBytes !== this.backlogBytes) this.heap.add(backlogBytes - this.backlogBytes);
+      this.backlogBytes = backlogBytes;
+      if (!blocked && !this.closed) blocked = !this.incoming.onIncomplete();
     } catch (error) {
       this.fail(asKvError(error));
     }
@@ -282,7 +288,7 @@ export class ListenerConnection implements StreamOutput {
   private startFrame(opcode: number, requestId: number): void {
     const { sizeBytes } = this.frames;
     this.pace.spend(sizeBytes <= SHORT_FRAME_BYTES ? 1 : Math.ceil(sizeBytes / BYTES_PER_FRAME));
-    const large = this.largeFrames.onComplete();
+    const large = this.incoming.onComplete();
     let running: Promise<void> | undefined;
     try {
       if (large?.refusal === undefined) running = this.handleFrame(opcode, requestId);
@@ -293,7 +299,7 @@ export class ListenerConnection implements StreamOutput {
           callWriter,
         );
     } finally {
-      if (large !== undefined) void Promise.resolve(running).then(() => releaseFrame(large));
+      if (large !== undefined) void Promise.resolve(running).then(() => large.reservation.release());
     }
   }
 
@@ -315,6 +321,7 @@ export class ListenerConnection implements StreamOutput {
   private handleHello(reader: ByteReader): void {
     const hello = acceptHello(reader);
     this.hasHello = true;
+    this.incoming.renewsElsewhere = hello.renewsElsewhere === true;
     if (hello.history !== undefined) this.caller = { ...this.caller, history: hello.history };
     this.lastMembers = this.context.service.knownMembers();
     this.isDiverted = this.context.service.summary().divertsClients === true;
@@ -337,7 +344,8 @@ export class ListenerConnection implements StreamOutput {
   private handleRequest(opcode: number, requestId: number, reader: ByteReader): Promise<void> | undefined {
     const { service } = this.context;
     try {
-      if (this.drainError !== undefined) throw this.drainError;
+      const refusal = this.drainError ?? (opcode === OPCODE.LEASE_KEEP_ALIVE ? undefined : this.heap.refusal);
+      if (refusal !== undefined) throw refusal;
       if (opcode === OPCODE.WRITE) {
         const moreFollow = this.context.batchesWrites === true && this.frames.unreadBytes > 0;
         return this.respondLater(
@@ -353,7 +361,7 @@ export class ListenerConnection implements StreamOutput {
         this.respond(requestId, response, this.writeGet, false);
         return undefined;
       }
-      if (opcode === OPCODE.LEASE_KEEP_ALIVE) this.largeFrames.neverWait();
+      if (opcode === OPCODE.LEASE_KEEP_ALIVE) this.incoming.noteLease();
       const openStream = streamOpenerFor(opcode);
       if (openStream === undefined) {
         const pending = handleAdmin(service, opcode, reader, this, this.socket.localAddress);
@@ -381,7 +389,7 @@ export class ListenerConnection implements StreamOutput {
   }
 
   private readonly writeResult: ResultWriter<CommandResult> = (out, result) => {
-    if (result.type === 'lease') this.largeFrames.neverWait();
+    if (result.type === 'lease') this.incoming.noteLease();
     encodeResult(result, out);
   };
 
@@ -398,14 +406,20 @@ export class ListenerConnection implements StreamOutput {
     write: ResultWriter<T>,
     maybeApplied = false,
   ): Promise<void> {
+    const { sizeBytes } = this.frames;
+    // A large request has its reservation.
+    const heldBytes = sizeBytes > SMALL_REQUEST_BYTES ? 0 : sizeBytes;
     this.running++;
+    this.heap.beginCall(heldBytes);
     return pending.then(
       (result) => {
         this.running--;
+        this.heap.endCall(heldBytes);
         this.respond(requestId, result, write, maybeApplied);
       },
       (error) => {
         this.running--;
+        this.heap.endCall(heldBytes);
         if (this.closed) return;
         this.writeError(OPCODE.ERROR, requestId, asKvError(error));
         this.flushSoon();
@@ -588,116 +602,6 @@ class ClientLiveness {
       return false;
     this.#lastUploadPingMs = this.#lastActivityMs;
     return true;
-  }
-}
-
-/** The state of one large frame. */
-interface LargeFrame {
-  readonly reservation: Reservation;
-  /** The error to respond with, if the frame was dropped. */
-  refusal: Promise<unknown> | undefined;
-  upload: Upload | undefined;
-}
-
-function releaseFrame(frame: LargeFrame): void {
-  frame.reservation.release();
-  leaveQueue(frame);
-}
-
-function leaveQueue(frame: LargeFrame): void {
-  frame.upload?.release();
-  frame.upload = undefined;
-}
-
-/**
- * Decides, while a large frame arrives, whether its connection keeps it (request_budget.ts). A refused frame
- * is read to its end and dropped, so that the connection and its other requests go on.
- *
- * A frame that waits for its turn delays the requests after it. So it waits only while the queue advances,
- * and never on a connection that renews leases.
- */
-class LargeFrames {
-  readonly #frames: FrameReader;
-  readonly #service: Service;
-  readonly #budget: RequestBudget;
-  readonly #source: CallOptions;
-  readonly #events: UploadEvents;
-  #current: LargeFrame | undefined;
-  #mayWait = true;
-
-  constructor(
-    frames: FrameReader,
-    service: Service,
-    budget: RequestBudget,
-    source: CallOptions,
-    events: UploadEvents,
-  ) {
-    this.#frames = frames;
-    this.#service = service;
-    this.#budget = budget;
-    this.#source = source;
-    this.#events = {
-      ...events,
-      stalled: () => {
-        if (this.#current !== undefined) leaveQueue(this.#current);
-        events.admitted();
-      },
-    };
-  }
-
-  neverWait(): void {
-    this.#mayWait = false;
-    // The end of the turn resumes reading.
-    if (this.#current?.upload?.isWaiting) leaveQueue(this.#current);
-  }
-
-  get #queues(): boolean {
-    return this.#mayWait && this.#budget.uploads?.isStalled === false;
-  }
-
-  /** Call it when a frame lacks bytes. Returns false if they must not be read yet. */
-  onIncomplete(): boolean {
-    const { unreadBytes } = this.#frames;
-    if (unreadBytes <= SMALL_REQUEST_BYTES || this.#current?.refusal !== undefined) return true;
-    const isNew = this.#current === undefined;
-    const { declaredBytes } = this.#frames;
-    const frame = this.#admit(unreadBytes, isNew);
-    if (frame.refusal !== undefined) this.#frames.dropPayload();
-    else if (isNew && this.#queues) frame.upload = this.#budget.uploads?.add(declaredBytes, this.#events);
-    return frame.upload?.isWaiting !== true;
-  }
-
-  /** Call it when a frame is complete. Returns undefined for a small one. The caller releases a large one. */
-  onComplete(): LargeFrame | undefined {
-    const { sizeBytes } = this.#frames;
-    if (sizeBytes <= SMALL_REQUEST_BYTES && this.#current === undefined) return undefined;
-    const frame = this.#current?.refusal === undefined ? this.#admit(sizeBytes, true) : this.#current;
-    // A stream may still deliver bytes after it was paused.
-    if (frame.upload?.isWaiting) leaveQueue(frame);
-    this.#current = undefined;
-    return frame;
-  }
-
-  close(): void {
-    if (this.#current !== undefined) releaseFrame(this.#current);
-  }
-
-  /** The login is checked when a frame turns out large and when it is complete, not for each chunk. */
-  #admit(sizeBytes: number, checksLogin: boolean): LargeFrame {
-    this.#current ??= { reservation: new Reservation(this.#budget), refusal: undefined, upload: undefined };
-    const frame = this.#current;
-    if (checksLogin) {
-      const { identity, caller, request } = this.#source;
-      frame.refusal = requireLogin(this.#service, { identity, caller, request })?.then(
-        () => new KvError('AUTH_STALE', 'authentication was disabled after the request arrived; retry'),
-        (error: unknown) => error,
-      );
-    }
-    if (frame.refusal === undefined && !frame.reservation.resize(sizeBytes))
-      frame.refusal = Promise.resolve(tooManyUploads());
-    if (frame.refusal !== undefined) releaseFrame(frame);
-    else frame.upload?.received(sizeBytes);
-    return frame;
   }
 }
 

@@ -10,6 +10,8 @@
 
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
+import type { AdmittedClient } from '../admission/admission.ts';
+import type { ClientHeap } from '../admission/connection_gate.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
 
 /** Larger than any socket's high-water mark, so that a blocked write is followed by `drain`. */
@@ -23,16 +25,18 @@ export class ConnectionOutput {
   readonly frames = new SocketWriter();
   readonly #socket: ByteStream;
   readonly #budget: ConnectionBudget;
+  readonly #heap: ClientHeap;
   readonly #maxQueuedBytes: number;
   /** Buffers not yet written to the socket, oldest first. */
   #waiting: Uint8Array[] = [];
   #waitingBytes = 0;
   #chunkBytes = MIN_CHUNK_BYTES;
 
-  constructor(socket: ByteStream, budget: ConnectionBudget, maxQueuedBytes: number) {
+  constructor(socket: ByteStream, { answers, heap }: AdmittedClient, maxQueuedBytes: number) {
     this.#socket = socket;
     this.#maxQueuedBytes = maxQueuedBytes;
-    this.#budget = budget;
+    this.#budget = answers;
+    this.#heap = heap;
     socket.on('close', () => this.close());
   }
 
@@ -67,6 +71,7 @@ export class ConnectionOutput {
       this.#waitingBytes += sizeBytes;
       this.#writeChunks();
     }
+    if (!this.#heap.keepsBuffers(frames.keptBytes)) frames.dropBuffers();
     this.#budget.writtenBytes += sizeBytes;
     this.reportBacklog();
   }

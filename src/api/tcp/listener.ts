@@ -3,28 +3,20 @@
  * gracefully. connection.ts handles each connection.
  *
  * Invariants:
- * - A connection over the total or per-address limit gets an ERROR and is closed without its input being
- *   parsed.
+ * - A connection over a limit gets an ERROR and is closed without its input being parsed.
  * - A single timer checks all connections and announces membership changes within a second.
  * - `close` stops accepting, sends GOAWAY, waits a bounded time for running requests, and leaves no socket
  *   open.
  */
 
-import { KvError } from '../../foundation/errors.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
 import type { ByteStream, StreamListener } from '../../foundation/streams/byte_stream.ts';
 import { listenTcp } from '../../foundation/streams/net_streams.ts';
 import type { ApiName } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
-import { ByteWriter } from '../../wire/bytes/varint.ts';
-import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
-import { encodeError } from '../../wire/error_codec.ts';
-import { ApiLimits, type ApiOptions } from '../listeners.ts';
+import { Admission, type ApiOptions } from '../admission/admission.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
 import { type ConnectionContext, ListenerConnection } from './connection.ts';
-
-/** Time that a rejected client has to read the error. */
-const REFUSED_TIMEOUT_MS = 1_000;
 
 export interface TcpListenerOptions extends ApiOptions {
   /** The API name that calls are attributed to. Default: kvorum. */
@@ -60,10 +52,9 @@ class ClientListener implements TcpListener {
   address = '';
   private readonly options: TcpListenerOptions;
   private readonly context: ConnectionContext;
-  private readonly limits: ApiLimits;
+  private readonly admission: Admission;
   private listener: StreamListener | undefined;
   private readonly open = new Set<ListenerConnection>();
-  private readonly refused = new Set<ByteStream>();
   private readonly reconnectQueue = new ReconnectQueue<ListenerConnection>((one) =>
     one.goAway(CERTIFICATES_CHANGED),
   );
@@ -73,16 +64,14 @@ class ClientListener implements TcpListener {
 
   constructor(options: TcpListenerOptions) {
     this.options = options;
-    this.limits = new ApiLimits(options, options.config.maxFrameBytes);
+    this.admission = new Admission(options, options.config.maxFrameBytes);
     this.context = {
       service: options.service,
       config: options.config,
       limits: options.limits,
       ports: options.ports,
-      answers: this.limits.answers,
-      requests: this.limits.requests,
       door: options.door ?? 'kvorum',
-      handshakeTimeoutMs: this.limits.handshakeTimeoutMs,
+      handshakeTimeoutMs: this.admission.handshakeTimeoutMs,
       traces: options.traces,
       identity: options.identity,
       batchesWrites: options.batchesWrites,
@@ -101,7 +90,7 @@ class ClientListener implements TcpListener {
       failed: (error) => log?.('client listener failed', { error }),
     });
     this.address = this.listener.address;
-    this.sweeper = this.limits.sweep(() => this.sweep());
+    this.sweeper = this.admission.sweep(() => this.sweep());
   }
 
   recheckCertificates(): void {
@@ -119,9 +108,9 @@ class ClientListener implements TcpListener {
       this.onEmpty = resolve;
     });
     for (const connection of this.open) connection.goAway();
-    for (const socket of this.refused) socket.destroy();
+    this.admission.close();
     if (this.open.size === 0) this.onEmpty?.();
-    const timeout = this.options.ports.timers.after(this.limits.closeTimeoutMs, () => {
+    const timeout = this.options.ports.timers.after(this.admission.closeTimeoutMs, () => {
       for (const connection of this.open) connection.destroy('the node is closing');
     });
     await empty;
@@ -135,30 +124,8 @@ class ClientListener implements TcpListener {
       socket.destroy();
       return;
     }
-    const refusal = this.limits.admit(socket, this.open.size);
-    if (refusal === undefined) this.open.add(new ListenerConnection(socket, this.context));
-    else this.refuse(socket, refusal);
-  }
-
-  private refuse(socket: ByteStream, message: string): void {
-    if (this.refused.size >= this.options.config.maxConnections) {
-      socket.destroy();
-      return;
-    }
-    const writer = new ByteWriter();
-    const start = beginFrame(writer, OPCODE.ERROR, 0);
-    encodeError(writer, new KvError('OVERLOADED', message));
-    endFrame(writer, start);
-    this.refused.add(socket);
-    const timer = this.options.ports.timers.after(REFUSED_TIMEOUT_MS, () => socket.destroy());
-    socket.on('error', () => socket.destroy());
-    socket.on('close', () => {
-      timer.cancel();
-      this.refused.delete(socket);
-    });
-    socket.resume();
-    socket.write(writer.view());
-    socket.end();
+    const client = this.admission.admit(socket);
+    if (client !== undefined) this.open.add(new ListenerConnection(socket, client, this.context));
   }
 
   private closed(connection: ListenerConnection, reason: string): void {

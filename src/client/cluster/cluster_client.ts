@@ -34,6 +34,7 @@ import {
 } from './call.ts';
 import { ClientCredentials, type LoginOptions, type Reauthentication } from './credentials.ts';
 import { type AddressOf, Endpoints } from './endpoints.ts';
+import { RenewalLine } from './renewal_line.ts';
 import type { TcpConnection } from './tcp_connection.ts';
 import { isWrite, WriteLine } from './write_line.ts';
 
@@ -101,6 +102,7 @@ export class ClusterClient implements CallOwner {
   #inFlightBytes = 0;
   #lastSequence = 0;
   readonly #writes = new WriteLine();
+  readonly #renewals: RenewalLine<ClusterClient>;
   readonly #streamWaiters = new Set<() => void>();
   #refreshing = false;
   #refreshWanted = true;
@@ -141,12 +143,19 @@ export class ClusterClient implements CallOwner {
       changed: () => this.#drain(),
       onStaleMembers: () => this.#refreshSoon(),
     });
+    this.#renewals = new RenewalLine(() => {
+      // The configured nodes may be gone, or belong to another cluster by now.
+      const endpoints = this.endpoints.usable.map(({ address }) => address);
+      return endpoints.length === 0
+        ? undefined
+        : new ClusterClient({ ...options, endpoints, onClose: undefined });
+    });
     this.#sweeper = background.timers.every(SWEEP_MS, () => this.#sweep());
   }
 
   /** Sends a request and returns the decoded response. */
   call<T>(request: CallRequest<T>, options: ChannelOptions, route?: Route): Promise<T> {
-    return new Promise((resolve, reject) => {
+    const result = new Promise<T>((resolve, reject) => {
       if (this.#closed) {
         reject(new KvError('CLOSED', 'the client was closed'));
         return;
@@ -169,10 +178,16 @@ export class ClusterClient implements CallOwner {
       }
       this.#enqueue(call);
     });
+    this.#renewals.note(request.sizeBytes, result);
+    return result;
   }
 
   readonly callByName: CallByName = (name, args, options) => {
     const tcp = tcpCallOf(name);
+    if (tcp.opcode === OPCODE.LEASE_KEEP_ALIVE)
+      return this.#renewals.renew(options, (client, given) =>
+        (client ?? this).call(plainCall(tcp, ...args), given),
+      );
     if (tcp.attemptTimeoutMs === undefined) return this.call(plainCall(tcp, ...args), options);
     // A slow operation gets all its time in one attempt.
     const timeoutMs = options.timeoutMs ?? Math.max(tcp.attemptTimeoutMs, this.timeoutMs);
@@ -234,6 +249,7 @@ export class ClusterClient implements CallOwner {
     this.#waitingBytes = 0;
     for (const call of waiting) call.fail(new KvError('CLOSED', 'the client was closed'));
     this.endpoints.close();
+    this.#renewals.close();
     this.#wakeStreams();
     // An abandoned stream never calls `end`, so cancel the timer here.
     this.#keepAlive?.cancel();
@@ -434,6 +450,7 @@ export class ClusterClient implements CallOwner {
     this.#credentials?.renew(this.endpoints.usable, nowMs);
     this.onSweep?.(nowMs);
     this.#writes.sweep(this.endpoints.leader, nowMs);
+    this.#renewals.sweep(nowMs);
     this.#drain();
     this.#wakeStreams();
     const sinceMs = nowMs - this.#lastRefreshMs;

@@ -178,6 +178,7 @@ export class TcpConnection {
       maxFrameBytes: CLIENT_MAX_FRAME_BYTES,
       name: options.name,
       history: options.history,
+      renewsElsewhere: true,
     });
     endFrame(this.#out, start);
     this.#flush();

@@ -3,7 +3,7 @@
  *
  * Invariant: a process loads its HTTP server only when the first HTTP connection arrives.
  */
-import { ConnectionCounts, RejectionLog } from '../../api/connection_limits.ts';
+import { Admission, SMALL_PORT_LIMITS } from '../../api/admission/admission.ts';
 import type { Http1 } from '../../api/http/exchange.ts';
 import { multiplexPort } from '../../api/port_multiplexer.ts';
 import { startTcpListener } from '../../api/tcp/listener.ts';
@@ -12,20 +12,24 @@ import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { DirectoryOptions } from './directory_rest.ts';
 import type { DirectorySocket } from './directory_socket.ts';
 
-const MAX_HTTP_CONNECTIONS = 256;
-
 export async function serveDirectory(
   socket: DirectorySocket,
   options: DirectoryOptions,
   logger: Logger,
 ): Promise<{ close(): Promise<void> }> {
   const { ports, config } = options;
+  const { maxConnections } = SMALL_PORT_LIMITS;
+  const admission = new Admission(
+    { ...options, config: { ...config, maxConnections } },
+    config.maxFrameBytes,
+  );
   const streams = new Set<ByteStream>();
   let loading: Promise<void> | undefined;
   let http: Http1 | undefined;
   let isClosed = false;
   const acceptHttp = async (stream: ByteStream): Promise<void> => {
-    if (streams.size >= MAX_HTTP_CONNECTIONS) return void stream.destroy();
+    const client = admission.admit(stream);
+    if (client === undefined) return;
     streams.add(stream);
     stream.on('close', () => streams.delete(stream));
     loading ??= import('./directory_rest.ts').then(
@@ -36,20 +40,20 @@ export async function serveDirectory(
     );
     await loading;
     if (http === undefined) stream.destroy();
-    else if (streams.has(stream)) http.accept(stream);
+    else if (streams.has(stream)) http.accept(stream, client);
   };
   const listen = multiplexPort({
     listen: socket.listen,
     others: acceptHttp,
     ports,
-    maxWaiting: config.maxConnections,
-    addresses: new ConnectionCounts(config.maxConnections),
-    bounds: options.bounds ?? new RejectionLog(ports, undefined),
+    config,
+    rejections: admission.rejections,
   });
   const listener = await startTcpListener({ ...options, listen });
   return {
     close() {
       isClosed = true;
+      admission.close();
       http?.destroy();
       for (const stream of streams) stream.destroy();
       return listener.close();

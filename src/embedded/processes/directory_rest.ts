@@ -3,9 +3,7 @@ import { withConsole } from '../../api/console/console_pages.ts';
 import type { Http1 } from '../../api/http/exchange.ts';
 import { http1Server } from '../../api/http/http1.ts';
 import { withOriginGuard } from '../../api/http/web_guard.ts';
-import { RequestBudget } from '../../api/request_budget.ts';
 import { RequestIds } from '../../api/request_contexts.ts';
-import { ResponseBudget } from '../../api/response_budget.ts';
 import { restApi } from '../../api/rest/rest_api.ts';
 import type { TcpListenerOptions } from '../../api/tcp/listener.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
@@ -29,8 +27,6 @@ export function directoryRest(options: DirectoryOptions, logger: Logger): Http1 
   return http1Server({
     handler: withOriginGuard(rest, { allowedOrigins: '', allowedHosts: '', addresses: () => [] }),
     maxBodyBytes: 2 * limits.maxCommandBytes,
-    budget: options.requests ?? new RequestBudget(4 * limits.maxCommandBytes),
-    responseBudget: options.answers ?? new ResponseBudget({ limitBytes: config.maxQueuedBytes, ports }),
     ids: new RequestIds(ports.random),
     ports,
   });

@@ -5,15 +5,17 @@
  */
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { ConnectionCounts, PendingConnections, RejectionLog } from '../../api/connection_limits.ts';
-import { ByteOutput } from '../../api/http2/byte_output.ts';
-import { REASON, writeGoAway, writeSettings } from '../../api/http2/frames.ts';
+import { ConnectionGate } from '../../api/admission/connection_gate.ts';
+import { sendRefusal } from '../../api/admission/refusal.ts';
+import { RejectionLog } from '../../api/admission/rejection_log.ts';
+import { encodeRefusal } from '../../api/http/http_refusal.ts';
+import { ChurnMap } from '../../foundation/churn_map.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import type { Listen } from '../../foundation/streams/byte_stream.ts';
-import { listenTcp, peek } from '../../foundation/streams/net_streams.ts';
+import { listenTcp } from '../../foundation/streams/net_streams.ts';
 import {
   type CertificateCheck,
   type ClientCertificates,
@@ -21,9 +23,6 @@ import {
   TlsAcceptor,
 } from '../../security/tls/tls_acceptor.ts';
 import { TlsCredentials } from '../../security/tls/tls_credentials.ts';
-import { ByteWriter } from '../../wire/bytes/varint.ts';
-import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
-import { encodeError } from '../../wire/error_codec.ts';
 
 const HANDSHAKE_TIMEOUT_MS = 5_000;
 /** The ALPN protocols. gRPC clients require h2; native clients request none. */
@@ -73,7 +72,7 @@ export interface ClientTls {
   /** Undefined if TLS is off. */
   readonly credentials: TlsCredentials | undefined;
   /** Counts and logs client rejections. Shared by all components that reject clients. */
-  readonly bounds: RejectionLog;
+  readonly rejections: RejectionLog;
   /** Calls `listener` after each change of certificates, authorities or revocation lists. */
   onChange(listener: () => void): void;
   /** Sets the listener for certificates that are refused, or revoked while in use. */
@@ -84,10 +83,10 @@ export interface ClientTls {
 /** @throws KvError CONFIG_INVALID */
 export function openClientTls(config: Config, ports: Ports, logger: Logger): ClientTls {
   const { mode, clientCertificates } = clientTlsMode(config.tls);
-  const bounds = new RejectionLog(ports, (message, details) => logger.warn(message, details));
+  const rejections = new RejectionLog(ports, (message, details) => logger.warn(message, details));
   if (mode === 'off')
     return {
-      bounds,
+      rejections,
       listen: listenTcp,
       credentials: undefined,
       onChange: () => undefined,
@@ -96,8 +95,7 @@ export function openClientTls(config: Config, ports: Ports, logger: Logger): Cli
     };
   const { certFile, keyFile, trustedCaFile: caFile, crlFile } = config.tls;
   const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });
-  const { maxConnections: maxWaiting, maxConnectionsPerAddress } = config.server;
-  const addresses = new ConnectionCounts(maxConnectionsPerAddress);
+  const addresses = new ChurnMap<string, number>();
   const authenticated = new Set<TLSSocket>();
   let onRefused: OnRefusedCertificate | undefined;
   const recordRefusal = ({ remoteAddress }: Socket, { name, refusal }: CertificateCheck): void => {
@@ -105,7 +103,7 @@ export function openClientTls(config: Config, ports: Ports, logger: Logger): Cli
     // The log has one line a minute for each summary, so other refusals must not hide a revoked client.
     const isRevoked = refusal.details['reason'] === 'certificateRevoked';
     const summary = isRevoked ? 'its certificate was revoked' : 'its connection is not secure enough';
-    bounds.record('tls', summary, remoteAddress, refusal.message);
+    rejections.record('tls', summary, remoteAddress, refusal.message);
     if (name !== undefined) onRefused?.(name, remoteAddress, refusal.message);
   };
   // The listeners ask clients to reconnect, which a revoked one need not do.
@@ -125,7 +123,7 @@ export function openClientTls(config: Config, ports: Ports, logger: Logger): Cli
     return checkClientCertificate(socket, clientCertificates, invalid);
   };
   return {
-    bounds,
+    rejections,
     credentials,
     onChange: (listener) => void credentials.onChange(listener),
     onRefused(listener) {
@@ -133,8 +131,13 @@ export function openClientTls(config: Config, ports: Ports, logger: Logger): Cli
     },
     close: () => credentials.close(),
     async listen(address, events) {
-      const pending = new PendingConnections({ ports, maxWaiting, addresses, bounds });
-      const pendingSlots = new WeakMap<object, { release(): void }>();
+      const silent = new ConnectionGate({
+        ports,
+        config: config.server,
+        addresses,
+        rejections,
+        isSilent: true,
+      });
       const acceptor = new TlsAcceptor({
         credentials,
         clientCertificates: clientCertificates === 'no' ? 'no' : 'judged',
@@ -146,27 +149,26 @@ export function openClientTls(config: Config, ports: Ports, logger: Logger): Cli
           const { name, refusal } =
             stream instanceof TLSSocket ? checkCertificate(stream) : checkPlaintext(mode);
           if (refusal === undefined) {
-            pendingSlots.get(rawStream)?.release();
+            silent.leave(rawStream);
             events.accept(Object.assign(stream, { certificateName: name }));
             return;
           }
           recordRefusal(stream, { name, refusal });
-          rejectConnection(stream, refusal);
+          // It stays in the gate, which closes it in time.
+          stream.on('error', () => stream.destroy());
+          sendRefusal(stream, refusal, encodeRefusal);
         },
-        onRejected: (reason, remote) => bounds.record('tls', 'its TLS handshake failed', remote, reason),
+        onRejected: (reason, remote) => rejections.record('tls', 'its TLS handshake failed', remote, reason),
       });
       const accept = (stream: Parameters<typeof events.accept>[0]): void => {
-        const slot = pending.track(stream);
-        if (slot === undefined) return;
-        pendingSlots.set(stream, slot);
-        acceptor.handleConnection(stream);
+        if (silent.admit(stream) !== undefined) acceptor.handleConnection(stream);
       };
       const listener = await listenTcp(address, { accept, failed: (error) => events.failed(error) });
       return {
         address: listener.address,
         async close() {
           const closed = listener.close();
-          pending.close();
+          silent.close();
           await closed;
           acceptor.close();
         },
@@ -184,48 +186,4 @@ function checkPlaintext(mode: ClientTlsMode['mode']): CertificateCheck {
         )
       : undefined;
   return { name: undefined, refusal };
-}
-
-/**
- * Sends the rejection and closes the connection. It stays in `PendingConnections`, which enforces a timeout.
- */
-function rejectConnection(stream: Socket, refusal: KvError): void {
-  stream.on('error', () => stream.destroy());
-  peek(stream, HEAD_BYTES, (head) => {
-    // Drain the input: closing with unread bytes resets the connection and discards the response.
-    stream.resume();
-    stream.end(encodeRejection(head, refusal));
-  });
-}
-
-/** The number of initial bytes needed to detect a connection's protocol. */
-export const HEAD_BYTES = 4;
-const HTTP2_PREFIX = 'PRI ';
-const HTTP_METHOD_PATTERN = /^[A-Z]{3}/;
-
-/**
- * Builds the response that rejects a client connection before it reaches an API, in the client's own
- * protocol.
- * @param head the first bytes that the client has sent
- */
-function encodeRejection(head: Uint8Array, error: KvError): Uint8Array {
-  const text = Buffer.from(head).toString('latin1');
-  if (text.startsWith(HTTP2_PREFIX)) {
-    const out = new ByteOutput();
-    writeSettings(out, []);
-    writeGoAway(out, 0, REASON.INADEQUATE_SECURITY, error.message);
-    return out.view();
-  }
-  if (HTTP_METHOD_PATTERN.test(text)) {
-    const body = `${error.message}\n`;
-    return Buffer.from(
-      `HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
-      'latin1',
-    );
-  }
-  const writer = new ByteWriter();
-  const start = beginFrame(writer, OPCODE.ERROR, 0);
-  encodeError(writer, error);
-  endFrame(writer, start);
-  return writer.view();
 }

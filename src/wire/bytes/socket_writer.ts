@@ -32,6 +32,17 @@ export class SocketWriter extends ByteWriter {
     return spare;
   }
 
+  /** The buffers that wait for the next write. */
+  get keptBytes(): number {
+    return this.capacityBytes + (this.#inFlightBuffer?.length ?? 0);
+  }
+
+  /** REQUIRES: all bytes are sent. */
+  dropBuffers(): void {
+    this.replaceBuffer();
+    this.#inFlightBuffer = undefined;
+  }
+
   /** Writes all buffered bytes to the socket and resets the writer. Always pass the same socket. */
   sendTo(socket: Pick<ByteStream, 'write' | 'writableLength'>): void {
     const released = socket.writableLength === 0 ? this.#inFlightBuffer : undefined;

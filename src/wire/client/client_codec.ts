@@ -2,7 +2,7 @@
  * Wire encoding of client protocol payloads. See docs/internals/formats/tcp_protocol.md for the full protocol
  * and client_frames.ts for framing.
  *
- *     hello   := 'KVRM' minVersion:u8 maxVersion:u8 maxFrameBytes:varint name:string [history] ...
+ *     hello   := 'KVRM' minVersion:u8 maxVersion:u8 maxFrameBytes:varint name:string [history] ['RENW'] ...
  *     history := 'HIST' revisions:u64 hours:u64 hasBytes:u8 bytes:u64
  *     welcome := 'KVRM' version:u8 nodeId:varint leader:varint clusterId:u64 limit:varint{9} ...
  *                features:varint?                           1: the node accepts TRACE frames
@@ -77,7 +77,10 @@ const WATCH_NO_DELETE = 8;
 
 /** 'HIST'. It tells the history limits from other trailing bytes, which are ignored. */
 const HISTORY_TAG = 0x54534948;
-const HISTORY_BYTES = 29;
+const TAG_BYTES = 4;
+const HISTORY_BYTES = 25;
+/** 'RENW' */
+const RENEWS_TAG = 0x574e4552;
 
 export interface Hello {
   readonly minVersion: number;
@@ -88,6 +91,8 @@ export interface Hello {
   readonly name: string;
   /** The history limits of a guest of a shared directory. */
   readonly history?: CompactionRules | undefined;
+  /** While it sends large requests, the client also renews its leases on another connection. */
+  readonly renewsElsewhere?: boolean;
 }
 
 /** The server's handshake response: its identity and limits. */
@@ -122,25 +127,35 @@ interface WelcomeLimits {
 export function writeHello(writer: ByteWriter, hello: Hello): void {
   writer.u32(MAGIC).u8(hello.minVersion).u8(hello.maxVersion).varint(hello.maxFrameBytes);
   writer.string(hello.name.slice(0, MAX_NAME_BYTES / 4));
-  if (hello.history === undefined) return;
-  const { historyRevisions, historyHours, historyBytes } = hello.history;
-  writer.u32(HISTORY_TAG).u64(historyRevisions).u64(historyHours);
-  writer.bool(historyBytes !== undefined).u64(historyBytes ?? 0);
+  if (hello.history !== undefined) {
+    const { historyRevisions, historyHours, historyBytes } = hello.history;
+    writer.u32(HISTORY_TAG).u64(historyRevisions).u64(historyHours);
+    writer.bool(historyBytes !== undefined).u64(historyBytes ?? 0);
+  }
+  if (hello.renewsElsewhere) writer.u32(RENEWS_TAG);
 }
 
 /** @throws KvError PROTOCOL, including for a wrong magic number, which indicates another protocol. */
 export function readHello(reader: ByteReader): Hello {
   if (reader.u32() !== MAGIC) throw malformed('not the Kvorum client protocol');
-  const hello = {
+  let hello: Hello = {
     minVersion: reader.u8(),
     maxVersion: reader.u8(),
     maxFrameBytes: reader.varint(),
     name: reader.string(),
   };
-  if (reader.remaining < HISTORY_BYTES || reader.u32() !== HISTORY_TAG) return hello;
-  const [historyRevisions, historyHours] = [reader.u64(), reader.u64()];
-  const historyBytes = reader.bool() ? reader.u64() : undefined;
-  return { ...hello, history: { historyRevisions, historyHours, historyBytes } };
+  const nextTag = (): number | undefined => (reader.remaining < TAG_BYTES ? undefined : reader.u32());
+  let tag = nextTag();
+  if (tag === HISTORY_TAG && reader.remaining >= HISTORY_BYTES) {
+    const [historyRevisions, historyHours] = [reader.u64(), reader.u64()];
+    const [hasBytes, bytes] = [reader.bool(), reader.u64()];
+    hello = {
+      ...hello,
+      history: { historyRevisions, historyHours, historyBytes: hasBytes ? bytes : undefined },
+    };
+    tag = nextTag();
+  }
+  return tag === RENEWS_TAG ? { ...hello, renewsElsewhere: true } : hello;
 }
 
 export function writeWelcome(writer: ByteWriter, welcome: Welcome): void {

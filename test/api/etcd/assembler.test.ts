@@ -1,10 +1,9 @@
-/** Tests reassembly of gRPC messages from chunks: size limits, compression and the shared memory budget. */
+/** Tests reassembly of gRPC messages from chunks: size limits and compression. */
 import { gzipSync } from 'node:zlib';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { MessageAssembler } from '../../../src/api/etcd/grpc_call.ts';
 import { CODE, encodeMessage, GrpcError, timeoutMsOf } from '../../../src/api/etcd/status.ts';
-import { RequestBudget } from '../../../src/api/request_budget.ts';
 import { test } from '../../support/suite.ts';
 
 function framed(message: Uint8Array, compressed = 0): Buffer {
@@ -28,8 +27,7 @@ test('reassembles gRPC messages in order from any chunking, and releases their m
   const messages = fc.array(fc.uint8Array({ maxLength: 40 }), { maxLength: 8 });
   fc.assert(
     fc.property(messages, fc.array(fc.nat({ max: 30 }), { minLength: 1, maxLength: 20 }), (sent, sizes) => {
-      const budget = new RequestBudget(0, 10_000);
-      const assembler = new MessageAssembler(100, budget, false);
+      const assembler = new MessageAssembler(100, false);
       const all = Buffer.concat(sent.map((message) => framed(message)));
       const got: number[][] = [];
       for (let at = 0, i = 0; at < all.length; i++) {
@@ -44,20 +42,19 @@ test('reassembles gRPC messages in order from any chunking, and releases their m
         sent.map((message) => [...message]),
       );
       assert.is(assembler.bufferedBytes, 0);
-      assert.is(budget.heldBytes, 0);
     }),
     { numRuns: 1_000 },
   );
 });
 
 test('rejects an oversized gRPC message by its length prefix, before its body arrives', () => {
-  const assembler = new MessageAssembler(100, new RequestBudget(0, 1_000), false);
+  const assembler = new MessageAssembler(100, false);
   const long = framed(Buffer.alloc(101)).subarray(0, 5);
   assert.is(
     codeOf(() => assembler.push(long, () => undefined)),
     CODE.RESOURCE_EXHAUSTED,
   );
-  const parts = new MessageAssembler(100, new RequestBudget(0, 1_000), false);
+  const parts = new MessageAssembler(100, false);
   parts.push(long.subarray(0, 3), () => undefined);
   assert.is(
     codeOf(() => parts.push(long.subarray(3), () => undefined)),
@@ -65,30 +62,15 @@ test('rejects an oversized gRPC message by its length prefix, before its body ar
   );
 });
 
-test('limits the total memory of incomplete gRPC messages, and releases it afterwards', () => {
-  const budget = new RequestBudget(0, 100);
-  const one = new MessageAssembler(1_000, budget, false);
-  const other = new MessageAssembler(1_000, budget, false);
-  const begun = framed(Buffer.alloc(500)).subarray(0, 60);
-  one.push(begun, () => undefined);
-  assert.is(
-    codeOf(() => other.push(begun, () => undefined)),
-    CODE.RESOURCE_EXHAUSTED,
-  );
-  one.release();
-  other.push(begun, () => undefined);
-  assert.is(budget.heldBytes, 60);
-});
-
 test('accepts gzip messages only when declared, limits their size, and rejects corrupt ones', () => {
   const text = Buffer.from('hello '.repeat(10));
   const got: string[] = [];
-  const gzip = new MessageAssembler(100, new RequestBudget(0, 1_000), true);
+  const gzip = new MessageAssembler(100, true);
   gzip.push(Buffer.concat([framed(gzipSync(text), 1), framed(text)]), (message) => got.push(String(message)));
   assert.equal(got, [String(text), String(text)]);
   const bomb = framed(gzipSync(Buffer.alloc(1_000_000)), 1);
   assert.is(bomb.length > 100, true);
-  const roomy = new MessageAssembler(2_000, new RequestBudget(0, 10_000), true);
+  const roomy = new MessageAssembler(2_000, true);
   assert.is(
     codeOf(() => roomy.push(bomb, () => undefined)),
     CODE.RESOURCE_EXHAUSTED,
@@ -101,7 +83,7 @@ test('accepts gzip messages only when declared, limits their size, and rejects c
     codeOf(() => gzip.push(framed(text, 2), () => undefined)),
     CODE.INTERNAL,
   );
-  const plain = new MessageAssembler(100, new RequestBudget(0, 1_000), false);
+  const plain = new MessageAssembler(100, false);
   assert.is(
     codeOf(() => plain.push(framed(gzipSync(text), 1), () => undefined)),
     CODE.INTERNAL,

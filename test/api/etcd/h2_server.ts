@@ -1,5 +1,7 @@
 /** A bare HTTP/2 test server that passes each request to `answer`, and a client that sends raw frames. */
+
 import { connect, type Socket } from 'node:net';
+import { ClientHeap } from '../../../src/api/admission/connection_gate.ts';
 import { Http2Connection, type Http2Options } from '../../../src/api/http2/connection.ts';
 import type { RequestHead } from '../../../src/api/http2/request_head.ts';
 import type { Http2Stream } from '../../../src/api/http2/stream.ts';
@@ -60,7 +62,10 @@ export async function startH2Server(options: H2ServerOptions = {}): Promise<H2Se
   const met: string[] = [];
   const answer = options.answer ?? (({ stream, body }) => respond(stream, body));
   const accept = (socket: ByteStream): void => {
+    const heap = new ClientHeap();
+    socket.on('close', () => heap.close());
     const connection = new Http2Connection(socket, {
+      heap,
       limits: { ...TEST_LIMITS, ...options.limits },
       ports,
       responseBudget: answers.connect(undefined, (reason) => connection.closeStalled(reason)),

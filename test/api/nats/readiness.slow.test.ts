@@ -2,7 +2,9 @@
  * Tests that a node leaves the queue group when it cannot reach its leader, because NATS may route a request
  * to any group member.
  */
+
 import * as assert from 'uvu/assert';
+import { RequestBudget } from '../../../src/api/admission/request_budget.ts';
 import { startNatsListener } from '../../../src/api/nats/listener.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
@@ -26,7 +28,17 @@ test('a node accepts load-balanced NATS requests only while it is ready', async 
   };
   const { server: config, limits } = parseConfig({});
   const answers = new ResponseBudget({ limitBytes: config.maxQueuedBytes, ports });
-  const door = await startNatsListener({ bus, cluster: 'main', service, config, limits, ports, answers });
+  const requests = new RequestBudget({ limitBytes: config.maxFrameBytes }, ports.timers);
+  const door = await startNatsListener({
+    bus,
+    cluster: 'main',
+    service,
+    config,
+    limits,
+    ports,
+    answers,
+    requests,
+  });
   const isAnswered = async (): Promise<boolean> => {
     const got: BusMessage[] = [];
     const inbox = bus.subscribe('inbox', (message) => void got.push(message));

@@ -9,7 +9,7 @@ import type { Limits } from '../../../foundation/settings/config.ts';
 import { storedKey, USER_SPACE_END, userKey } from '../../../kv/model/keyspace.ts';
 import { certificateUser } from '../../../service/certificate_user.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
-import { requireLogin } from '../../request_budget.ts';
+import { requireLogin } from '../../admission/request_budget.ts';
 import { parseBearerToken } from '../../request_contexts.ts';
 import { etcdError } from '../etcd_errors.ts';
 import type { KeyValue, ResponseHeader } from '../messages/kv.ts';

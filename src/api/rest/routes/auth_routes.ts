@@ -10,7 +10,7 @@ import type { CallByName } from '../../../client/types/channel.ts';
 import { invalidArgument } from '../../../foundation/errors.ts';
 import { methodOf } from '../../../service/calls.ts';
 import { ACTIONS } from '../../../wire/commands/actions.ts';
-import { SMALL_REQUEST_BYTES } from '../../request_budget.ts';
+import { SMALL_REQUEST_BYTES } from '../../admission/request_budget.ts';
 import { component, count, encoding, KeyName, keyJson } from '../routing/components.ts';
 import { jsonBody } from '../routing/json_body.ts';
 import { bytesOf, KEY_IN_QUERY, nameInPath, RANGE_QUERY } from '../routing/parameters.ts';

@@ -13,9 +13,9 @@ import {
   measureJson,
   tooManyValues,
 } from '../../../wire/bytes/request_size.ts';
+import { parseInTurn } from '../../admission/parse_queue.ts';
+import { SMALL_REQUEST_BYTES } from '../../admission/request_budget.ts';
 import type { HttpResponse } from '../../http/exchange.ts';
-import { parseInTurn } from '../../parse_queue.ts';
-import { SMALL_REQUEST_BYTES } from '../../request_budget.ts';
 import { HttpProblem } from './problem.ts';
 
 /** More than all routes know together. Each unknown name is compared with the known ones. */

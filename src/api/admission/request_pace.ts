@@ -8,7 +8,7 @@
  * Invariant: requests of earlier turns hardly count. Otherwise a steady client's batches would be split, and
  * with them the log's entries.
  */
-import type { Ports } from '../foundation/ports.ts';
+import type { Ports } from '../../foundation/ports.ts';
 
 const MIN_REQUESTS = 32;
 const MAX_REQUESTS = 2_048;

@@ -8,9 +8,9 @@
  * - A request whose client has gone leaves the queue at once, because no budget counts its body any more.
  */
 
-import type { Ports, Timers } from '../foundation/ports.ts';
-import { nextTurn, pauseIfLong } from '../foundation/turns.ts';
-import { clientGoneError } from './lazy_signal.ts';
+import type { Ports, Timers } from '../../foundation/ports.ts';
+import { nextTurn, pauseIfLong } from '../../foundation/turns.ts';
+import { clientGoneError } from '../lazy_signal.ts';
 
 interface Steps<Decoded, Result> {
   decode(): Decoded;

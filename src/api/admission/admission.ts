@@ -1,0 +1,117 @@
+/**
+ * The one call through which a listener takes on a client. `admit` counts the connection, and returns the
+ * accounts for all that the client can make the node hold (docs/operations/memory.md):
+ *
+ * | account    | counts                                       | file                  |
+ * | ---------- | -------------------------------------------- | --------------------- |
+ * | `heap`     | the connection and its running calls         | connection_gate.ts    |
+ * | `requests` | requests that arrive, and large ones that run | request_budget.ts     |
+ * | `answers`  | responses that are being built or are unread | ../response_budget.ts |
+ */
+import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';
+import type { ByteStream, Listen } from '../../foundation/streams/byte_stream.ts';
+import type { Service } from '../../service/service.ts';
+import { type ConnectionBudget, ResponseBudget } from '../response_budget.ts';
+import { type AddressCounts, type ClientHeap, ConnectionGate, type GateOptions } from './connection_gate.ts';
+import type { RefusalEncoder } from './refusal.ts';
+import { type LogRejection, RejectionLog } from './rejection_log.ts';
+import { RequestBudget } from './request_budget.ts';
+
+const HANDSHAKE_TIMEOUT_MS = 5_000;
+const CLOSE_TIMEOUT_MS = 5_000;
+const MAX_SWEEP_MS = 1_000;
+/** A listener with a budget of its own has room for this many requests of the greatest size. */
+const OWN_REQUESTS = 8;
+
+export interface AdmissionOptions {
+  readonly config: GateOptions['config'] & Pick<ListenerConfig, 'maxQueuedBytes' | 'idleTimeoutMs'>;
+  readonly ports: Ports;
+  readonly log?: LogRejection | undefined;
+  /** A node's listeners share these four. Default: separate ones for this listener. */
+  readonly addresses?: AddressCounts | undefined;
+  readonly rejections?: RejectionLog | undefined;
+  readonly answers?: ResponseBudget | undefined;
+  readonly requests?: RequestBudget | undefined;
+  /** A connection that has not begun its protocol within this time is closed. */
+  readonly handshakeTimeoutMs?: number | undefined;
+  /** How long `close` lets running requests finish. */
+  readonly closeTimeoutMs?: number | undefined;
+}
+
+/** For a listener that serves only probes or the console. */
+export const SMALL_PORT_LIMITS: AdmissionOptions['config'] = {
+  maxConnections: 256,
+  maxConnectionsPerAddress: 256,
+  maxQueuedBytes: 16 * 1024 * 1024,
+  idleTimeoutMs: 60_000,
+};
+
+export interface ApiOptions extends AdmissionOptions {
+  readonly service: Service;
+  readonly config: ListenerConfig;
+  readonly limits: Limits;
+  /** Default: listen on TCP. */
+  readonly listen?: Listen | undefined;
+}
+
+/** The accounts of one connection. They are settled when it closes. */
+export interface AdmittedClient {
+  readonly heap: ClientHeap;
+  readonly requests: RequestBudget;
+  readonly answers: ConnectionBudget;
+  /** Called if the client reads nothing while others wait for its memory. Default: close the connection. */
+  onStalled: (reason: string) => void;
+}
+
+export class Admission {
+  readonly rejections: RejectionLog;
+  readonly handshakeTimeoutMs: number;
+  readonly closeTimeoutMs: number;
+  readonly #options: AdmissionOptions;
+  readonly #gate: ConnectionGate;
+  readonly #answers: ResponseBudget;
+  readonly #requests: RequestBudget;
+
+  constructor(options: AdmissionOptions, maxRequestBytes: number, encodeRefusal?: RefusalEncoder) {
+    const { config, ports, log, addresses, rejections = new RejectionLog(ports, log) } = options;
+    this.#options = options;
+    this.rejections = rejections;
+    this.#gate = new ConnectionGate({ config, ports, addresses, rejections, encodeRefusal });
+    this.#answers = options.answers ?? new ResponseBudget({ ports, log, limitBytes: config.maxQueuedBytes });
+    this.#requests =
+      options.requests ?? new RequestBudget({ limitBytes: OWN_REQUESTS * maxRequestBytes }, ports.timers);
+    this.handshakeTimeoutMs = options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS;
+    this.closeTimeoutMs = options.closeTimeoutMs ?? CLOSE_TIMEOUT_MS;
+  }
+
+  /** Returns undefined if the connection exceeds a limit. It is then told so, logged and closed. */
+  admit(stream: ByteStream): AdmittedClient | undefined {
+    const heap = this.#gate.admit(stream);
+    if (heap === undefined) return undefined;
+    const answers = this.#answers.connect(stream.remoteAddress, (reason) => client.onStalled(reason), stream);
+    const client: AdmittedClient = {
+      heap,
+      answers,
+      requests: this.#requests,
+      onStalled: () => void stream.destroy(),
+    };
+    stream.on('close', () => answers.close());
+    return client;
+  }
+
+  /** Starts the one timer that checks all of a listener's connections, at least once a second. */
+  sweep(check: () => void): TimerHandle {
+    const { config, ports } = this.#options;
+    const sweepMs = Math.min(MAX_SWEEP_MS, config.idleTimeoutMs / 4, this.handshakeTimeoutMs / 2);
+    return ports.timers.every(Math.max(1, sweepMs), () => {
+      this.#gate.shed();
+      check();
+    });
+  }
+
+  /** Closes the connections that are being refused. */
+  close(): void {
+    this.#gate.close();
+  }
+}

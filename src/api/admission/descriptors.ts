@@ -1,0 +1,66 @@
+/**
+ * Counts the process's file descriptors, so that clients leave some to storage, to peers and to imports.
+ *
+ * With a limit of 1,024, clients may connect until 102 are left. The sockets of clients are counted as they
+ * open and close. All other descriptors are measured, because an application may share the process.
+ *
+ * Only Linux tells the limit. Windows has none, and elsewhere clients are not bounded by it.
+ */
+import { Socket } from 'node:net';
+import { countOpenFiles, openFileLimit } from '../../foundation/process_usage.ts';
+import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+
+const RESERVE_DIVISOR = 10;
+const MIN_RESERVE = 64;
+const MAX_RESERVE = 1_024;
+/** A measurement lists every descriptor, so it is repeated after this long, or a millisecond for each. */
+const MIN_MEASURE_MS = 1_000;
+
+export interface FileCounts {
+  /** Each returns undefined if the platform does not tell. */
+  limit(): number | undefined;
+  open(): number | undefined;
+}
+
+export class Descriptors {
+  limit = Number.POSITIVE_INFINITY;
+  readonly #counts: FileCounts;
+  readonly #sockets = new Set<ByteStream>();
+  #otherCount = 0;
+  #measuredAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(counts: FileCounts) {
+    this.#counts = counts;
+  }
+
+  /** The descriptors that clients cannot take. */
+  get reserve(): number {
+    return Math.min(MAX_RESERVE, Math.max(MIN_RESERVE, Math.floor(this.limit / RESERVE_DIVISOR)));
+  }
+
+  /** Counts a client's socket until it closes. A TLS socket has the descriptor of the one that it wraps. */
+  track(stream: ByteStream): void {
+    if (stream.encrypted === true || !(stream instanceof Socket) || this.#sockets.has(stream)) return;
+    this.#sockets.add(stream);
+    stream.once('close', () => this.#sockets.delete(stream));
+  }
+
+  /** Returns how many descriptors are free beyond the reserve. Negative once the reserve is in use. */
+  spareCount(nowMs: number): number {
+    const usedCount = this.#otherCount + this.#sockets.size;
+    if (Math.abs(nowMs - this.#measuredAtMs) >= Math.max(MIN_MEASURE_MS, usedCount)) this.#measure(nowMs);
+    return this.limit - this.reserve - this.#otherCount - this.#sockets.size;
+  }
+
+  #measure(nowMs: number): void {
+    this.#measuredAtMs = nowMs;
+    this.limit = this.#counts.limit() ?? this.limit;
+    if (this.limit === Number.POSITIVE_INFINITY) return;
+    // A socket closes its descriptor at once, and says so later.
+    for (const socket of this.#sockets) if (socket.destroyed) this.#sockets.delete(socket);
+    // The count fails only if it finds no descriptor for itself.
+    this.#otherCount = Math.max(0, (this.#counts.open() ?? this.limit) - this.#sockets.size);
+  }
+}
+
+export const processDescriptors = new Descriptors({ limit: openFileLimit, open: countOpenFiles });

@@ -1,0 +1,327 @@
+/**
+ * Bounds the memory of the requests that arrive or run, for all listeners together.
+ *
+ * A small request is cheap to parse, so the service denies it and the audit log names its keys. A large one
+ * needs a login, and reserves its whole size before more of it is read, so that half-read requests cannot
+ * block each other. With 16 MiB for the requests in progress, two puts of 8 MB are read while a third waits
+ * in its socket.
+ *
+ * Invariants:
+ * - A small request that arrives whole needs no reservation, so uploads cannot keep it out.
+ * - A caller without a login holds only memory for small requests.
+ * - Large requests start in order of arrival. One of any size starts if no other is in progress.
+ * - One that arrives slowly or runs long gives back what it has not filled, and no longer delays the others.
+ *   If the rest of it then finds no room, it waits again.
+ * - While a request is slow to arrive, much smaller ones may overtake the queue.
+ */
+import { ByteSemaphore, type Claim } from '../../foundation/byte_semaphore.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { TimerHandle, Timers } from '../../foundation/ports.ts';
+import type { CallOptions, Service } from '../../service/service.ts';
+
+const MIB = 1024 * 1024;
+/** Enough for a login, and for a range between two keys of the greatest length. */
+export const SMALL_REQUEST_BYTES = 160 * 1024;
+/** Small requests get this much even if large ones hold the whole budget. */
+const ASSURED_SMALL_BYTES = 4 * MIB;
+/** What a request of unknown size reserves until it is complete: a value of the greatest default size. */
+const UNDECLARED_BYTES = 8 * MIB;
+/** 128 kbit/s. A slower upload would hold its memory for too long. */
+const SLOWEST_BYTES_PER_MS = 16;
+
+/** Slow and long requests leave a quarter of the remaining memory to those that start to wait. */
+const SLOW_SHARE = 3 / 4;
+
+const CHECK_MS = 250;
+/** A request delays the others for at most this many checks. */
+const CLAIM_CHECKS = 16;
+const STALL_CHECKS = 8;
+/** A request overtakes only if it is this many times smaller than a slow one. */
+const OVERTAKING_RATIO = 4;
+/** 2 MiB a second, for all requests together: on a full link, more of them would only be slower. */
+const SLOW_BYTES_PER_CHECK = 512 * 1024;
+
+/** The time that an upload has earned, beyond its timeout, with the bytes that have arrived. */
+export const earnedMs = (receivedBytes: number): number => receivedBytes / SLOWEST_BYTES_PER_MS;
+
+/**
+ * Returns undefined if the caller has logged in or need not. Otherwise returns the outcome of
+ * `AuthService.admit`.
+ */
+export function requireLogin({ auth }: Service, options: CallOptions): Promise<void> | undefined {
+  if (options.identity !== undefined || !auth.isEnforced()) return undefined;
+  // Middleware may reject the call at once.
+  return (async () => auth.admit(options))();
+}
+
+export const tooManyUploads = (): KvError =>
+  new KvError(
+    'OVERLOADED',
+    'memory limit for incoming requests reached on this node (node.maxPendingBytes); retry later',
+  );
+
+/** What delivers a request that can wait: a connection, an HTTP/1.1 body or an HTTP/2 stream. */
+export interface RequestSource {
+  pause(): void;
+  /** Called in a later turn than `pause`, also if the request has ended meanwhile. */
+  resume(): void;
+  /** Called repeatedly during the wait, which must not count as the client's slowness. */
+  extendTimeout(ms: number): void;
+  /** What else stands still during the wait. Calls wait only while the queue advances, renewals never. */
+  readonly holdsUp?: 'calls' | 'renewals';
+  /** True if the caller is known to have a login, or to need none. */
+  readonly isSignedIn?: boolean;
+}
+
+export interface RequestLimits {
+  readonly limitBytes: number;
+  /** The part for large requests in progress. Further ones wait. Without it, none does. */
+  readonly inProgressBytes?: number;
+  /** The part that small requests may take. */
+  readonly smallBytes?: number;
+}
+
+/** Memory outside the part for requests in progress: of small requests, and of large ones. */
+type Pool = 'small' | 'large';
+/** Bytes `inTransit` came after a pause. They are few, and refusing them would waste all that came before. */
+type Use = Pool | 'slow' | 'inTransit';
+
+export class RequestBudget {
+  /** @internal */
+  readonly timers: Timers;
+  /** @internal The requests in progress, and the queue for them. */
+  readonly claims: ByteSemaphore;
+  /** @internal The progress of admitted requests since the last check. */
+  arrivedBytes = 0;
+  /** @internal */
+  checksSinceAnswer = 0;
+  readonly #limits: Required<RequestLimits>;
+  readonly #pools: Record<Pool, number> = { small: 0, large: 0 };
+  /** Those that wait or have reserved their whole size, in order of arrival. */
+  readonly #uploads = new Set<Reservation>();
+  #timer: TimerHandle | undefined;
+
+  constructor({ limitBytes, inProgressBytes = 0, smallBytes = limitBytes }: RequestLimits, timers: Timers) {
+    this.#limits = { limitBytes, inProgressBytes, smallBytes };
+    this.timers = timers;
+    this.claims = new ByteSemaphore(inProgressBytes);
+  }
+
+  get heldBytes(): number {
+    return this.#pools.small + this.#pools.large + this.claims.heldBytes;
+  }
+
+  get waitingCount(): number {
+    return this.claims.waitingCount;
+  }
+
+  /** Begins a request. One without a source is refused where others wait. */
+  begin(source?: RequestSource): Reservation {
+    return new Reservation(this, source);
+  }
+
+  /** @internal */
+  get hasQueue(): boolean {
+    return this.#limits.inProgressBytes > 0;
+  }
+
+  /** @internal */
+  mayWait(source: RequestSource | undefined): source is RequestSource {
+    if (source === undefined || !this.hasQueue) return false;
+    return source.holdsUp === undefined || (source.holdsUp === 'calls' && !this.#isStalled);
+  }
+
+  /** True if no admitted request has ended for two seconds of waiting, as without a quorum. */
+  get #isStalled(): boolean {
+    return this.checksSinceAnswer >= STALL_CHECKS;
+  }
+
+  /** @internal Whether `moreBytes` fit beside the part for requests in progress. */
+  hasRoom(use: Use, moreBytes: number): boolean {
+    const { limitBytes, inProgressBytes, smallBytes } = this.#limits;
+    const { small, large } = this.#pools;
+    const share = use === 'slow' && this.hasQueue ? SLOW_SHARE : 1;
+    const fits = small + large + moreBytes <= share * (limitBytes - inProgressBytes);
+    if (use !== 'small') return fits || use === 'inTransit';
+    return small + moreBytes <= (fits ? smallBytes : Math.min(smallBytes, ASSURED_SMALL_BYTES));
+  }
+
+  /** @internal */
+  add(pool: Pool, bytes: number): void {
+    this.#pools[pool] += bytes;
+  }
+
+  /** @internal */
+  watch(upload: Reservation): void {
+    this.#uploads.add(upload);
+    this.#timer ??= this.timers.every(CHECK_MS, () => this.#check());
+  }
+
+  /** @internal */
+  unwatch(upload: Reservation): void {
+    if (!this.#uploads.delete(upload) || this.#uploads.size > 0) return;
+    this.#timer?.cancel();
+    this.#timer = undefined;
+  }
+
+  #check(): void {
+    if (this.waitingCount > 0) this.checksSinceAnswer++;
+    const isSlow = this.arrivedBytes < SLOW_BYTES_PER_CHECK;
+    this.arrivedBytes = 0;
+    for (const upload of [...this.#uploads].filter(({ isWaiting }) => !isWaiting))
+      if (++upload.checks > (isSlow && upload.isArriving ? 1 : CLAIM_CHECKS)) upload.shrink();
+    this.#overtakeSlowUploads();
+    const waiting = [...this.#uploads].filter(({ isWaiting }) => isWaiting);
+    for (const { source } of waiting) source?.extendTimeout(CHECK_MS);
+    // One at a time, so that a short stall does not let the whole queue in.
+    if (this.#isStalled) waiting.find(({ source }) => source?.holdsUp !== undefined)?.stopWaiting();
+  }
+
+  /** Lends out the memory that is reserved but not filled yet, or a put would wait for every slow upload. */
+  #overtakeSlowUploads(): void {
+    let [unusedBytes, slowBytes] = [this.#limits.inProgressBytes, 0];
+    for (const { isWaiting, isArriving, checks, receivedBytes, sizeBytes } of this.#uploads) {
+      if (isWaiting) continue;
+      const isSlow = checks > 1 && isArriving;
+      unusedBytes -= isSlow ? receivedBytes : sizeBytes;
+      if (isSlow) slowBytes = Math.max(slowBytes, sizeBytes);
+    }
+    for (const upload of this.#uploads) {
+      const { isWaiting, sizeBytes } = upload;
+      if (!isWaiting || sizeBytes > Math.min(unusedBytes, slowBytes / OVERTAKING_RATIO)) continue;
+      if (!this.hasRoom('large', sizeBytes)) return;
+      unusedBytes -= sizeBytes;
+      upload.stopWaiting();
+    }
+  }
+}
+
+/** `inProgress` is counted by the budget's claims. In a pool, `reserved` holds its size and others their bytes. */
+type State = 'small' | 'waiting' | 'inProgress' | 'reserved' | 'shrunk' | 'refused';
+
+/** One request's share of the budget, from its first bytes until its response. */
+export class Reservation implements Claim {
+  readonly source: RequestSource | undefined;
+  /** The size that the request declares, or an estimate. */
+  sizeBytes = 0;
+  receivedBytes = 0;
+  /** @internal The checks since its admission. */
+  checks = 0;
+  readonly #budget: RequestBudget;
+  #state: State = 'small';
+  #pool: Pool = 'small';
+  #pooledBytes = 0;
+
+  constructor(budget: RequestBudget, source: RequestSource | undefined) {
+    this.#budget = budget;
+    this.source = source;
+  }
+
+  /** While true, the source is paused. */
+  get isWaiting(): boolean {
+    return this.#state === 'waiting';
+  }
+
+  get isArriving(): boolean {
+    return this.receivedBytes < this.sizeBytes;
+  }
+
+  /**
+   * Reports how much of the request has arrived, and pauses the source if the rest has to wait. Returns false
+   * if the request does not fit, and must be refused and released.
+   * @param sizeBytes The whole size, if it is known. It equals `receivedBytes` for a complete request.
+   */
+  update(receivedBytes: number, sizeBytes = Math.max(UNDECLARED_BYTES, receivedBytes + 1)): boolean {
+    const state = this.#state;
+    const budget = this.#budget;
+    if (state === 'small' && receivedBytes <= SMALL_REQUEST_BYTES)
+      return (
+        this.#hold('small', receivedBytes) ||
+        (this.source?.isSignedIn === true && this.#hold('large', receivedBytes))
+      );
+    if (state === 'refused') return false;
+    if (state !== 'waiting') budget.arrivedBytes += receivedBytes - this.receivedBytes;
+    this.receivedBytes = receivedBytes;
+    if (sizeBytes !== this.sizeBytes) budget.claims.resize(this, sizeBytes);
+    if (this.#state === 'inProgress') return true;
+    if (state === 'reserved') return this.#hold('large', sizeBytes);
+    if (state === 'waiting') {
+      // The bytes that were in transit at the pause may complete a request.
+      if (this.isArriving) return this.#hold('inTransit', receivedBytes);
+      this.#hold('inTransit', receivedBytes);
+      this.stopWaiting();
+      return true;
+    }
+    return (state === 'shrunk' && this.#hold('slow', receivedBytes)) || this.#start();
+  }
+
+  /** May be called again, and the reservation may then serve another request. */
+  release(): void {
+    const state = this.#state;
+    this.#hold('small', 0);
+    if (state === 'small') return;
+    if (state !== 'waiting') this.#budget.checksSinceAnswer = 0;
+    this.#become('small');
+    this.receivedBytes = 0;
+    this.#budget.unwatch(this);
+    this.#budget.claims.release(this);
+  }
+
+  /** Reserves the whole size outside the queue. If that does not fit, the next `update` fails. */
+  stopWaiting(): void {
+    if (!this.isWaiting) return;
+    this.#become(this.#hold('large', this.sizeBytes) ? 'reserved' : 'refused');
+    this.#budget.claims.release(this);
+  }
+
+  /** @internal */
+  granted(): void {
+    this.#hold('large', 0);
+    this.#become('inProgress');
+  }
+
+  /** @internal Keeps only what has arrived, if that fits beside the requests in progress. */
+  shrink(): void {
+    if (!this.#hold('slow', this.receivedBytes)) return;
+    if (this.#state !== 'refused') this.#become('shrunk');
+    this.#budget.unwatch(this);
+    this.#budget.claims.release(this);
+  }
+
+  #start(): boolean {
+    const { source } = this;
+    const budget = this.#budget;
+    const waits = this.isArriving && budget.mayWait(source);
+    const use = this.#state === 'shrunk' && (waits || !this.isArriving) ? 'inTransit' : 'large';
+    if (!waits && this.#hold(use, this.sizeBytes)) this.#become('reserved');
+    else if (budget.hasQueue && budget.claims.acquire(this)) this.granted();
+    else if (waits && this.#hold(use, this.receivedBytes)) {
+      this.#become('waiting');
+      source.pause();
+    } else {
+      budget.claims.release(this);
+      return false;
+    }
+    budget.watch(this);
+    return true;
+  }
+
+  #become(state: State): void {
+    // Not within this call, which may come from the same connection.
+    if (this.isWaiting) this.#budget.timers.soon(() => this.isWaiting || this.source?.resume());
+    this.#state = state;
+    this.checks = 0;
+  }
+
+  /** Returns false and changes nothing if the new size does not fit. */
+  #hold(use: Use, bytes: number): boolean {
+    const budget = this.#budget;
+    const pool = use === 'small' ? 'small' : 'large';
+    if (pool === this.#pool && bytes === this.#pooledBytes) return true;
+    const fits = pool === this.#pool && bytes < this.#pooledBytes;
+    budget.add(this.#pool, -this.#pooledBytes);
+    if (fits || bytes === 0 || budget.hasRoom(use, bytes)) [this.#pool, this.#pooledBytes] = [pool, bytes];
+    budget.add(this.#pool, this.#pooledBytes);
+    return pool === this.#pool && bytes === this.#pooledBytes;
+  }
+}

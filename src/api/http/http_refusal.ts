@@ -1,0 +1,28 @@
+/** Encodes the refusal of a connection whose client may speak HTTP/2, HTTP/1.1 or Kvorum's own protocol. */
+import { type RefusalEncoder, refusalFrame } from '../admission/refusal.ts';
+import { ByteOutput } from '../http2/byte_output.ts';
+import { REASON, writeGoAway, writeSettings } from '../http2/frames.ts';
+import { overloadedProblem, PROBLEM_TYPE } from './request_limits.ts';
+
+const HTTP2_PREFIX = 'PRI ';
+const HTTP_METHOD_PATTERN = /^[A-Z]{3}/;
+
+/** An error other than OVERLOADED means that the connection is not secure enough. */
+export const encodeRefusal: RefusalEncoder = (error, head) => {
+  const text = Buffer.from(head.subarray(0, HTTP2_PREFIX.length)).toString('latin1');
+  const isOverloaded = error.code === 'OVERLOADED';
+  if (text === HTTP2_PREFIX) {
+    const out = new ByteOutput();
+    writeSettings(out, []);
+    writeGoAway(out, 0, isOverloaded ? REASON.ENHANCE_YOUR_CALM : REASON.INADEQUATE_SECURITY, error.message);
+    return out.view();
+  }
+  if (!HTTP_METHOD_PATTERN.test(text)) return refusalFrame(error);
+  const [status, type, body] = isOverloaded
+    ? ['429 Too Many Requests\r\nretry-after: 1', PROBLEM_TYPE, overloadedProblem(error)]
+    : ['400 Bad Request', 'text/plain', `${error.message}\n`];
+  return Buffer.from(
+    `HTTP/1.1 ${status}\r\nconnection: close\r\ncontent-type: ${type}\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+    'latin1',
+  );
+};

@@ -1,0 +1,116 @@
+/**
+ * Charges a connection's incomplete frame to the request budget, and decides whether it is read, waits or is
+ * refused. A refused frame is read to its end and dropped, so that the connection's other requests go on.
+ *
+ * A frame that waits delays the requests after it. So it never waits on a connection that renews leases,
+ * unless the client has said that it renews them on another one too.
+ */
+import { KvError } from '../../foundation/errors.ts';
+import type { CallOptions, Service } from '../../service/service.ts';
+import type { FrameReader } from '../../wire/client/client_frames.ts';
+import {
+  type RequestBudget,
+  type RequestSource,
+  type Reservation,
+  requireLogin,
+  SMALL_REQUEST_BYTES,
+  tooManyUploads,
+} from '../admission/request_budget.ts';
+
+/** A connection's own charge covers an incomplete frame below this size. */
+const UNCHARGED_BYTES = 4 * 1024;
+const LENGTH_BYTES = 4;
+
+interface Reader extends CallOptions {
+  resumeReading(): void;
+  showLife(): void;
+}
+
+interface ChargedFrame {
+  readonly reservation: Reservation;
+  /** The error to respond with, if the frame was dropped. */
+  refusal: Promise<unknown> | undefined;
+  isLarge: boolean;
+}
+
+export class IncomingFrames implements RequestSource {
+  renewsElsewhere = false;
+  holdsUp: 'calls' | 'renewals' = 'calls';
+  readonly #frames: FrameReader;
+  readonly #service: Service;
+  readonly #budget: RequestBudget;
+  readonly #reader: Reader;
+  #current: ChargedFrame | undefined;
+
+  constructor(frames: FrameReader, service: Service, budget: RequestBudget, reader: Reader) {
+    this.#frames = frames;
+    this.#service = service;
+    this.#budget = budget;
+    this.#reader = reader;
+  }
+
+  get isSignedIn(): boolean {
+    return this.#reader.identity !== undefined || !this.#service.auth.isEnforced();
+  }
+
+  /** The connection pauses by the result of `onIncomplete`. */
+  pause(): void {}
+
+  resume(): void {
+    this.#reader.resumeReading();
+  }
+
+  extendTimeout(): void {
+    this.#reader.showLife();
+  }
+
+  /** Call it when the connection is granted a lease or renews one. */
+  noteLease(): void {
+    if (this.renewsElsewhere) return;
+    this.holdsUp = 'renewals';
+    this.#current?.reservation.stopWaiting();
+  }
+
+  /** Call it when a frame lacks bytes. Returns false if they must not be read yet. */
+  onIncomplete(): boolean {
+    const { unreadBytes, declaredBytes } = this.#frames;
+    if (unreadBytes < UNCHARGED_BYTES || this.#current?.refusal !== undefined) return true;
+    const frame = this.#charge(unreadBytes - LENGTH_BYTES, declaredBytes);
+    if (frame.refusal !== undefined) this.#frames.dropPayload();
+    return !frame.reservation.isWaiting;
+  }
+
+  /** Call it when a frame is complete. Returns a large or refused one, which the caller releases. */
+  onComplete(): ChargedFrame | undefined {
+    let frame = this.#current;
+    const { sizeBytes } = this.#frames;
+    if (frame?.refusal === undefined) {
+      if (sizeBytes <= SMALL_REQUEST_BYTES) frame?.reservation.release();
+      frame = sizeBytes <= SMALL_REQUEST_BYTES ? undefined : this.#charge(sizeBytes, sizeBytes);
+    }
+    this.#current = undefined;
+    return frame;
+  }
+
+  close(): void {
+    this.#current?.reservation.release();
+  }
+
+  #charge(receivedBytes: number, sizeBytes: number): ChargedFrame {
+    this.#current ??= { reservation: this.#budget.begin(this), refusal: undefined, isLarge: false };
+    const frame = this.#current;
+    // The login is checked when a frame turns out large and when it is complete, not for each chunk.
+    if (receivedBytes > SMALL_REQUEST_BYTES && (!frame.isLarge || receivedBytes === sizeBytes)) {
+      const { identity, caller, request } = this.#reader;
+      frame.isLarge = true;
+      frame.refusal = requireLogin(this.#service, { identity, caller, request })?.then(
+        () => new KvError('AUTH_STALE', 'authentication was disabled after the request arrived; retry'),
+        (error: unknown) => error,
+      );
+    }
+    if (frame.refusal === undefined && !frame.reservation.update(receivedBytes, sizeBytes))
+      frame.refusal = Promise.resolve(tooManyUploads());
+    if (frame.refusal !== undefined) frame.reservation.release();
+    return frame;
+  }
+}
