@@ -18,6 +18,9 @@
 //            +64 u32 tail           last node of level 0, HEAD when empty
 //            +68 u32 arenaStart     first byte after the slots
 //            +72 u32 nextHeight     tower height of the next node
+//            +76 u32 recentRing     the newest records (recent_records.ts)
+//            +80 u32 recentMask     the ring's entries minus 1
+//            +84 u32 isUnordered    1 once a put had a lower revision than an earlier one
 //            +128 splice            MAX_HEIGHT x u32: the last insert's predecessors
 //            +208 tower of the head node
 //            +256 head node
@@ -54,6 +57,9 @@ export const HEIGHT: u32 = HEADER + 60;
 export const TAIL: u32 = HEADER + 64;
 export const ARENA_START: u32 = HEADER + 68;
 export const NEXT_HEIGHT: u32 = HEADER + 72;
+export const RECENT_RING: u32 = HEADER + 76;
+export const RECENT_MASK: u32 = HEADER + 80;
+export const IS_UNORDERED: u32 = HEADER + 84;
 export const SPLICE: u32 = HEADER + 128;
 export const HEAD: u32 = HEADER + 256;
 const HEADER_BYTES: u32 = 512;

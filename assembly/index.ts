@@ -8,6 +8,7 @@ export { crc32, prepareCrc } from './crc32';
 export * from './flush_abi';
 export * from './lookup_abi';
 export * from './merge_abi';
+export { countRecent, recentNode, recentVersion } from './recent_records';
 export { deferLinks, linkAll } from './skiplist';
 
 import { cursorNodeOf, cursorVersionOf, HEAD, STAGE_BYTES, stage, TAIL, useSlot } from './arena';

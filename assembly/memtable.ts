@@ -32,6 +32,7 @@ import {
   ensureCapacity,
   HASH_SEED,
   HEAD,
+  IS_UNORDERED,
   KEY_COUNT,
   LARGEST_REVISION,
   NODE_TOP,
@@ -46,6 +47,7 @@ import {
 import { compareBytes, equalBytes } from './compare';
 import { fragmentOf } from './hash';
 import { addToIndex, findNode, growIndexIfFull, resetIndex, tableBytes } from './hash_index';
+import { addToRing, resetRing, ringBytes } from './recent_records';
 import {
   insertNode,
   maxNodeBytes,
@@ -117,8 +119,9 @@ export function resetMemtable(slotsLog2: u32, seed: u64, threads: u32): bool {
   const isUnused = load<u32>(ARENA_START) == 0;
   resetArena(threads);
   clearCachedLookup();
-  if (!ensureCapacity(tableBytes(slotsLog2))) return false;
+  if (!ensureCapacity(tableBytes(slotsLog2) + ringBytes(slotsLog2))) return false;
   resetIndex(slotsLog2, isUnused);
+  resetRing(slotsLog2);
   resetSkiplist();
   store<u64>(HASH_SEED, seed);
   assert(load<u32>(TOP) > load<u32>(ARENA_START), 'an empty memtable has no hash index');
@@ -177,9 +180,11 @@ export function commitPut(
     const created = load<u32>(NODE_TOP);
     store<u32>(NODE_TOP, insertNode(created, keyLength, version));
     addToIndex(created, fragment);
+    addToRing(created, version);
     store<u32>(KEY_COUNT, load<u32>(KEY_COUNT) + 1);
   } else {
     setNodeVersions(node, version);
+    addToRing(node, version);
   }
   countRecord(revision, keyLength + (word & LENGTH_MASK));
   return PUT_DONE;
@@ -202,6 +207,7 @@ function countRecord(revision: f64, bytes: u32): void {
   const records = load<u32>(RECORD_COUNT);
   if (records == 0 || revision < load<f64>(SMALLEST_REVISION)) store<f64>(SMALLEST_REVISION, revision);
   if (revision > load<f64>(LARGEST_REVISION)) store<f64>(LARGEST_REVISION, revision);
+  else if (revision < load<f64>(LARGEST_REVISION)) store<u32>(IS_UNORDERED, 1);
   store<f64>(DATA_BYTES, load<f64>(DATA_BYTES) + (bytes as f64));
   store<u32>(RECORD_COUNT, records + 1);
 }

@@ -210,6 +210,9 @@ export interface WasmExports extends FlushExports, LookupExports, MergeExports {
     tombstones: number,
     limit: number,
   ): number;
+  countRecent(node: number, stop: number, smallestRevision: number): number;
+  recentNode(age: number): number;
+  recentVersion(age: number): number;
   collectAll(
     node: number,
     version: number,
@@ -269,6 +272,9 @@ const EXPORT_NAMES: readonly (keyof WasmExports)[] = [
   'last',
   'collect',
   'collectAll',
+  'countRecent',
+  'recentNode',
+  'recentVersion',
   'weigh',
   'cursorNode',
   'cursorVersion',

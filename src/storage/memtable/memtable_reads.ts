@@ -13,6 +13,7 @@
 
 import {
   compareKeys,
+  compareRecords,
   FLAG_TOMBSTONE,
   type ScanPage,
   type ScanRequest,
@@ -174,7 +175,10 @@ export class MemtableReads {
     return { records, more };
   }
 
-  /** Returns the versions in a key range, in record order. Records are views, and `more` is exact. */
+  /**
+   * Returns the versions in a key range, in record order. Records are views, and `more` is exact.
+   * REQUIRES: no other thread is writing.
+   */
   versions(request: VersionsRequest): ScanPage {
     const records: StoredRecord[] = [];
     const { start, end, after, minRevision, maxRevision, limit, maxBytes } = request;
@@ -193,6 +197,8 @@ export class MemtableReads {
       version = wasm.findAt(keyLength, after.modRevision - 1);
       node = version === 0 ? wasm.seek(keyLength, 1) : wasm.nodeOf(keyLength);
     }
+    const recent = this.recentVersions(request, node, stop);
+    if (recent !== undefined) return recent;
     let bytes = 0;
     while (node !== 0 && records.length < limit && bytes < maxBytes) {
       const wanted = Math.min(limit - records.length, records.length === 0 ? 16 : BATCH_ENTRIES);
@@ -208,6 +214,31 @@ export class MemtableReads {
     }
     const more = node !== 0 && wasm.collectAll(node, version, stop, minRevision, maxRevision, 1) > 0;
     return { records, more };
+  }
+
+  /** Serves `versions` from the ring of the newest records, unless the walk from `node` to `stop` is cheaper. */
+  private recentVersions(request: VersionsRequest, node: number, stop: number): ScanPage | undefined {
+    const { start, end, after, minRevision, maxRevision, limit, maxBytes } = request;
+    const { mem } = this;
+    const count = mem.ensureViews(mem.wasm.countRecent(node, stop, minRevision));
+    if (count < 0) return undefined;
+    const found: StoredRecord[] = [];
+    for (let age = 0; age < count; age++) {
+      const key = mem.keyView(mem.wasm.recentNode(age));
+      if (compareKeys(key, start) < 0 || (end !== undefined && compareKeys(key, end) >= 0)) continue;
+      const record = mem.record(key, mem.wasm.recentVersion(age), false);
+      const isAfter =
+        after === undefined || (compareKeys(key, after.key) || after.modRevision - record.modRevision) > 0;
+      if (isAfter && record.modRevision <= maxRevision) found.push(record);
+    }
+    const records: StoredRecord[] = [];
+    let bytes = 0;
+    for (const record of found.sort(compareRecords)) {
+      if (records.length >= limit || bytes >= maxBytes) break;
+      records.push(record);
+      bytes += record.key.length + record.value.length;
+    }
+    return { records, more: records.length < found.length };
   }
 
   /** Iterates over all versions in record order. Reads and puts are allowed between steps. */
