@@ -11,15 +11,18 @@ import type { KeptLease } from '../client/types/lease_types.ts';
 import { KvError } from '../foundation/errors.ts';
 import { momentOf } from '../foundation/moment.ts';
 import type { Ports } from '../foundation/ports.ts';
-import type { CallOptions, Service } from '../service/service.ts';
+import { type CallOptions, type Service, WATCH_MEMORY } from '../service/service.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
-import { watchBatches } from './watch_batches.ts';
+import { BatchQueue, watchBatches } from './watch_batches.ts';
 import { write } from './write.ts';
 
 /** TTL of the lease that the node grants if the client supplies none, as in etcd. */
 const DEFAULT_LEASE_TTL_MS = 60_000;
 
-/** A waiting contender holds about 12 KiB of heap, and reads the whole queue when it joins. */
+/** The heap of a waiting contender or an observer, which its watch reserves. */
+const WAITER_BYTES = 12 * 1024;
+
+/** A contender reads the whole queue when it joins. */
 export const MAX_CONTENDERS = 4_096;
 
 /** The number of waiting contenders on each node, over all its listeners. */
@@ -160,7 +163,12 @@ export function recipeStoreOf(service: Service, ports: Ports, options: CallOptio
   return {
     txn: (body) => write(service, { type: 'txn', id: NO_WRITE_ID, ...body }, 'txn', options),
     range: (request) => service.range(request, options),
-    watch: (request, signal) => watchBatches(service, request, withoutTimeout(options), signal),
-    waitBeforeRetry: (error, signal) => backoffOrThrow(error, signal, ports),
+    watch: (request, signal) =>
+      watchBatches(service, request, withoutTimeout(options), signal, new BatchQueue(WAITER_BYTES)),
+    // A waiter that retried here would keep the heap that it was refused.
+    waitBeforeRetry: (error, signal) =>
+      error instanceof KvError && error.details['reason'] === WATCH_MEMORY
+        ? Promise.reject(error)
+        : backoffOrThrow(error, signal, ports),
   };
 }

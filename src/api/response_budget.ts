@@ -135,6 +135,11 @@ export class ResponseBudget {
     return Math.max(MIN_ALLOWANCE_BYTES, (free + heldBytes) / 2);
   }
 
+  /** @internal Whether `bytes` leave at least as much free, both of the total and of the address's share. */
+  hasRoomFor({ share }: ConnectionBudget, bytes: number): boolean {
+    return 2 * bytes <= Math.min(freeBytes(this.#total), freeBytes(share));
+  }
+
   /** @internal */
   add(connection: ConnectionBudget, bytes: number): void {
     const { share, heldBytes } = connection;
@@ -310,6 +315,10 @@ export class ConnectionBudget implements ResponseMemory {
     if (outputBytes < MIN_ALLOWANCE_BYTES) return true;
     this.setOutput(outputBytes);
     return outputBytes < this.#budget.allowanceOf(this);
+  }
+
+  hasRoomFor(bytes: number): boolean {
+    return this.heldBytes + bytes <= MIN_ALLOWANCE_BYTES || this.#budget.hasRoomFor(this, bytes);
   }
 
   /** Bytes that may be added to the output now, at least `MIN_ALLOWANCE_BYTES`. */

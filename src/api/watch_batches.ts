@@ -9,6 +9,8 @@ import type { Timers } from '../foundation/ports.ts';
 import type { CallOptions, Service, WatchHandle, WatchSink } from '../service/service.ts';
 import type { WatchBatch, WatchRequest } from '../wire/messages/messages.ts';
 
+const CONSUMER_BYTES = 4 * 1024;
+
 /**
  * Yields batches until the signal aborts. Ends only by throwing.
  * @throws KvError CANCELLED, or the error that ends the watch
@@ -45,9 +47,15 @@ export async function* watchBatches(
 export class BatchQueue implements WatchSink {
   /** The watch pauses once this many batches are queued. */
   static readonly LIMIT = 64;
+  readonly heapBytes: number;
   readonly #batches: WatchBatch[] = [];
   #error: unknown;
   #wake: (() => void) | undefined;
+
+  /** @param heapBytes What the consumer holds, with the generators that lead to it. */
+  constructor(heapBytes = CONSUMER_BYTES) {
+    this.heapBytes = heapBytes;
+  }
 
   get drained(): boolean {
     return this.#batches.length === 0;

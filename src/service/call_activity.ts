@@ -8,7 +8,7 @@
  * Invariant: recording a call costs one logarithm and an increment, and memory use is constant.
  */
 import type { Clock } from '../foundation/ports.ts';
-import type { NodeStatus } from '../wire/messages/messages.ts';
+import type { NodeStatus, WatchBatch } from '../wire/messages/messages.ts';
 import type { Middleware, ServiceCall } from './pipeline.ts';
 import type { Service, WatchSink } from './service.ts';
 
@@ -71,17 +71,7 @@ export class CallActivity implements Middleware {
     const counts = this.#counts;
     return {
       ...service,
-      watch(request, sink, options) {
-        const counted: WatchSink = {
-          deliver: (batch) => {
-            counts.watchEvents += batch.events.length;
-            return sink.deliver(batch);
-          },
-          pauseIfFull: sink.pauseIfFull?.bind(sink),
-          end: (error) => sink.end(error),
-        };
-        return service.watch(request, counted, options);
-      },
+      watch: (request, sink, options) => service.watch(request, new CountedSink(sink, counts), options),
     };
   }
 
@@ -136,5 +126,33 @@ class LatencyWindow {
     this.#current.fill(0);
     if (ageMs >= 2 * WINDOW_MS) this.#previous.fill(0);
     this.#sinceMs = nowMs;
+  }
+}
+
+/** A class, because closures would take five times the heap in each of many watches. */
+class CountedSink implements WatchSink {
+  readonly #sink: WatchSink;
+  readonly #counts: Record<ActivityKind, number>;
+
+  constructor(sink: WatchSink, counts: Record<ActivityKind, number>) {
+    this.#sink = sink;
+    this.#counts = counts;
+  }
+
+  get heapBytes(): number | undefined {
+    return this.#sink.heapBytes;
+  }
+
+  deliver(batch: WatchBatch): boolean {
+    this.#counts.watchEvents += batch.events.length;
+    return this.#sink.deliver(batch);
+  }
+
+  pauseIfFull(): boolean {
+    return this.#sink.pauseIfFull?.() ?? false;
+  }
+
+  end(error: Error): void {
+    this.#sink.end(error);
   }
 }

@@ -63,6 +63,8 @@ import type { WriteStages } from './write_stages.ts';
 export interface ResponseMemory {
   /** Opens a reservation for a response that is about to be built. */
   begin(): ResponseReservation;
+  /** Whether a response that is sent at once needs no reservation, because memory is ample. */
+  hasRoomFor?(bytes: number): boolean;
 }
 
 /** The memory reserved for one response while it is being built. */
@@ -241,8 +243,13 @@ export interface NodeSummary {
 /** The `details.reason` of the error with which a node that applies nothing ends and refuses watches. */
 export const LEFT_BEHIND = 'leftBehind';
 
+/** The `details.reason` of the error with which a node refuses a watch that does not fit in its heap. */
+export const WATCH_MEMORY = 'watchMemory';
+
 /** Receives the events of a watch. */
 export interface WatchSink {
+  /** The heap that the sink and its stream hold while the watch runs. It is reserved with the watch. */
+  readonly heapBytes?: number | undefined;
   /**
    * Accepts a batch. Returning false applies backpressure: no further batch is delivered until the handle's
    * `resume` is called.
@@ -251,10 +258,10 @@ export interface WatchSink {
   /** The watch has ended with an error (COMPACTED, UNAVAILABLE, CLOSED); nothing follows. */
   end(error: Error): void;
   /**
-   * Asked before history is read, so that watches that share a full connection do not each hold a batch.
-   * Returning true pauses the watch until `resume`.
+   * Asked before a batch is read or delivered, so that watches that share a full connection do not each hold
+   * one. Returning true pauses the watch until `resume`.
    */
-  readonly pauseIfFull?: (() => boolean) | undefined;
+  pauseIfFull?(): boolean;
 }
 export interface WatchHandle {
   /** The revision from which events are delivered. */

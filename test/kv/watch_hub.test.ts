@@ -3,13 +3,9 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { KvEvent } from '../../src/kv/model/command.ts';
-import {
-  type WatchedRange,
-  WatcherIndex,
-  type WatcherOptions,
-  type WatcherSink,
-  WatchHub,
-} from '../../src/kv/watch/watch_hub.ts';
+import { EventBatch } from '../../src/kv/watch/event_queue.ts';
+import { type WatcherOptions, type WatcherSink, WatchHub } from '../../src/kv/watch/watch_hub.ts';
+import { type WatchedRange, WatcherIndex } from '../../src/kv/watch/watcher_index.ts';
 import { bytes } from '../support/bytes.ts';
 import { test } from '../support/suite.ts';
 import { key, keyName } from './commands.ts';
@@ -150,7 +146,7 @@ test('catches up a slow watcher from history when its queue overflows, keeping q
   const { id, sink } = bench.watch('a', 'z', { maxQueueBytes: 100 });
   sink.full = true;
   for (const name of ['a', 'b', 'c', 'd']) bench.publish(name);
-  assert.ok(bench.hub.totalQueuedBytes <= 100);
+  assert.is(bench.hub.totalQueuedBytes, new EventBatch(12, [event('b', 12)]).heldBytes);
   assert.equal(bench.hub.lagging(), [], 'paused: nothing to read yet');
   sink.full = false;
   bench.hub.resume(id);
@@ -320,18 +316,6 @@ test('makes all watchers catch up from history when a snapshot replaces the stor
   assert.is(bench.hub.catchUp(idle.id, 50, [event('b', 30)]), 'synced');
   bench.publish('c');
   assert.equal(idle.sink.got, ['11:a@11', '50:b@30', '51:c@51']);
-});
-
-test('copies the key range of a watch from any kind of byte array', () => {
-  const bench = new Fixture();
-  const sink = new Sink();
-  const start = Buffer.from(key('b'));
-  const end = Buffer.from(key('d'));
-  bench.hub.register({ start, end, fromRevision: 0, prevKv: false, maxQueueBytes: 1, sink });
-  start.fill(0);
-  end.fill(0);
-  bench.publish('a', 'c');
-  assert.equal(sink.got, ['11:c@11']);
 });
 
 test('rejects a watch on an empty range', () => {

@@ -7,10 +7,14 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
-import type { StoredRecord } from '../../src/foundation/record.ts';
+import { liveRecord, type StoredRecord } from '../../src/foundation/record.ts';
 import type { Command, KvEvent } from '../../src/kv/model/command.ts';
 import { rangeContains } from '../../src/kv/model/keyspace.ts';
-import { WatchHistoryCollector } from '../../src/kv/watch/watch_history.ts';
+import {
+  type WatchHistory,
+  WatchHistoryCollector,
+  withPreviousVersions,
+} from '../../src/kv/watch/watch_history.ts';
 import { type LaggingWatcher, type WatchFilters, WatchHub } from '../../src/kv/watch/watch_hub.ts';
 import { text } from '../support/bytes.ts';
 import { test } from '../support/suite.ts';
@@ -36,6 +40,17 @@ function formatEvent(event: KvEvent, prevKv: boolean): string {
   return `${record.modRevision}.${record.subRevision} ${type} ${keyName(record.key)}=${text(record.value)}${old}`;
 }
 
+function withPrevious(
+  { engine }: Pick<Store, 'engine'>,
+  history: WatchHistory,
+  maxBytes: number,
+): WatchHistory {
+  const lookups = withPreviousVersions(history, maxBytes, Number.POSITIVE_INFINITY);
+  let step = lookups.next();
+  while (!step.done) step = lookups.next(liveRecord(engine.at(step.value.key, step.value.modRevision - 1)));
+  return step.value;
+}
+
 class World {
   readonly store = new Store();
   private readonly mirror = new Store();
@@ -44,7 +59,7 @@ class World {
   readonly hub: WatchHub;
 
   constructor() {
-    this.hub = new WatchHub({ store: this.store.machine, maxTotalQueueBytes: 1_500 });
+    this.hub = new WatchHub({ store: this.store.machine, maxTotalQueueBytes: 6_000 });
     this.store.machine.writer.eventsWithPrevious = true;
     // A separate state machine builds events for every key and serves as the reference.
     this.mirror.machine.writer.eventsWithPrevious = true;
@@ -121,17 +136,18 @@ class World {
     const { start, fromRevision, prevKv } = lagging;
     const end = lagging.end ?? Uint8Array.of(...start, 0);
     const toRevision = this.store.machine.revision;
-    const collector = new WatchHistoryCollector({ fromRevision, toRevision, maxBytes, prevKv });
+    const collector = new WatchHistoryCollector({ fromRevision, toRevision, maxBytes });
     let after: StoredRecord | undefined;
     for (let more = true; more; ) {
-      const { minRevision, maxRevision } = collector;
+      const [minRevision, maxRevision] = [fromRevision, collector.maxRevision];
       const request = { start, end, after, minRevision, maxRevision, limit: pageSize, maxBytes: 1e9 };
       const page = this.store.engine.versions(request);
       collector.feed(page.records);
       more = page.more;
       after = page.records.at(-1) ?? after;
     }
-    const { events, completeUpTo } = collector.finish();
+    const history = collector.finish();
+    const { events, completeUpTo } = prevKv ? withPrevious(this.store, history, maxBytes) : history;
     return { upTo: completeUpTo, events };
   }
 
@@ -152,7 +168,7 @@ class World {
       const expected = this.expected(watcher);
       assert.equal(watcher.lines, expected.slice(0, watcher.lines.length), 'a prefix of what happened');
     }
-    assert.ok(this.hub.totalQueuedBytes <= 1_500);
+    assert.ok(this.hub.totalQueuedBytes <= 6_000);
   }
 
   /** Lifts backpressure on all watchers and reads history until they have caught up. */
@@ -273,10 +289,9 @@ test('reads watch history in whole revisions, oldest first, within the budget bu
       fromRevision,
       toRevision: machine.revision,
       maxBytes,
-      prevKv: true,
     });
     collector.feed(pages);
-    return collector.finish();
+    return withPrevious({ engine }, collector.finish(), maxBytes);
   };
   const tiny = collect(1, 5);
   assert.is(tiny.completeUpTo, 5);
@@ -300,9 +315,7 @@ test('returns a whole revision of watch history even when it far exceeds the byt
     fromRevision: 2,
     toRevision: 3,
     maxBytes: 10,
-    prevKv: false,
   });
-  assert.is(collector.minRevision, 2);
   for (const record of store.engine.dump()) collector.feed([record]);
   const { events, completeUpTo } = collector.finish();
   assert.is(completeUpTo, 2);

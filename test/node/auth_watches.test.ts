@@ -24,19 +24,14 @@ async function revokeDuringWatch(backWhenFresh: boolean): Promise<{ code: string
   const watches = new AuthWatches(gate, async () => {
     mayRead = backWhenFresh;
   });
-  const request = { start: Uint8Array.of(1), end: undefined };
+  const request = { start: Uint8Array.of(1), rangeEnd: undefined };
   const code = await new Promise<string>((resolve) => {
-    const sink = { deliver: () => true, end: (error: Error) => resolve((error as KvError).code) };
-    const handle = {
-      fromRevision: 1,
-      resume: () => undefined,
-      progress: () => true,
-      cancel: () => {
-        cancelled = true;
-      },
+    const end = (error: Error) => resolve((error as KvError).code);
+    const cancel = () => {
+      cancelled = true;
     };
     mayRead = false;
-    watches.endForbidden([{ ...request, identity: undefined, sink, handle }]);
+    watches.endForbidden([{ ...request, identity: undefined, end, cancel }]);
     assert.ok(cancelled, 'at once: the next event may be none of its business');
   });
   return { code, cancelled };

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { ScanPage, VersionsRequest } from '../../src/foundation/record.ts';
 import { type Config, parseConfig } from '../../src/foundation/settings/config.ts';
 import { Watches } from '../../src/node/calls/reads/watches.ts';
-import { key, put, Store, write } from '../kv/commands.ts';
+import { key, keyName, put, Store, write } from '../kv/commands.ts';
 import { test } from '../support/suite.ts';
 import { turns } from '../support/waiting.ts';
 
@@ -25,7 +25,7 @@ class Lab {
   constructor() {
     const { store } = this;
     this.watches = new Watches({
-      engine: { versions: (request) => this.#read(request) },
+      engine: { versions: (request) => this.#read(request), get: () => assert.unreachable() as never },
       stateMachine: store.machine,
       config: config.node,
       timers: {
@@ -131,7 +131,7 @@ test('delivers a large revision to one remote watcher at a time, after the write
   for (const name of ['a', 'b']) {
     const request = { start: key('k'), end: undefined, fromRevision: 0, prevKv: false, filters: undefined };
     const deliver = ({ revision }: { revision: number }) => delivered.push(`${name}${revision}`) > 0;
-    lab.watches.start(request, { deliver, end: () => undefined }, undefined, { begin: () => hold });
+    lab.watches.start(request, { deliver, end: () => undefined }, { responseMemory: { begin: () => hold } });
   }
   lab.store.run(write(put('k', 'x'.repeat(1024 * 1024))));
   const { revision } = lab.store.machine;
@@ -141,6 +141,24 @@ test('delivers a large revision to one remote watcher at a time, after the write
   await turns(3);
   lab.store.run(write(put('k', 'small')));
   assert.equal(delivered, [`a${revision}`, `b${revision}`, `a${revision + 1}`, `b${revision + 1}`]);
+});
+
+test('copies the key range of a watch from any kind of byte array', () => {
+  const lab = new Lab();
+  const [start, end] = [Buffer.from(key('b')), Buffer.from(key('d'))];
+  const seen: string[] = [];
+  lab.watches.start(
+    { start, end, fromRevision: 0, prevKv: false },
+    {
+      deliver: ({ events }) => seen.push(...events.map(({ record }) => keyName(record.key))) > 0,
+      end: () => undefined,
+    },
+  );
+  start.fill(0);
+  end.fill(0);
+  for (const name of ['a', 'c']) lab.store.run(write(put(name, '')));
+  assert.equal(seen, ['c']);
+  lab.watches.close();
 });
 
 test('ends only the affected watch, and still applies the write, when a watch consumer throws', () => {

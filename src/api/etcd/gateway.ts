@@ -120,7 +120,8 @@ function call(
   reply: HttpResponse,
 ): void {
   const messages = parseMessages(options, method, json);
-  if (method.kind === 'stream') new JsonStreamCall(options, method, context, reply).begin(messages);
+  if (method.kind === 'stream')
+    new JsonStreamCall(options, method, context, reply, json.text.length).begin(messages);
   else callUnary(options, method, messages[0] ?? fromJson(method.request, {}), context, reply);
 }
 
@@ -210,8 +211,12 @@ function serializeBody(method: Method, response: object): string | Buffer {
   return out.view();
 }
 
+/** The heap of an HTTP request and its response, beyond that of a gRPC stream. */
+const EXCHANGE_BYTES = 2_500;
+
 class JsonStreamCall implements StreamCall<object> {
   readonly context: CallContext;
+  readonly moreHeapBytes: number;
   readonly #options: GatewayOptions;
   readonly #method: StreamMethod;
   readonly #reply: HttpResponse;
@@ -219,8 +224,15 @@ class JsonStreamCall implements StreamCall<object> {
   #handler: StreamHandler<GenericMessage> | undefined;
   #closed = false;
 
-  constructor(options: GatewayOptions, method: StreamMethod, context: CallContext, reply: HttpResponse) {
+  constructor(
+    options: GatewayOptions,
+    method: StreamMethod,
+    context: CallContext,
+    reply: HttpResponse,
+    bodyBytes: number,
+  ) {
     this.context = context;
+    this.moreHeapBytes = EXCHANGE_BYTES + bodyBytes;
     this.#options = options;
     this.#method = method;
     this.#reply = reply;

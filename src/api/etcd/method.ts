@@ -46,6 +46,8 @@ export interface CallContext {
 /** The response side of a streaming call. */
 export interface StreamCall<Response> {
   readonly context: CallContext;
+  /** The heap that the call holds beyond that of a gRPC stream. */
+  readonly moreHeapBytes?: number;
   /** False under backpressure: hold back deferrable messages until `onDrain` is called. */
   readonly hasSpace: boolean;
   send(response: Response): void;

@@ -35,6 +35,8 @@ import {
 const WINDOW_BYTES = 1024 * 1024;
 const HEARTBEAT_MS = 5_000;
 const ACK_TIMEOUT_MS = 30_000;
+/** The heap of a stream, with its output and its request. */
+const STREAM_HEAP_BYTES = 2 * 1024;
 const NO_BYTES = new Uint8Array(0);
 
 /** The producer of a stream's messages. */
@@ -320,6 +322,10 @@ export class FrameOutput implements StreamOutput {
 
   get batchForm(): BatchEncoder {
     return this.#format.batches;
+  }
+
+  get streamHeapBytes(): number {
+    return STREAM_HEAP_BYTES;
   }
 
   get hasSpace(): boolean {

@@ -8,7 +8,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import { keyAfter } from '../../foundation/record.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
-import type { CallOptions, ResponseMemory, Service, WatchHandle } from '../../service/service.ts';
+import type { CallOptions, ResponseMemory, Service, WatchHandle, WatchSink } from '../../service/service.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readScan, readWatch, writeBatch, writePage } from '../../wire/client/client_codec.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
@@ -36,6 +36,8 @@ export interface StreamOutput {
   readonly freeBytes: number;
   /** The largest frame that the client accepts. */
   readonly maxFrameBytes: number;
+  /** The heap of this output, if each stream has its own. */
+  readonly streamHeapBytes?: number;
   /** Overrides the client protocol's encoding of watch batches. */
   readonly batchForm?: BatchEncoder;
   /**
@@ -271,6 +273,8 @@ class ScanStream extends ApiStream {
 
 /** A batch is split into frames of about this size. */
 const PART_BYTES = 1024 * 1024;
+/** The heap of a `WatchStream`, with its entry among the connection's streams. */
+const WATCH_STREAM_BYTES = 200;
 const DEFAULT_BATCH_ENCODER: BatchEncoder = { split: (batch) => [batch], write: writeBatch, fill: 1 / 2 };
 
 /** @throws KvError PROTOCOL, INVALID_ARGUMENT */
@@ -293,8 +297,9 @@ export function openWatch(output: StreamOutput, requestId: number, reader: ByteR
  *   here.
  * - A batch larger than `PART_BYTES` is split across frames.
  */
-class WatchStream extends ApiStream {
-  private readonly request: WatchRequest;
+class WatchStream extends ApiStream implements WatchSink {
+  /** Dropped at the start, because its keys are views of all that the socket read with them. */
+  private request: WatchRequest | undefined;
   private readonly encoder: BatchEncoder;
   private handle: WatchHandle | undefined;
   /**
@@ -311,20 +316,26 @@ class WatchStream extends ApiStream {
     this.encoder = output.batchForm ?? DEFAULT_BATCH_ENCODER;
   }
 
+  get heapBytes(): number {
+    return WATCH_STREAM_BYTES + (this.output.streamHeapBytes ?? 0);
+  }
+
   start(): void {
-    const sink = {
-      deliver: (batch: WatchBatch) => this.deliver(batch),
-      pauseIfFull: () => {
-        this.paused ||= !this.mayContinue();
-        return this.paused;
-      },
-      end: (error: Error) => this.end(asKvError(error)),
-    };
     const { context, identity, caller, request, answers } = this.output;
-    context.service.watch(this.request, sink, { identity, caller, request, responseMemory: answers }).then(
+    context.service.watch(this.request!, this, { identity, caller, request, responseMemory: answers }).then(
       (handle) => this.onOpened(handle),
-      (error) => this.end(asKvError(error)),
+      (error) => this.end(error),
     );
+    this.request = undefined;
+  }
+
+  pauseIfFull(): boolean {
+    this.paused ||= !this.mayContinue();
+    return this.paused;
+  }
+
+  override end(error: Error | undefined): void {
+    super.end(error && asKvError(error));
   }
 
   onDrain(): void {
@@ -361,10 +372,12 @@ class WatchStream extends ApiStream {
     this.onDrain();
   }
 
-  private deliver(batch: WatchBatch): boolean {
+  deliver(batch: WatchBatch): boolean {
     if (this.ended) return false;
-    for (const part of this.encoder.split(batch)) this.queued.push(part);
-    if (this.handle !== undefined) this.sendQueued();
+    for (const part of this.encoder.split(batch)) {
+      if (this.handle === undefined || this.queued.length > 0 || !this.mayContinue()) this.queued.push(part);
+      else if (!this.ended) this.send(part);
+    }
     this.paused = this.queued.length > 0 || !this.mayContinue();
     return !this.paused;
   }

@@ -57,8 +57,8 @@ export const HEAP_SHARES = {
   parsedValues: 3 / 8,
   parsedValuesOfUser: 1 / 4,
   /** Watches and connections, which stay for as long as their clients like. Watches leave connections a part. */
-  clients: 11 / 16,
-  watches: 5 / 8,
+  clients: 3 / 4,
+  watches: 11 / 16,
   /** These two only cap one response, which is held for a moment. */
   rangeRecords: 5 / 16,
   previousValues: 1 / 8,

@@ -1,9 +1,10 @@
 /**
  * Reconstructs watch events from stored versions for lagging watchers.
  *
- * The engine returns versions in key order, but watchers need revision order. The collector scans the whole
- * range once and keeps the lowest revisions that fit its budget, which bounds memory. The caller delivers
- * those and rescans from the next revision.
+ * The engine returns versions in key order, but watchers need revision order. The collector takes the range's
+ * versions since the watcher's revision, and keeps the lowest revisions that fit its budget, which bounds
+ * memory. The caller delivers those and reads on from the next revision. Previous versions are looked up key
+ * by key, because they can be of any age, and a scan for them would read the whole range.
  *
  * Invariants:
  * - The result holds exactly the range's events from `fromRevision` through `completeUpTo`.
@@ -11,9 +12,8 @@
  * - The first revision is included even if it exceeds the budget, unless its previous versions exceed their
  *   limit. Nothing else bounds those: one revision can delete gigabytes.
  */
-import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../../foundation/record.ts';
+import { copyRecord, FLAG_TOMBSTONE, type StoredRecord } from '../../foundation/record.ts';
 import type { KvEvent } from '../model/command.ts';
-import { equalKeys } from '../model/keyspace.ts';
 import { recordBytes } from '../model/limits.ts';
 
 interface WatchHistoryOptions {
@@ -22,40 +22,27 @@ interface WatchHistoryOptions {
   readonly toRevision: number;
   /** Size budget for the result. The buffer may reach twice this during the scan. */
   readonly maxBytes: number;
-  readonly prevKv: boolean;
-  /** Maximum size of the previous versions of one revision. */
-  readonly maxPreviousBytes?: number | undefined;
 }
-interface WatchHistory {
+export interface WatchHistory {
   /** Copies, sorted by (revision, subRevision). */
   readonly events: readonly KvEvent[];
   /** The last revision covered. Later revisions need another scan. */
   readonly completeUpTo: number;
-  /** True if the revision after `completeUpTo` exceeds `maxPreviousBytes`. */
+  /** True if the previous versions of the revision after `completeUpTo` exceed their limit. */
   readonly isNextTooLarge: boolean;
-}
-
-interface CollectedEvent {
-  readonly type: 'put' | 'delete';
-  readonly record: StoredRecord;
-  previous: StoredRecord | undefined;
 }
 
 /**
  * Usage: pass every page of `engine.versions` to `feed`, then call `finish`. Query the engine with the
- * collector's `minRevision` and `maxRevision`. They can be reread for each page, because `maxRevision`
- * decreases as the budget fills.
+ * collector's `maxRevision`, which can be reread for each page, because it decreases as the budget fills.
  */
 export class WatchHistoryCollector {
   private readonly options: WatchHistoryOptions;
-  private events: CollectedEvent[] = [];
+  private events: KvEvent[] = [];
   private bytes = 0;
   private trimAtBytes: number;
   /** Events above this revision are discarded. */
   private revisionLimit: number;
-  private isNextTooLarge = false;
-  /** The last collected event. The next record may be its previous version. */
-  private pendingEvent: CollectedEvent | undefined;
 
   constructor(options: WatchHistoryOptions) {
     this.options = options;
@@ -63,23 +50,12 @@ export class WatchHistoryCollector {
     this.trimAtBytes = 2 * options.maxBytes;
   }
 
-  /**
-   * The lowest revision to request from the engine. 0 with `prevKv`, because previous versions can be older
-   * than any event.
-   */
-  get minRevision(): number {
-    return this.options.prevKv ? 0 : this.options.fromRevision;
-  }
-
   /** The highest revision to request from the engine. */
   get maxRevision(): number {
     return this.revisionLimit;
   }
 
-  /**
-   * Consumes the next records, sorted by ascending key and descending modRevision. They may be views, because
-   * the collector copies those it keeps.
-   */
+  /** Consumes the next records. They may be views, because the collector copies those it keeps. */
   feed(records: readonly StoredRecord[]): void {
     for (const record of records) this.addRecord(record);
   }
@@ -87,26 +63,15 @@ export class WatchHistoryCollector {
   /** Returns the collected events that fit the budget. Call once, after the last page. */
   finish(): WatchHistory {
     this.trim();
-    return { events: this.events, completeUpTo: this.revisionLimit, isNextTooLarge: this.isNextTooLarge };
+    return { events: this.events, completeUpTo: this.revisionLimit, isNextTooLarge: false };
   }
 
   private addRecord(record: StoredRecord): void {
-    const pendingEvent = this.pendingEvent;
-    if (pendingEvent !== undefined) {
-      this.pendingEvent = undefined;
-      const kept = pendingEvent.record.modRevision <= this.revisionLimit;
-      if (kept && liveRecord(record) !== undefined && equalKeys(pendingEvent.record.key, record.key)) {
-        pendingEvent.previous = copyRecord(record);
-        this.bytes += recordBytes(record);
-      }
-    }
     const revision = record.modRevision;
     if (revision < this.options.fromRevision || revision > this.revisionLimit) return;
     const type = (record.flags & FLAG_TOMBSTONE) === 0 ? 'put' : 'delete';
-    const event: CollectedEvent = { type, record: copyRecord(record), previous: undefined };
-    this.events.push(event);
+    this.events.push({ type, record: copyRecord(record), previous: undefined });
     this.bytes += recordBytes(record);
-    if (this.options.prevKv) this.pendingEvent = event;
     if (this.bytes > this.trimAtBytes) this.trim();
   }
 
@@ -117,37 +82,56 @@ export class WatchHistoryCollector {
     );
     let kept = 0;
     let keptBytes = 0;
-    let isTooLarge = false;
-    const { maxBytes, maxPreviousBytes = Number.POSITIVE_INFINITY } = this.options;
+    const { maxBytes } = this.options;
     while (kept < events.length) {
       const end = endOfRevision(events, kept);
       let size = 0;
-      let previousBytes = 0;
-      for (let at = kept; at < end; at++) {
-        const { record, previous } = events[at] as CollectedEvent;
-        size += recordBytes(record);
-        if (previous !== undefined) previousBytes += recordBytes(previous);
-      }
-      size += previousBytes;
-      isTooLarge = previousBytes > maxPreviousBytes;
-      if (isTooLarge || (kept > 0 && keptBytes + size > maxBytes)) break;
+      for (let at = kept; at < end; at++) size += recordBytes(events[at]!.record);
+      if (kept > 0 && keptBytes + size > maxBytes) break;
       kept = end;
       keptBytes += size;
     }
     // Raise the threshold, so that one oversized revision does not trigger a sort for every further record.
-    const base = Math.max(maxBytes, keptBytes);
-    this.trimAtBytes = base + Math.min(base, maxPreviousBytes / 4);
+    this.trimAtBytes = 2 * Math.max(maxBytes, keptBytes);
     const firstDropped = events[kept];
     if (firstDropped === undefined) return;
     this.revisionLimit = firstDropped.record.modRevision - 1;
-    this.isNextTooLarge = isTooLarge;
     this.events = events.slice(0, kept);
     this.bytes = keptBytes;
   }
 }
 
-function endOfRevision(events: readonly CollectedEvent[], start: number): number {
-  const revision = (events[start] as CollectedEvent).record.modRevision;
+/**
+ * Adds the previous versions to a history, and drops the revisions that then exceed `maxBytes`. It yields the
+ * record of each event, and expects the key's live record one revision earlier, which may be a view.
+ * @param maxPreviousBytes Maximum size of the previous versions of one revision.
+ */
+export function* withPreviousVersions(
+  history: WatchHistory,
+  maxBytes: number,
+  maxPreviousBytes: number,
+): Generator<StoredRecord, WatchHistory, StoredRecord | undefined> {
+  const events: KvEvent[] = [];
+  let bytes = 0;
+  while (events.length < history.events.length) {
+    const kept = events.length;
+    let previousBytes = 0;
+    for (const { type, record } of history.events.slice(kept, endOfRevision(history.events, kept))) {
+      const previous = yield record;
+      const moreBytes = previous === undefined ? 0 : recordBytes(previous);
+      previousBytes += moreBytes;
+      bytes += recordBytes(record) + moreBytes;
+      const isNextTooLarge = previousBytes > maxPreviousBytes;
+      if (isNextTooLarge || (kept > 0 && bytes > maxBytes))
+        return { events: events.slice(0, kept), completeUpTo: record.modRevision - 1, isNextTooLarge };
+      events.push({ type, record, previous: previous && copyRecord(previous) });
+    }
+  }
+  return { ...history, events };
+}
+
+function endOfRevision(events: readonly KvEvent[], start: number): number {
+  const revision = events[start]!.record.modRevision;
   let end = start + 1;
   while (events[end]?.record.modRevision === revision) end++;
   return end;

@@ -12,15 +12,15 @@
  * - Queued bytes are bounded per watcher and in total.
  * - Progress notifications never overtake events.
  */
-import { ChurnMap } from '../../foundation/churn_map.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import type { KvEvent } from '../model/command.ts';
-import { equalKeys, hashKey } from '../model/keyspace.ts';
-import { recordBytes } from '../model/limits.ts';
+import { equalKeys } from '../model/keyspace.ts';
+import { type EventBatch, EventQueue, type QueueTotal, SharedBatches } from './event_queue.ts';
+import { type WatchedRange, WatcherIndex } from './watcher_index.ts';
 
 export interface WatcherOptions {
-  /** The first watched key, in stored form. */
+  /** The first watched key, in stored form. The hub keeps both keys, which must not change. */
   readonly start: Uint8Array;
   /** Exclusive end of the range, in stored form. Undefined watches only `start`. */
   readonly end: Uint8Array | undefined;
@@ -38,6 +38,7 @@ export interface WatchFilters {
   readonly noPut: boolean;
   readonly noDelete: boolean;
 }
+export type BatchSource = 'write' | 'queue' | 'history';
 export interface WatcherSink {
   /**
    * Accepts the events of whole revisions, complete up to `revision`. An empty list is a progress
@@ -45,10 +46,10 @@ export interface WatcherSink {
    */
   deliver(revision: number, events: readonly KvEvent[]): boolean;
   /**
-   * Asked before events of this size are delivered. Returning false pauses delivery. After `resume` the
-   * watcher gets them from history, unless they were queued already.
+   * Asked before events of this size are delivered to a remote client. Returning false pauses delivery. After
+   * `resume` the watcher gets them from its queue, or from history if they did not fit there.
    */
-  readonly admit?: ((bytes: number) => boolean) | undefined;
+  admit?(bytes: number, source: BatchSource): boolean;
   /**
    * Called when the watch ends, with COMPACTED (see `details.compactRevision`) or the error passed to
    * `endAll` or `fail`.
@@ -72,8 +73,6 @@ interface WatchHubOptions {
   readonly maxTotalQueueBytes: number;
   /** Called when the first watcher is added or the last is removed, and likewise for `prevKv` watchers. */
   readonly onInterest?: (watching: boolean, previousWanted: boolean) => void;
-  /** Called for a watcher that was paused with a large revision in its queue. The owner must `resume` it. */
-  readonly onDeferred?: (id: number) => void;
   /** Called when a watcher starts waiting for history. */
   readonly onLagging?: () => void;
 }
@@ -90,33 +89,42 @@ interface Watcher extends WatchedRange {
   /** True while the sink is full. */
   paused: boolean;
   ended: boolean;
-  readonly queue: EventQueue;
+  /** Undefined while nothing is queued, because most watchers are idle. */
+  queue: EventQueue | undefined;
   /** This watcher's events in the revision being published. */
-  matched: KvEvent[];
+  matched: KvEvent[] | undefined;
 }
 
 export class WatchHub {
   private readonly options: WatchHubOptions;
-  private readonly index = new WatcherIndex<Watcher>();
+  private readonly local = new WatcherIndex<Watcher>();
+  /** The watchers whose sinks have `admit`. */
+  private readonly remote = new WatcherIndex<Watcher>();
   private readonly watchers = new Map<number, Watcher>();
   /** Lagging watchers that are not paused. They wait for `catchUp`. */
   private readonly waiting = new Set<Watcher>();
   private previousWanted = 0;
-  private queuedBytes = 0;
+  private readonly queued: QueueTotal;
+  /** The `oldestWatchable` at which `lagging` last looked for compacted watchers. */
+  private checkedRevision = 0;
   private lastId = 0;
   /** Scratch state for `collect` during `publish`. */
   private matchedWatchers: Watcher[] = [];
+  private matches = 0;
   private publishingRevision = 0;
   private event: KvEvent | undefined;
   private readonly collect = (watcher: Watcher): void => {
+    this.matches++;
     if (!watcher.synced || watcher.nextRevision > this.publishingRevision || this.event === undefined) return;
     if (watcher.excludedType !== undefined && isFilteredOut(watcher.excludedType, this.event)) return;
-    if (watcher.matched.length === 0) this.matchedWatchers.push(watcher);
-    watcher.matched.push(this.event);
+    if (watcher.matched !== undefined) return void watcher.matched.push(this.event);
+    watcher.matched = [this.event];
+    this.matchedWatchers.push(watcher);
   };
 
   constructor(options: WatchHubOptions) {
     this.options = options;
+    this.queued = { limitBytes: options.maxTotalQueueBytes, heldBytes: 0 };
   }
 
   get size(): number {
@@ -126,9 +134,9 @@ export class WatchHub {
   get waitingCount(): number {
     return this.waiting.size;
   }
-  /** Bytes of events waiting for slow sinks. */
+  /** The memory of the events that wait for slow sinks. */
   get totalQueuedBytes(): number {
-    return this.queuedBytes;
+    return this.queued.heldBytes;
   }
 
   /**
@@ -145,8 +153,8 @@ export class WatchHub {
       throw compactedError(fromRevision, oldestWatchable);
     const watcher: Watcher = {
       id: ++this.lastId,
-      start: new Uint8Array(start),
-      end: end === undefined || isSuccessor(start, end) ? undefined : new Uint8Array(end),
+      start,
+      end: end === undefined || isSuccessor(start, end) ? undefined : end,
       prevKv,
       excludedType: filters?.noPut
         ? filters.noDelete
@@ -161,11 +169,11 @@ export class WatchHub {
       synced: fromRevision === 0 || fromRevision > revision,
       paused: false,
       ended: false,
-      queue: new EventQueue(),
-      matched: [],
+      queue: undefined,
+      matched: undefined,
     };
     this.watchers.set(watcher.id, watcher);
-    this.index.add(watcher);
+    this.indexOf(watcher).add(watcher);
     if (prevKv) this.previousWanted++;
     this.notifyInterest(this.watchers.size === 1 || (prevKv && this.previousWanted === 1));
     if (!watcher.synced) this.requestCatchUp(watcher);
@@ -186,7 +194,7 @@ export class WatchHub {
 
   /** Whether any watcher covers `key`. Backs `KeyWriter.watches`. */
   watches(key: Uint8Array): boolean {
-    return this.index.has(key);
+    return this.local.has(key) || this.remote.has(key);
   }
 
   /**
@@ -196,21 +204,23 @@ export class WatchHub {
    */
   publish(revision: number, events: readonly KvEvent[], lacksPrevious = false): void {
     this.publishingRevision = revision;
-    for (const event of events) {
-      this.event = event;
-      this.index.match(event.record.key, this.collect);
+    this.match(this.local, events, Number.POSITIVE_INFINITY);
+    const localCount = this.matchedWatchers.length;
+    if (!this.match(this.remote, events, MAX_MATCHES)) {
+      for (const watcher of this.matchedWatchers.splice(localCount)) watcher.matched = undefined;
+      this.leaveToHistory(revision, events);
     }
-    this.event = undefined;
     const matchedWatchers = this.matchedWatchers;
     if (matchedWatchers.length === 0) return;
     this.matchedWatchers = [];
+    const batches = new SharedBatches();
     // From here on sinks may register, resume or cancel watchers (but not publish).
     for (const watcher of matchedWatchers) {
-      const matched = watcher.matched;
-      watcher.matched = [];
+      const matched = watcher.matched!;
+      watcher.matched = undefined;
       if (watcher.ended) continue;
       if (lacksPrevious && watcher.prevKv) this.fallBehind(watcher, revision);
-      else this.deliverOrQueue(watcher, revision, watcher.prevKv ? matched : withoutPrevious(matched));
+      else this.deliverOrQueue(watcher, batches.of(revision, matched, watcher.prevKv));
     }
   }
 
@@ -236,7 +246,7 @@ export class WatchHub {
    * is compacted.
    */
   lagging(): LaggingWatcher[] {
-    this.endCompacted();
+    if (this.checkedRevision !== this.options.store.oldestWatchable) this.endCompacted();
     const list: LaggingWatcher[] = [];
     for (const watcher of this.waiting) {
       const { id, start, end, nextRevision, prevKv } = watcher;
@@ -270,8 +280,14 @@ export class WatchHub {
    * missed versions.
    * @param events all events in the range, from the revision reported by `lagging` through `upToRevision`,
    * sorted by (revision, subRevision)
+   * @param batches the same for all watchers that get these events
    */
-  catchUp(id: number, upToRevision: number, events: readonly KvEvent[]): CatchUpState {
+  catchUp(
+    id: number,
+    upToRevision: number,
+    events: readonly KvEvent[],
+    batches = new SharedBatches(),
+  ): CatchUpState {
     const watcher = this.watchers.get(id);
     if (watcher === undefined) return 'ended';
     if (watcher.synced) return watcher.paused ? 'paused' : 'synced';
@@ -289,14 +305,15 @@ export class WatchHub {
       const { modRevision } = event.record;
       return modRevision >= from && modRevision <= upTo && !isFilteredOut(excludedType, event);
     });
-    const wanted = watcher.prevKv ? fresh : withoutPrevious(fresh);
-    if (!this.admits(watcher, eventBytes(wanted))) return 'paused';
+    const batch = batches.of(upTo, fresh, watcher.prevKv);
+    const isAdmitted = this.admits(watcher, batch.bytes, 'history');
+    if (!isAdmitted && fresh.length > 0 && !this.enqueue(watcher, batch)) return 'paused';
     watcher.nextRevision = upTo + 1;
     if (upTo === revision) {
       watcher.synced = true;
       this.waiting.delete(watcher);
     }
-    if (wanted.length > 0) this.deliver(watcher, upTo, wanted);
+    if (isAdmitted && fresh.length > 0) this.deliver(watcher, upTo, batch.events);
     if (watcher.ended) return 'ended';
     return watcher.paused ? 'paused' : watcher.synced ? 'synced' : 'lagging';
   }
@@ -308,7 +325,7 @@ export class WatchHub {
   progress(id: number): boolean {
     const watcher = this.watchers.get(id);
     const revision = this.options.store.revision;
-    if (watcher === undefined || !watcher.synced || watcher.paused || watcher.matched.length > 0)
+    if (watcher === undefined || !watcher.synced || watcher.paused || watcher.matched !== undefined)
       return false;
     // Skip a watcher that starts at a future revision: after a reconnect it would resume too early.
     if (watcher.nextRevision > revision + 1) return false;
@@ -319,6 +336,7 @@ export class WatchHub {
   /** Ends the lagging watchers whose next revision is compacted. */
   endCompacted(): void {
     const { oldestWatchable } = this.options.store;
+    this.checkedRevision = oldestWatchable;
     for (const watcher of this.watchers.values()) {
       if (watcher.synced || watcher.nextRevision >= oldestWatchable) continue;
       this.finish(watcher, compactedError(watcher.nextRevision, oldestWatchable));
@@ -341,26 +359,48 @@ export class WatchHub {
     return Math.max(watcher.nextRevision, this.options.store.revision + 1);
   }
 
-  private deliverOrQueue(watcher: Watcher, revision: number, events: readonly KvEvent[]): void {
-    const size = eventBytes(events);
-    if (!watcher.paused) {
-      if (!this.admits(watcher, size)) return this.fallBehind(watcher, revision);
-      watcher.nextRevision = revision + 1;
-      const { onDeferred } = this.options;
-      const isRemote = watcher.sink.admit !== undefined;
-      if (size < DEFERRED_BYTES || !isRemote || onDeferred === undefined)
-        return this.deliver(watcher, revision, events);
-      watcher.queue.push(revision, events, size);
-      this.queuedBytes += size;
-      this.pause(watcher.id);
-      return onDeferred(watcher.id);
+  private indexOf(watcher: Watcher): WatcherIndex<Watcher> {
+    return watcher.sink.admit === undefined ? this.local : this.remote;
+  }
+
+  /** Collects the events of each watcher. Gives up, and returns false, after `maxMatches`. */
+  private match(index: WatcherIndex<Watcher>, events: readonly KvEvent[], maxMatches: number): boolean {
+    if (index.size === 0) return true;
+    this.matches = 0;
+    for (const event of events) {
+      this.event = event;
+      index.match(event.record.key, this.collect);
+      if (this.matches > maxMatches) break;
     }
-    const { maxTotalQueueBytes } = this.options;
-    if (watcher.queue.bytes + size > watcher.maxQueueBytes || this.queuedBytes + size > maxTotalQueueBytes)
-      return this.fallBehind(watcher, revision);
-    watcher.nextRevision = revision + 1;
-    watcher.queue.push(revision, events, size);
-    this.queuedBytes += size;
+    this.event = undefined;
+    return this.matches <= maxMatches;
+  }
+
+  /** Lets the remote watchers that a revision may concern read it from history. */
+  private leaveToHistory(revision: number, events: readonly KvEvent[]): void {
+    const keys = events.map(({ record }) => record.key);
+    const least = keys.reduce((a, b) => (compareKeys(a, b) <= 0 ? a : b));
+    const greatest = keys.reduce((a, b) => (compareKeys(a, b) >= 0 ? a : b));
+    for (const watcher of this.watchers.values()) {
+      const { start, end = start, synced, nextRevision, sink } = watcher;
+      if (sink.admit === undefined || !synced || nextRevision > revision) continue;
+      if (compareKeys(start, greatest) <= 0 && compareKeys(end, least) >= 0)
+        this.fallBehind(watcher, revision);
+    }
+  }
+
+  private deliverOrQueue(watcher: Watcher, batch: EventBatch): void {
+    const isAdmitted = !watcher.paused && this.admits(watcher, batch.bytes, 'write');
+    if (!isAdmitted && !this.enqueue(watcher, batch)) return this.fallBehind(watcher, batch.revision);
+    watcher.nextRevision = batch.revision + 1;
+    if (isAdmitted) this.deliver(watcher, batch.revision, batch.events);
+  }
+
+  private enqueue(watcher: Watcher, batch: EventBatch): boolean {
+    const queue = watcher.queue ?? new EventQueue(this.queued);
+    if (!queue.tryPush(batch, watcher.maxQueueBytes)) return false;
+    watcher.queue = queue;
+    return true;
   }
 
   /** Keeps the queued events: catch-up continues right after them. */
@@ -370,21 +410,20 @@ export class WatchHub {
     if (!watcher.paused) this.requestCatchUp(watcher);
   }
 
-  /** Pauses the watcher if its sink has no memory for the events. */
-  private admits(watcher: Watcher, bytes: number): boolean {
-    if (watcher.sink.admit?.(bytes) !== false) return true;
+  /** Pauses the watcher if its sink cannot take the events now. */
+  private admits(watcher: Watcher, bytes: number, source: BatchSource): boolean {
+    if (watcher.sink.admit?.(bytes, source) !== false) return true;
     this.pause(watcher.id);
     return false;
   }
 
   private drain(watcher: Watcher): void {
-    while (!watcher.paused && !watcher.ended) {
-      const before = watcher.queue.bytes;
-      if (before > 0 && !this.admits(watcher, watcher.queue.firstBytes)) return;
-      const batch = watcher.queue.take(DRAIN_BYTES);
-      if (batch === undefined) return;
-      this.queuedBytes -= before - watcher.queue.bytes;
-      this.deliver(watcher, batch.revision, batch.events);
+    while (!watcher.paused && watcher.queue !== undefined) {
+      const { queue } = watcher;
+      if (!this.admits(watcher, queue.nextBytes, 'queue')) return;
+      const { revision, events } = queue.take();
+      if (queue.isEmpty) watcher.queue = undefined;
+      this.deliver(watcher, revision, events);
     }
   }
 
@@ -407,9 +446,9 @@ export class WatchHub {
     watcher.ended = true;
     this.watchers.delete(watcher.id);
     this.waiting.delete(watcher);
-    this.index.remove(watcher);
-    this.queuedBytes -= watcher.queue.bytes;
-    watcher.queue.clear();
+    this.indexOf(watcher).remove(watcher);
+    watcher.queue?.clear();
+    watcher.queue = undefined;
     if (watcher.prevKv) this.previousWanted--;
     this.notifyInterest(this.watchers.size === 0 || (watcher.prevKv && this.previousWanted === 0));
   }
@@ -419,10 +458,8 @@ export class WatchHub {
   }
 }
 
-/** Encoding a larger revision for each remote watcher would hold up the write's own answer. */
-const DEFERRED_BYTES = 1024 * 1024;
-/** Target batch size when draining a resumed watcher's queue. */
-const DRAIN_BYTES = 256 * 1024;
+/** Bounds the time and the memory in which a write matches its events with remote watchers. */
+const MAX_MATCHES = 500_000;
 
 /** `details.compactRevision` is the newest revision that can't be watched. */
 function compactedError(revision: number, oldestWatchable: number): KvError {
@@ -438,279 +475,4 @@ function isFilteredOut(excludedType: Watcher['excludedType'], { type }: KvEvent)
 function isSuccessor(start: Uint8Array, end: Uint8Array): boolean {
   if (end.length !== start.length + 1 || end[start.length] !== 0) return false;
   return equalKeys(start, end.subarray(0, start.length));
-}
-
-/** Returns the events without the previous versions that another watcher requested. */
-function withoutPrevious(events: readonly KvEvent[]): readonly KvEvent[] {
-  if (!events.some((event) => event.previous !== undefined)) return events;
-  return events.map(({ type, record }) => ({ type, record, previous: undefined }));
-}
-
-interface QueuedRevision {
-  readonly revision: number;
-  readonly events: readonly KvEvent[];
-  readonly bytes: number;
-}
-interface QueuedBatch {
-  /** The last revision in the batch. */
-  readonly revision: number;
-  readonly events: readonly KvEvent[];
-}
-
-/**
- * Queues events for a slow watcher, grouped by revision.
- *
- * Invariant: revisions are dequeued in FIFO order and never split.
- */
-class EventQueue {
-  /** The slots before `head` are cleared, because the queue of a slow watcher may never empty. */
-  private revisions: (QueuedRevision | undefined)[] = [];
-  private head = 0;
-  private queuedBytes = 0;
-
-  /** Total size of the queued events. */
-  get bytes(): number {
-    return this.queuedBytes;
-  }
-
-  /** The size of the oldest revision, or 0. */
-  get firstBytes(): number {
-    return this.revisions[this.head]?.bytes ?? 0;
-  }
-
-  /** REQUIRES: `revision` is above all queued revisions, and `bytes` is `eventBytes(events)`. */
-  push(revision: number, events: readonly KvEvent[], bytes: number): void {
-    this.revisions.push({ revision, events, bytes });
-    this.queuedBytes += bytes;
-  }
-
-  /**
-   * Dequeues the oldest revisions into one batch until it reaches `maxBytes`. Returns undefined if the queue
-   * is empty.
-   */
-  take(maxBytes: number): QueuedBatch | undefined {
-    const first = this.revisions[this.head];
-    if (first === undefined) return undefined;
-    let { revision, events, bytes } = first;
-    const from = this.head++;
-    if (bytes < maxBytes && this.head < this.revisions.length) {
-      const joined = [...events];
-      for (let next = this.revisions[this.head]; next !== undefined && bytes < maxBytes; ) {
-        // A large revision comes first in a batch, where its sink is asked for memory.
-        if (next.bytes >= DEFERRED_BYTES) break;
-        for (const event of next.events) joined.push(event);
-        revision = next.revision;
-        bytes += next.bytes;
-        next = this.revisions[++this.head];
-      }
-      events = joined;
-    }
-    this.queuedBytes -= bytes;
-    this.revisions.fill(undefined, from, this.head);
-    if (2 * this.head >= this.revisions.length) {
-      this.revisions = this.revisions.slice(this.head);
-      this.head = 0;
-    }
-    return { revision, events };
-  }
-
-  clear(): void {
-    this.revisions = [];
-    this.head = 0;
-    this.queuedBytes = 0;
-  }
-}
-
-/** Returns the size of events as counted against queue limits. */
-function eventBytes(events: readonly KvEvent[]): number {
-  let bytes = 0;
-  for (const { record, previous } of events) {
-    bytes += recordBytes(record) + (previous === undefined ? 0 : recordBytes(previous));
-  }
-  return bytes;
-}
-
-export interface WatchedRange {
-  /** A unique safe integer. */
-  readonly id: number;
-  readonly start: Uint8Array;
-  /** Exclusive end of the range. Undefined matches only the key `start`. */
-  readonly end: Uint8Array | undefined;
-}
-
-interface TreapNode<T> {
-  readonly watched: T;
-  readonly start: Uint8Array;
-  readonly end: Uint8Array;
-  readonly priority: number;
-  left: TreapNode<T> | undefined;
-  right: TreapNode<T> | undefined;
-  greatestEnd: Uint8Array;
-}
-
-/**
- * Finds the watchers of a key, using a hash table for exact keys and an interval tree for ranges.
- *
- * The tree is a treap in which each node also stores the greatest end in its subtree (Cormen et al.,
- * "Introduction to Algorithms", interval trees). Priorities are hashes of the ID instead of random numbers,
- * so the tree shape is deterministic. Finding k of n ranges takes at most O(k log n).
- *
- * Invariants:
- * - Nodes are in heap order by priority and in search order by (start, id).
- * - `greatestEnd` is up to date in every node.
- */
-export class WatcherIndex<T extends WatchedRange> {
-  private readonly exact = new ChurnMap<number, T[]>();
-  private root: TreapNode<T> | undefined;
-  private count = 0;
-
-  get size(): number {
-    return this.count;
-  }
-
-  /** REQUIRES: the watcher is not in the index. */
-  add(watched: T): void {
-    this.count++;
-    if (watched.end === undefined) {
-      const hash = hashKey(watched.start);
-      const bucket = this.exact.get(hash);
-      if (bucket === undefined) this.exact.set(hash, [watched]);
-      else bucket.push(watched);
-      return;
-    }
-    this.root = insert(this.root, newNode(watched, watched.end));
-  }
-
-  /** REQUIRES: the watcher is in the index. */
-  remove(watched: T): void {
-    this.count--;
-    if (watched.end !== undefined) {
-      this.root = remove(this.root, watched);
-      return;
-    }
-    const hash = hashKey(watched.start);
-    const bucket = this.exact.get(hash) ?? [];
-    const at = bucket.indexOf(watched);
-    const last = bucket.pop();
-    if (last !== undefined && at < bucket.length) bucket[at] = last;
-    if (bucket.length === 0) this.exact.delete(hash);
-  }
-
-  /**
-   * Calls `visit` once for each watcher of the key, in no particular order. `visit` must not add or remove
-   * watchers.
-   */
-  match(key: Uint8Array, visit: (watched: T) => void): void {
-    if (this.exact.size > 0) {
-      const bucket = this.exact.get(hashKey(key));
-      if (bucket !== undefined) {
-        for (const watched of bucket) if (equalKeys(watched.start, key)) visit(watched);
-      }
-    }
-    if (this.root !== undefined) visitContaining(this.root, key, visit);
-  }
-
-  /** Whether any watcher covers the key. */
-  has(key: Uint8Array): boolean {
-    const bucket = this.exact.size > 0 ? this.exact.get(hashKey(key)) : undefined;
-    if (bucket?.some((watched) => equalKeys(watched.start, key))) return true;
-    return this.root !== undefined && anyContains(this.root, key);
-  }
-}
-
-function anyContains<T>(node: TreapNode<T>, key: Uint8Array): boolean {
-  if (compareKeys(key, node.greatestEnd) >= 0) return false;
-  if (node.left !== undefined && anyContains(node.left, key)) return true;
-  if (compareKeys(node.start, key) > 0) return false;
-  return compareKeys(key, node.end) < 0 || (node.right !== undefined && anyContains(node.right, key));
-}
-
-function visitContaining<T>(node: TreapNode<T>, key: Uint8Array, visit: (watched: T) => void): void {
-  if (compareKeys(key, node.greatestEnd) >= 0) return;
-  if (node.left !== undefined) visitContaining(node.left, key, visit);
-  if (compareKeys(node.start, key) > 0) return;
-  if (compareKeys(key, node.end) < 0) visit(node.watched);
-  if (node.right !== undefined) visitContaining(node.right, key, visit);
-}
-
-function newNode<T extends WatchedRange>(watched: T, end: Uint8Array): TreapNode<T> {
-  const start = watched.start;
-  const priority = mix(watched.id);
-  return { watched, start, end, priority, left: undefined, right: undefined, greatestEnd: end };
-}
-
-/** The finalizer of MurmurHash3: neighbouring ids get unrelated priorities. */
-function mix(id: number): number {
-  let bits = (id ^ (id / 0x1_0000_0000)) | 0;
-  bits = Math.imul(bits ^ (bits >>> 16), 0x85ebca6b);
-  bits = Math.imul(bits ^ (bits >>> 13), 0xc2b2ae35);
-  return (bits ^ (bits >>> 16)) >>> 0;
-}
-
-function sortsBefore(start: Uint8Array, id: number, node: TreapNode<WatchedRange>): boolean {
-  const order = compareKeys(start, node.start);
-  return order !== 0 ? order < 0 : id < node.watched.id;
-}
-
-function insert<T extends WatchedRange>(root: TreapNode<T> | undefined, node: TreapNode<T>): TreapNode<T> {
-  if (root === undefined) return node;
-  if (node.priority > root.priority) {
-    [node.left, node.right] = split(root, node.start, node.watched.id);
-    return updateGreatestEnd(node);
-  }
-  if (sortsBefore(node.start, node.watched.id, root)) root.left = insert(root.left, node);
-  else root.right = insert(root.right, node);
-  return updateGreatestEnd(root);
-}
-
-/** Splits a treap into the nodes before (start, id) and the rest. */
-function split<T extends WatchedRange>(
-  root: TreapNode<T> | undefined,
-  start: Uint8Array,
-  id: number,
-): [TreapNode<T> | undefined, TreapNode<T> | undefined] {
-  if (root === undefined) return [undefined, undefined];
-  if (sortsBefore(start, id, root)) {
-    const [left, right] = split(root.left, start, id);
-    root.left = right;
-    return [left, updateGreatestEnd(root)];
-  }
-  const [left, right] = split(root.right, start, id);
-  root.right = left;
-  return [updateGreatestEnd(root), right];
-}
-
-function remove<T extends WatchedRange>(
-  root: TreapNode<T> | undefined,
-  watched: WatchedRange,
-): TreapNode<T> | undefined {
-  if (root === undefined) return undefined;
-  if (root.watched.id === watched.id) return join(root.left, root.right);
-  if (sortsBefore(watched.start, watched.id, root)) root.left = remove(root.left, watched);
-  else root.right = remove(root.right, watched);
-  return updateGreatestEnd(root);
-}
-
-/** REQUIRES: every node of `left` sorts before every node of `right`. */
-function join<T>(left: TreapNode<T> | undefined, right: TreapNode<T> | undefined): TreapNode<T> | undefined {
-  if (left === undefined) return right;
-  if (right === undefined) return left;
-  if (left.priority > right.priority) {
-    left.right = join(left.right, right);
-    return updateGreatestEnd(left);
-  }
-  right.left = join(left, right.left);
-  return updateGreatestEnd(right);
-}
-
-function updateGreatestEnd<T>(node: TreapNode<T>): TreapNode<T> {
-  let greatest = node.end;
-  if (node.left !== undefined && compareKeys(node.left.greatestEnd, greatest) > 0) {
-    greatest = node.left.greatestEnd;
-  }
-  if (node.right !== undefined && compareKeys(node.right.greatestEnd, greatest) > 0) {
-    greatest = node.right.greatestEnd;
-  }
-  node.greatestEnd = greatest;
-  return node;
 }

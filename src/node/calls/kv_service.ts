@@ -223,7 +223,7 @@ export class KvService implements LocalService {
       // Permissions may have changed during the wait.
       check();
     }
-    return this.#options.watches.start(request, sink, options?.identity, options?.responseMemory);
+    return this.#options.watches.start(request, sink, options);
   }
 
   work(...call: Parameters<Service['work']>): ReturnType<Service['work']> {

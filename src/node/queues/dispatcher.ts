@@ -96,7 +96,7 @@ export class Dispatcher {
         deliver: ({ events }) => this.#observe(events),
         end: (cause) => this.close(new KvError('UNAVAILABLE', cause.message, { cause })),
       },
-      INTERNAL_IDENTITY,
+      { identity: INTERNAL_IDENTITY },
     );
   }
 

@@ -234,6 +234,9 @@ export function withRecordedWatches(service: Service, options: Options): Service
   };
 }
 
+/** The heap of a `RecordedWatch` and its handle, without the text of its fields. */
+const RECORDED_WATCH_BYTES = 800;
+
 class RecordedWatch implements WatchSink {
   readonly #options: Options;
   readonly #fields: string;
@@ -246,6 +249,10 @@ class RecordedWatch implements WatchSink {
     this.#fields = fields;
     this.#sink = sink;
     this.#sinceMs = options.clock.monotonicMs();
+  }
+
+  get heapBytes(): number {
+    return RECORDED_WATCH_BYTES + this.#fields.length + (this.#sink.heapBytes ?? 0);
   }
 
   wrapHandle(handle: WatchHandle): WatchHandle {

@@ -14,7 +14,7 @@ import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys } from '../../../foundation/record.ts';
 import type { KvEvent } from '../../../kv/model/command.ts';
 import { storedKey, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
-import type { Service, WatchHandle, WatchSink } from '../../../service/service.ts';
+import { type Service, WATCH_MEMORY, type WatchHandle, type WatchSink } from '../../../service/service.ts';
 import type { WatchBatch, WatchRequest as WatchOptions } from '../../../wire/messages/messages.ts';
 import { ETCD_ERRORS, etcdError, toGrpcError } from '../etcd_errors.ts';
 import type { Event, ResponseHeader } from '../messages/kv.ts';
@@ -36,6 +36,10 @@ const MAX_WATCHES = 10_000;
 const MAX_PENDING = 2 * MAX_WATCHES;
 /** The watch id in responses about the whole stream or about a rejected watch. */
 const NO_WATCH = -1;
+/** The heap of a `WatchSession`, with its entry in the stream. */
+const SESSION_BYTES = 300;
+/** The heap of a stream, which its first watch reserves. */
+const STREAM_BYTES = 2_100;
 const EMPTY_RANGE = 'mvcc: watcher range is empty';
 const DUPLICATE_ID = 'mvcc: duplicate watch ID provided on the WatchStream';
 const TOO_MANY_REQUESTS = 'etcdserver: too many requests';
@@ -77,6 +81,14 @@ class WatchStream implements StreamHandler<WatchRequest> {
 
   get hasSpace(): boolean {
     return !this.#closed && this.#call.hasSpace;
+  }
+
+  /** The heap of the watch that is being created. */
+  get watchHeapBytes(): number {
+    if (this.#watches.size > 1) return SESSION_BYTES;
+    const { context, moreHeapBytes = 0 } = this.#call;
+    const token = context.metadata('token') ?? context.metadata('authorization') ?? '';
+    return SESSION_BYTES + STREAM_BYTES + moreHeapBytes + token.length;
   }
 
   message({ create_request, cancel_request, progress_request }: WatchRequest): void {
@@ -177,7 +189,7 @@ class WatchStream implements StreamHandler<WatchRequest> {
       if (id === undefined) return this.rejectCreate(DUPLICATE_ID);
       const watch = new WatchSession(this, id, request);
       this.#watches.set(id, watch);
-      return watch.open();
+      return watch.open(request);
     });
   }
 
@@ -247,15 +259,18 @@ function watchedRange({ key, range_end: rangeEnd }: WatchCreateRequest) {
  *   cancel only this watch.
  * - Any other error ends the stream, so that the client resumes on another node.
  */
-class WatchSession {
+class WatchSession implements WatchSink, EventFilter {
+  readonly noPut: boolean;
+  readonly noDelete: boolean;
+  readonly prevKv: boolean;
   /** All events up to this revision have been sent. */
   #syncedRevision = 0;
   /** True while progress is requested for the stream, which reports it once for all watches. */
   #isSyncing = false;
   readonly #stream: WatchStream;
   readonly #id: number;
-  readonly #request: WatchCreateRequest;
-  readonly #filter: EventFilter;
+  readonly #notifiesProgress: boolean;
+  readonly #mayFragment: boolean;
   #handle: WatchHandle | undefined;
   #queued: WatchBatch[] = [];
   #paused = false;
@@ -263,30 +278,36 @@ class WatchSession {
   #created = false;
   #pendingError: Error | undefined;
 
+  /** Keeps no part of the request, whose keys are views of all that the socket read with them. */
   constructor(stream: WatchStream, id: number, request: WatchCreateRequest) {
     this.#stream = stream;
     this.#id = id;
-    this.#request = request;
-    this.#filter = filterOf(request.filters, request.prev_kv);
+    this.#notifiesProgress = request.progress_notify;
+    this.#mayFragment = request.fragment;
+    this.prevKv = request.prev_kv;
+    // Unknown filter types are ignored, as in etcd.
+    this.noPut = request.filters.includes(FilterType.values.NOPUT);
+    this.noDelete = request.filters.includes(FilterType.values.NODELETE);
+  }
+
+  get heapBytes(): number {
+    return this.#stream.watchHeapBytes;
+  }
+
+  pauseIfFull(): boolean {
+    this.#paused ||= this.#handle !== undefined && !this.#stream.hasSpace;
+    return this.#paused;
   }
 
   /** Starts the watch. Resolves once the create response or the rejection is sent. */
-  async open(): Promise<void> {
-    const { start_revision: fromRevision, prev_kv: prevKv } = this.#request;
-    const { start, end } = watchedRange(this.#request);
+  async open(request: WatchCreateRequest): Promise<void> {
+    const { start_revision: fromRevision, prev_kv: prevKv } = request;
+    const { start, end } = watchedRange(request);
     if (fromRevision < 0) return this.#rejectCreate(ETCD_ERRORS.Compacted[1]);
-    const sink = {
-      deliver: (batch: WatchBatch) => this.#deliver(batch),
-      pauseIfFull: () => {
-        this.#paused ||= this.#handle !== undefined && !this.#stream.hasSpace;
-        return this.#paused;
-      },
-      end: (error: Error) => this.#onError(error),
-    };
     try {
-      const handle = await this.#stream.watch({ start, end, fromRevision, prevKv }, sink);
+      const handle = await this.#stream.watch({ start, end, fromRevision, prevKv }, this);
       if (this.#closed) handle.cancel();
-      else this.#onOpened(handle);
+      else this.#onOpened(handle, fromRevision);
     } catch (error) {
       if (this.#closed) return;
       if (!(error instanceof KvError)) return this.#stream.endStream(error);
@@ -294,6 +315,9 @@ class WatchSession {
         this.#sendCreated();
         this.#cancelCompacted(error);
       } else if (WATCH_LEVEL_ERRORS.includes(error.code)) this.#rejectCreate(cancelReason(error));
+      // etcd's clients do not retry a stream that ends with this error, and would lose its other watches.
+      else if (error.details['reason'] === WATCH_MEMORY)
+        this.#rejectCreate(`${TOO_MANY_REQUESTS}: ${error.message}`);
       else this.#stream.endStream(error);
     }
   }
@@ -329,14 +353,14 @@ class WatchSession {
     this.#stream.onEnded(this.#id);
   }
 
-  #onOpened(handle: WatchHandle): void {
+  #onOpened(handle: WatchHandle, startRevision: number): void {
     this.#handle = handle;
     this.#syncedRevision = handle.fromRevision - 1;
     // A client that gave no start revision resumes from this header, so it must not count later writes.
-    this.#sendCreated(this.#request.start_revision === 0 ? this.#syncedRevision : undefined);
+    this.#sendCreated(startRevision === 0 ? this.#syncedRevision : undefined);
     this.#paused = this.#queued.length > 0;
     this.resume();
-    if (this.#pendingError !== undefined) this.#onError(this.#pendingError);
+    if (this.#pendingError !== undefined) this.end(this.#pendingError);
   }
 
   #sendCreated(revision?: number): void {
@@ -345,7 +369,7 @@ class WatchSession {
     this.#stream.send({ header: this.#stream.header(revision), watch_id: this.#id, created: true });
   }
 
-  #deliver(batch: WatchBatch): boolean {
+  deliver(batch: WatchBatch): boolean {
     if (this.#closed) return false;
     if (!this.#created || this.#handle === undefined || !this.#stream.hasSpace) {
       this.#queued.push(batch);
@@ -360,12 +384,12 @@ class WatchSession {
   #send({ revision, events }: WatchBatch): void {
     this.#syncedRevision = Math.max(this.#syncedRevision, revision);
     if (this.#isSyncing) return;
-    const filtered = eventsOf(events, this.#filter);
+    const filtered = eventsOf(events, this);
     const header = this.#stream.header(revision);
     const watch_id = this.#id;
     if (filtered.length === 0) {
-      if (events.length === 0 && this.#request.progress_notify) this.#stream.send({ header, watch_id });
-    } else if (this.#request.fragment) {
+      if (events.length === 0 && this.#notifiesProgress) this.#stream.send({ header, watch_id });
+    } else if (this.#mayFragment) {
       const parts = splitIntoFragments(filtered, FRAGMENT_BYTES);
       parts.forEach((part, i) => {
         this.#stream.send({ header, watch_id, events: part, fragment: i < parts.length - 1 });
@@ -376,7 +400,7 @@ class WatchSession {
     this.#stream.retryProgress();
   }
 
-  #onError(error: Error): void {
+  end(error: Error): void {
     if (this.#closed) return;
     if (!this.#created || this.#handle === undefined) {
       this.#pendingError = error;
@@ -437,15 +461,6 @@ interface EventFilter {
    * did not request it.
    */
   readonly prevKv: boolean;
-}
-
-/** Builds a filter from the request. Ignores unknown filter types, as etcd does. */
-function filterOf(filters: readonly number[], prevKv: boolean): EventFilter {
-  return {
-    prevKv,
-    noPut: filters.includes(FilterType.values.NOPUT),
-    noDelete: filters.includes(FilterType.values.NODELETE),
-  };
 }
 
 /** Converts the events that pass the filter. Keys and values are views of the records' memory. */

@@ -16,6 +16,7 @@ import {
   type CallOptions,
   LEFT_BEHIND,
   type Service,
+  WATCH_MEMORY,
   type WatchHandle,
   type WatchSink,
 } from '../../../service/service.ts';
@@ -30,8 +31,13 @@ import { HttpProblem, problemOf } from '../routing/problem.ts';
 import { type ParsedParams, type Route, type RoutedRequest, route } from '../routing/route.ts';
 
 const STREAM_TYPE = 'text/event-stream';
+/** The heap of a request and its response, without the connection and the text of the URL. */
+const STREAM_BYTES = 3_250;
+/** A key is also held in the URL, with escapes, and in its decoded forms. */
+const KEY_COPIES = 5;
 /** The id of the error for a revision that is too large. */
 const REFUSED_ID = /^too-large-(\d{1,15})$/;
+const PASSING_REFUSALS: readonly unknown[] = [LEFT_BEHIND, WATCH_MEMORY];
 
 export const WATCH_QUERY = {
   ...KEY_IN_QUERY,
@@ -101,10 +107,12 @@ async function sendChanges({
   if (headers['last-event-id'] !== undefined)
     await assertRevisionExists(api.service, request.start, fromRevision - 1, options);
   const sink: WatchSink = {
+    heapBytes: STREAM_BYTES + KEY_COPIES * (request.start.length + (request.end?.length ?? 0)),
+    pauseIfFull: () => stream?.hasSpace === false,
     deliver: (batch) => {
       if (closed) return false;
       stream ??= begin(batch.events[0]?.record.modRevision ?? batch.revision + 1);
-      stream.write(formatEvents(batch));
+      stream.write(sharedText(batch));
       return stream.hasSpace;
     },
     end: (error) => {
@@ -118,8 +126,8 @@ async function sendChanges({
   try {
     handle = await api.service.watch({ ...request, fromRevision }, sink, options);
   } catch (error) {
-    const isLeftBehind = error instanceof KvError && error.details['reason'] === LEFT_BEHIND;
-    if (!isLeftBehind || headers['last-event-id'] === undefined) throw error;
+    const mayPass = error instanceof KvError && PASSING_REFUSALS.includes(error.details['reason']);
+    if (!mayPass || headers['last-event-id'] === undefined) throw error;
     // Any status but 200 would close a reconnecting EventSource for good.
     if (!closed) stream = begin(0);
     return sink.end(error);
@@ -191,8 +199,19 @@ function formatError(error: Error): string {
   return `event: error\n${id}data: ${JSON.stringify(problemOf(error).body)}\n\n`;
 }
 
-function formatEvents(batch: WatchBatch): JsonText {
+/** Holds the text of the last batch, for as long as other watchers wait for the same events. */
+let lastText = new WeakMap<WatchBatch['events'], JsonText>();
+
+function sharedText(batch: WatchBatch): JsonText {
   if (batch.events.length === 0) return `: revision ${batch.revision}\nid: ${batch.revision}\n\n`;
+  const known = lastText.get(batch.events);
+  if (known !== undefined) return known;
+  const text = formatEvents(batch);
+  lastText = new WeakMap([[batch.events, text]]);
+  return text;
+}
+
+function formatEvents(batch: WatchBatch): JsonText {
   if (isLargeJson(batch.events)) {
     const text = new PackedText();
     for (const { revision, events } of splitByRevision(batch))

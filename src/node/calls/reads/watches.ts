@@ -2,35 +2,33 @@
  * A node's watches. Connects apply to the watch hub (kv/watch/watch_hub.ts) and reads history for lagging
  * watchers.
  *
- * History is read for one watcher at a time, yielding between pages. A watcher that is catching up holds back
- * automatic compaction (`lowestNeeded`). A watcher with a stalled consumer does not, and ends with COMPACTED
- * if compaction overtakes it.
- *
- * Invariant: an error in a consumer ends only its watch. It never reaches the applier, which delivers events.
+ * History is read for one range at a time, yielding between pages, and the watchers of that range share the
+ * read. A watcher that is catching up holds back automatic compaction (`lowestNeeded`). A watcher with a
+ * stalled consumer does not, and ends with COMPACTED if compaction overtakes it.
  */
 import { asError, isCorruptionError, KvError } from '../../../foundation/errors.ts';
 import type { TimerHandle, Timers } from '../../../foundation/ports.ts';
-import { keyAfter, type ScanPage } from '../../../foundation/record.ts';
+import { compareKeys, keyAfter, type ScanPage } from '../../../foundation/record.ts';
 import type { NodeConfig } from '../../../foundation/settings/config.ts';
 import { nextTurn } from '../../../foundation/turns.ts';
-import { MAX_KEY_BYTES } from '../../../kv/model/limits.ts';
+import { EMPTY_BYTES, MAX_KEY_BYTES } from '../../../kv/model/limits.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
-import { WatchHistoryCollector } from '../../../kv/watch/watch_history.ts';
-import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
-import type { Identity } from '../../../service/identity.ts';
+import { SharedBatches } from '../../../kv/watch/event_queue.ts';
 import {
-  LEFT_BEHIND,
-  type ResponseMemory,
-  type WatchHandle,
-  type WatchSink,
-} from '../../../service/service.ts';
+  type WatchHistory,
+  WatchHistoryCollector,
+  withPreviousVersions,
+} from '../../../kv/watch/watch_history.ts';
+import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
+import { LEFT_BEHIND, type WatchHandle, type WatchSink } from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 import { heapShareBytes } from '../../../storage/process_memory.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import { previousTooLarge } from '../../../wire/messages/watch_revisions.ts';
 import type { StopReason } from '../../stop_reason.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
-import { WatchMemory } from './watch_memory.ts';
+import { type OpenWatch, openWatch, type WatchHost, type WatchOptions } from './open_watch.ts';
+import { DELIVERY_BYTES, TURN_BYTES, WatchDeliveries } from './watch_deliveries.ts';
 
 /** Maximum size of the historical events collected for one delivery. */
 const MAX_HISTORY_BYTES = 1024 * 1024;
@@ -40,12 +38,14 @@ const MIN_PREVIOUS_BYTES = Math.max(64 * 1024 * 1024, heapShareBytes('previousVa
 const PAGE_RECORDS = 1_000;
 /** If a pass over history stays within its budget, the next reads this many times the revisions. */
 const PASS_GROWTH = 16;
+/** A read of history takes at least as long as delivering this many bytes does. */
+const PASS_BYTES = 32 * 1024;
 const PROGRESS_INTERVAL_MS = 5_000;
 /** Total queue limit across all watchers, as a multiple of the per-watcher limit. */
 export const TOTAL_QUEUE_FACTOR = 16;
 
 interface WatchesOptions {
-  readonly engine: Pick<Engine, 'versions'>;
+  readonly engine: Pick<Engine, 'versions' | 'get'>;
   readonly stateMachine: StateMachine;
   readonly config: NodeConfig;
   /** Limits the events queued for all watchers together, if one full queue fits in it. */
@@ -71,11 +71,14 @@ export class Watches {
   onStart: (() => void) | undefined;
   readonly #options: WatchesOptions;
   readonly #hub: WatchHub;
-  readonly #open = new Map<number, OpenWatch & CatchUpPace>();
+  readonly #open = new Map<number, OpenWatch>();
+  readonly #host: WatchHost;
   /** Runs while there are watches. */
   #progressTimer: TimerHandle | undefined;
-  /** Settles when the last watcher with a deferred revision has been resumed. */
-  #lastDeferred: Promise<void> = Promise.resolve();
+  /** The rounds of progress notifications that are running or due. Many watches take several turns. */
+  #progressRounds = 0;
+  /** What the reader of history has done since it last yielded. */
+  #spentBytes = 0;
   #reading = false;
   #closed = false;
   /** Number of snapshot restores so far. */
@@ -99,9 +102,16 @@ export class Watches {
         stateMachine.writer.eventsWithPrevious = previousWanted;
         stateMachine.writer.watches = watching ? (key) => this.#hub.watches(key) : undefined;
       },
-      onDeferred: (id) => this.#resumeLater(id),
       onLagging: () => this.#wake(),
     });
+    this.#host = {
+      hub: this.#hub,
+      deliveries: new WatchDeliveries(options.timers),
+      open: this.#open,
+      maxQueueBytes: config.maxWatchQueueBytes,
+      isCurrent: options.isCurrent ?? (() => true),
+      report: (error) => this.#report(error),
+    };
     // A quiet watch resumes after its last progress notification, which must not be compacted.
     stateMachine.onCompacted = () => {
       if (stateMachine.oldestWatchable > this.#progressRevision + 1) this.#sendProgress();
@@ -121,93 +131,19 @@ export class Watches {
     return this.#hub.waitingCount;
   }
 
-  /** Total size of the events queued for slow watchers. */
+  /** The memory of the events queued for slow watchers. */
   get queuedBytes(): number {
     return this.#hub.totalQueuedBytes;
   }
 
-  /** @throws KvError COMPACTED, INVALID_ARGUMENT, KEY_TOO_LARGE */
-  start(
-    request: WatchRequest,
-    consumer: WatchSink,
-    identity?: Identity,
-    responseMemory?: ResponseMemory,
-  ): WatchHandle {
+  /** @throws KvError COMPACTED, INVALID_ARGUMENT, KEY_TOO_LARGE, OVERLOADED */
+  start(request: WatchRequest, consumer: WatchSink, options: WatchOptions = {}): WatchHandle {
     if (this.#closed) throw new KvError('UNAVAILABLE', 'the node is stopping');
-    const { start, end, fromRevision, prevKv, filters } = request;
+    const { start, end } = request;
     // History is read in the background, where the engine's refusal of such a bound would stop the node.
     if (Math.max(start.length, end?.length ?? 0) > MAX_KEY_BYTES + 2)
       throw new KvError('KEY_TOO_LARGE', `the start or end key of the watch exceeds ${MAX_KEY_BYTES} bytes`);
-    const memory =
-      responseMemory &&
-      new WatchMemory({
-        memory: responseMemory,
-        onRetry: () => this.#hub.resume(id),
-        onFailure: (error) => this.#hub.fail(id, error),
-      });
-    const sink: WatchSink = {
-      deliver: (batch) => {
-        try {
-          return consumer.deliver(batch);
-        } catch (cause) {
-          this.#report(cause);
-          this.#hub.fail(id, new KvError('INTERNAL', 'failed to deliver watch events', { cause }));
-          return false;
-        } finally {
-          memory?.release();
-        }
-      },
-      pauseIfFull: () => {
-        const isFull = consumer.pauseIfFull?.() ?? false;
-        if (isFull) memory?.release();
-        return isFull;
-      },
-      end: (error) => {
-        try {
-          consumer.end(error);
-        } catch (cause) {
-          this.#report(cause);
-        }
-      },
-    };
-    const id = this.#hub.register({
-      start,
-      end,
-      fromRevision,
-      prevKv,
-      filters,
-      maxQueueBytes: this.#options.config.maxWatchQueueBytes,
-      sink: {
-        deliver: (revision, events) =>
-          (events.length === 0 && this.#options.isCurrent?.() === false) ||
-          sink.deliver({ revision, events }),
-        admit: memory && ((bytes) => memory.admit(bytes)),
-        end: (error) => {
-          memory?.release();
-          this.#open.delete(id);
-          sink.end(error);
-        },
-      },
-    });
-    const handle: WatchHandle = {
-      fromRevision: this.#hub.nextRevision(id) ?? fromRevision,
-      resume: () => this.#hub.resume(id),
-      progress: () => this.#hub.progress(id),
-      cancel: () => {
-        memory?.release();
-        this.#open.delete(id);
-        this.#hub.cancel(id);
-      },
-    };
-    // Copies, because the request's keys may be views of a large frame.
-    this.#open.set(id, {
-      identity,
-      start: new Uint8Array(start),
-      end: end && new Uint8Array(end),
-      sink,
-      handle,
-      passRevisions: Number.POSITIVE_INFINITY,
-    });
+    const handle = openWatch(this.#host, request, consumer, options);
     this.#progressTimer ??= this.#options.timers.every(PROGRESS_INTERVAL_MS, () => this.#sendProgress());
     this.onStart?.();
     return handle;
@@ -238,7 +174,6 @@ export class Watches {
     this.#progressTimer?.cancel();
     const stopping = new KvError('UNAVAILABLE', 'the node is stopping: resume the watch on another node');
     this.#hub.endAll(reason?.(false) ?? stopping);
-    this.#open.clear();
   }
 
   /** Hands an error to the boundary of the timers, which logs it. */
@@ -250,19 +185,22 @@ export class Watches {
 
   #sendProgress(): void {
     this.#progressRevision = this.#options.stateMachine.revision;
-    for (const id of this.#open.keys()) this.#hub.progress(id);
+    this.#progressRounds = Math.min(2, this.#progressRounds + 1);
+    if (this.#progressRounds === 1) this.#continueProgress(this.#open.values());
     if (this.#open.size > 0) return;
     this.#progressTimer?.cancel();
     this.#progressTimer = undefined;
   }
 
-  /** Resumes one watcher at a time. Two turns pass before each, because answers leave in the first. */
-  #resumeLater(id: number): void {
-    this.#lastDeferred = this.#lastDeferred.then(async () => {
-      await nextTurn(this.#options.timers);
-      await nextTurn(this.#options.timers);
-      this.#hub.resume(id);
-    });
+  #continueProgress(watches: Iterator<OpenWatch>): void {
+    let rest = watches;
+    for (let bytes = 0; bytes < TURN_BYTES; bytes += DELIVERY_BYTES) {
+      const next = rest.next();
+      if (!next.done) next.value.progress();
+      else if (--this.#progressRounds > 0) rest = this.#open.values();
+      else return;
+    }
+    this.#options.timers.afterIo(() => this.#continueProgress(rest));
   }
 
   #wake(): void {
@@ -287,18 +225,29 @@ export class Watches {
     for (;;) {
       const lagging = this.#hub.lagging();
       if (lagging.length === 0) return;
-      for (const watcher of lagging) {
+      lagging.sort((a, b) => compareReads(a, b) || a.fromRevision - b.fromRevision);
+      for (let at = 0; at < lagging.length; ) {
         if (this.#closed) return;
+        const { id } = lagging[at]!;
         try {
-          await this.#catchUp(watcher);
+          at = await this.#catchUp(lagging, at);
         } catch (error) {
           if (!(error instanceof KvError)) throw error;
-          if (error.code === 'COMPACTED') this.#hub.fail(watcher.id, error);
-          else if (isCorruptionError(error)) this.#hub.fail(watcher.id, this.#corruptHistoryError(error));
+          if (error.code === 'COMPACTED') this.#hub.fail(id, error);
+          else if (isCorruptionError(error)) this.#hub.fail(id, this.#corruptHistoryError(error));
           else throw error;
+          at++;
         }
       }
     }
+  }
+
+  /** Counts work of the reader of history. Returns a promise for the next turn once this one is used up. */
+  #spend(bytes: number): Promise<void> | undefined {
+    this.#spentBytes += bytes;
+    if (this.#spentBytes < TURN_BYTES) return undefined;
+    this.#spentBytes = 0;
+    return nextTurn(this.#options.timers);
   }
 
   /**
@@ -316,25 +265,61 @@ export class Watches {
     );
   }
 
-  async #catchUp(watcher: LaggingWatcher): Promise<void> {
+  /**
+   * Reads history for one watcher, and also delivers it to those after it that need a part of it. Returns the
+   * position of the first watcher that needs another read.
+   */
+  async #catchUp(lagging: readonly LaggingWatcher[], first: number): Promise<number> {
+    await this.#spend(PASS_BYTES);
     // A tree that awaits repair is incomplete, so reading it would silently skip events.
     await this.#awaitInstall();
+    const watcher = lagging[first]!;
     const open = this.#open.get(watcher.id);
-    if (open === undefined) return;
-    if (open.sink.pauseIfFull?.()) return this.#hub.pause(watcher.id);
+    if (open === undefined) return first + 1;
+    if (open.pauseIfFull()) {
+      this.#hub.pause(watcher.id);
+      return first + 1;
+    }
     const restores = this.#restores;
-    const { engine, stateMachine, config } = this.#options;
-    const { id, fromRevision, prevKv } = watcher;
-    const end = watcher.end ?? keyAfter(watcher.start);
-    const toRevision = Math.min(stateMachine.revision, fromRevision + open.passRevisions - 1);
-    const collector = new WatchHistoryCollector({
-      fromRevision,
-      toRevision,
-      maxBytes: Math.min(MAX_HISTORY_BYTES, config.maxWatchQueueBytes * TOTAL_QUEUE_FACTOR),
-      prevKv,
-      maxPreviousBytes: Math.max(MIN_PREVIOUS_BYTES, config.maxRangeBytes),
-    });
-    let { start } = watcher;
+    const { fromRevision } = watcher;
+    const passRevisions = open.passRevisions ?? Number.POSITIVE_INFINITY;
+    const toRevision = Math.min(this.#options.stateMachine.revision, fromRevision + passRevisions - 1);
+    const history = await this.#readHistory(watcher, toRevision);
+    await this.#awaitInstall();
+    if (history === undefined) return lagging.length;
+    const { events, completeUpTo, isNextTooLarge } = history;
+    const nextPassRevisions =
+      completeUpTo < toRevision
+        ? 2 * Math.max(1, completeUpTo + 1 - fromRevision)
+        : open.passRevisions && open.passRevisions * PASS_GROWTH;
+    const batches = new SharedBatches();
+    const bytes = Math.max(DELIVERY_BYTES, batches.of(completeUpTo, events, watcher.prevKv).bytes);
+    for (let at = first; ; ) {
+      // After a restore, the pages may mix two states or lack history that the snapshot had compacted. Read
+      // them again.
+      if (this.#closed || restores !== this.#restores) return lagging.length;
+      const { id } = lagging[at]!;
+      const served = this.#open.get(id);
+      if (served !== undefined) served.passRevisions = nextPassRevisions;
+      const state = this.#hub.catchUp(id, completeUpTo, events, batches);
+      // Earlier events go first, so that the error cannot overtake them in a listener's queue.
+      if (isNextTooLarge && state === 'lagging' && events.length === 0)
+        this.#hub.fail(id, previousTooLarge(completeUpTo + 1));
+      const turn = this.#spend(bytes);
+      if (turn !== undefined) await turn;
+      const next = lagging[++at];
+      if (next === undefined || compareReads(next, watcher) !== 0) return at;
+      if (next.fromRevision > Math.max(completeUpTo, fromRevision)) return at;
+    }
+  }
+
+  /** Returns undefined if the node closes meanwhile. */
+  async #readHistory(watcher: LaggingWatcher, toRevision: number): Promise<WatchHistory | undefined> {
+    const { engine, config, timers } = this.#options;
+    const { start, fromRevision, prevKv } = watcher;
+    const end = watcher.end ?? keyAfter(start);
+    const maxBytes = Math.min(MAX_HISTORY_BYTES, config.maxWatchQueueBytes * TOTAL_QUEUE_FACTOR);
+    const collector = new WatchHistoryCollector({ fromRevision, toRevision, maxBytes });
     let after: { key: Uint8Array; modRevision: number } | undefined;
     for (;;) {
       const page: ScanPage = await engine.versions(
@@ -342,7 +327,7 @@ export class Watches {
           start,
           end,
           after,
-          minRevision: collector.minRevision,
+          minRevision: fromRevision,
           maxRevision: collector.maxRevision,
           limit: PAGE_RECORDS,
           maxBytes: Math.min(MAX_PAGE_BYTES, config.maxWatchQueueBytes),
@@ -352,24 +337,22 @@ export class Watches {
       collector.feed(page.records);
       const last = page.records.at(-1);
       if (!page.more || last === undefined) break;
-      // The collector needs only a key's newest version before `fromRevision`.
-      const isKeyDone = last.modRevision < fromRevision;
-      if (isKeyDone) start = keyAfter(last.key);
-      after = isKeyDone ? undefined : { key: new Uint8Array(last.key), modRevision: last.modRevision };
-      await nextTurn(this.#options.timers);
-      if (this.#closed) return;
+      after = { key: new Uint8Array(last.key), modRevision: last.modRevision };
+      await nextTurn(timers);
+      if (this.#closed) return undefined;
     }
-    await this.#awaitInstall();
-    // After a restore, the pages may mix two states or lack history that the snapshot had compacted. Read
-    // them again.
-    if (this.#closed || restores !== this.#restores) return;
-    const { events, completeUpTo, isNextTooLarge } = collector.finish();
-    if (completeUpTo < toRevision) open.passRevisions = 2 * Math.max(1, completeUpTo + 1 - fromRevision);
-    else open.passRevisions *= PASS_GROWTH;
-    const state = this.#hub.catchUp(id, completeUpTo, events);
-    // Earlier events go first, so that the error cannot overtake them in a listener's queue.
-    if (isNextTooLarge && state === 'lagging' && events.length === 0)
-      this.#hub.fail(id, previousTooLarge(completeUpTo + 1));
+    if (!prevKv) return collector.finish();
+    const maxPreviousBytes = Math.max(MIN_PREVIOUS_BYTES, config.maxRangeBytes);
+    const lookups = withPreviousVersions(collector.finish(), maxBytes, maxPreviousBytes);
+    for (let step = lookups.next(); ; ) {
+      if (step.done) return step.value;
+      const { key, modRevision } = step.value;
+      await this.#spend(DELIVERY_BYTES);
+      await this.#awaitInstall();
+      if (this.#closed) return undefined;
+      const previous = engine.get(key, modRevision - 1);
+      step = lookups.next(previous instanceof Promise ? await previous : previous);
+    }
   }
 
   async #awaitInstall(): Promise<void> {
@@ -378,22 +361,13 @@ export class Watches {
   }
 }
 
-/** A running watch, with what is needed to check its permission again. */
-interface OpenWatch {
-  readonly identity: Identity | undefined;
-  readonly start: Uint8Array;
-  readonly end: Uint8Array | undefined;
-  readonly sink: WatchSink;
-  readonly handle: WatchHandle;
-}
+/** Returns 0 for watchers that can share a read of history. */
+const compareReads = (a: LaggingWatcher, b: LaggingWatcher): number =>
+  compareKeys(a.start, b.start) ||
+  compareKeys(a.end ?? EMPTY_BYTES, b.end ?? EMPTY_BYTES) ||
+  Number(a.prevKv) - Number(b.prevKv);
 
-interface CatchUpPace {
-  /**
-   * How many revisions the next pass over history asks for. A key's versions come newest first, so a pass
-   * without a bound would read all of them to keep the oldest few.
-   */
-  passRevisions: number;
-}
+type CheckedWatch = Pick<OpenWatch, 'identity' | 'start' | 'rangeEnd' | 'cancel' | 'end'>;
 
 /**
  * Ends watches that have lost their permission. It wraps no watch, so delivering events costs nothing extra.
@@ -414,25 +388,25 @@ export class AuthWatches {
   }
 
   /** Call it after every change of users, permissions or signing keys. */
-  endForbidden(watches: Iterable<OpenWatch>): void {
+  endForbidden(watches: Iterable<CheckedWatch>): void {
     for (const watch of watches) {
       try {
         this.#check(watch);
       } catch (error) {
         if (!(error instanceof KvError)) throw error;
-        watch.handle.cancel();
-        void this.#endReason(watch).then((reason) => watch.sink.end(reason));
+        watch.cancel();
+        void this.#endReason(watch).then((reason) => watch.end(reason));
       }
     }
   }
 
   /** A watch outlives its token's expiry, but not its signing key, its user or its permission. */
-  #check({ identity, start, end }: OpenWatch): void {
-    this.#gate.checkKeys(identity && { ...identity, expiresAtMs: 0 }, start, end);
+  #check({ identity, start, rangeEnd }: CheckedWatch): void {
+    this.#gate.checkKeys(identity && { ...identity, expiresAtMs: 0 }, start, rangeEnd);
   }
 
   /** Returns the error for a watch that failed the local permission check. */
-  async #endReason(watch: OpenWatch): Promise<Error> {
+  async #endReason(watch: CheckedWatch): Promise<Error> {
     try {
       await this.#barrier();
       this.#check(watch);
