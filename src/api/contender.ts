@@ -172,3 +172,19 @@ export function recipeStoreOf(service: Service, ports: Ports, options: CallOptio
         : backoffOrThrow(error, signal, ports),
   };
 }
+
+/** For an observer, which sends what it reads to its client, and so waits for `options.responseMemory`. */
+export function observerStoreOf(service: Service, ports: Ports, options: CallOptions): RecipeStore {
+  return {
+    ...recipeStoreOf(service, ports, options),
+    watch: (request, signal) =>
+      watchBatches(service, request, options, signal, new ObserverQueue(WAITER_BYTES)),
+  };
+}
+
+/** Takes one batch at a time, so that the others wait where the node counts them. */
+class ObserverQueue extends BatchQueue {
+  pauseIfFull(): boolean {
+    return !this.drained;
+  }
+}

@@ -23,9 +23,11 @@ test.before(async () => {
 });
 test.after(() => lab.stop());
 
-async function openCount(): Promise<number> {
+const openCount = (): Promise<number> => metric('kvorum_watches');
+
+async function metric(name: string): Promise<number> {
   const metrics = await (await fetch(`http://${lab.etcd}/metrics`)).text();
-  return Number(/^kvorum_watches (\d+)/m.exec(metrics)?.[1]);
+  return Number(new RegExp(`^${name} (\\d+)`, 'm').exec(metrics)?.[1]);
 }
 const post = (path: string, body: string, signal?: AbortSignal) =>
   fetch(`http://${lab.etcd}${path}`, { method: 'POST', body, signal: signal ?? null });
@@ -163,6 +165,24 @@ test('grants a free lock, and refuses a waiter and removes it from the queue', (
     assert.is((await lock()).status, 429);
     assert.is(await lab.server.store.count({ prefix: 'lock/' }), 1);
   }));
+
+test('keeps the values for a stalled observer of an election where the node counts them', async () => {
+  await until(async () => (await openCount()) === 0);
+  const campaign = await post('/v3/election/campaign', JSON.stringify({ name: btoa('vote'), value: '' }));
+  const { leader } = (await campaign.json()) as { leader: unknown };
+  const session = connectHttp2(`http://${lab.etcd}`);
+  try {
+    session
+      .request({ ':method': 'POST', ':path': '/v3/election/observe' })
+      .end(JSON.stringify({ name: btoa('vote') }));
+    await until(async () => (await openCount()) === 1);
+    for (let n = 0; n < 6; n++)
+      await post('/v3/election/proclaim', JSON.stringify({ leader, value: btoa(String(n).repeat(1e6)) }));
+    assert.ok((await metric('kvorum_watch_queued_bytes')) >= 2e6);
+  } finally {
+    session.destroy();
+  }
+});
 
 test("counts a watch of the store's own program, and never refuses it", async () => {
   await until(async () => (await openCount()) === 0);

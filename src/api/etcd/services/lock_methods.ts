@@ -16,7 +16,7 @@ import type { Ports } from '../../../foundation/ports.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { Service } from '../../../service/service.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
-import { Contender, recipeStoreOf } from '../../contender.ts';
+import { Contender, observerStoreOf } from '../../contender.ts';
 import { write } from '../../write.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {
@@ -118,8 +118,8 @@ export function electionService({ service }: EtcdContext, ports: Ports): Service
         return sendAll(
           call,
           async function* ({ name }, signal) {
-            const { identity, caller } = await resolveCallOptions(service, call.context);
-            const store = recipeStoreOf(service, ports, { identity, caller });
+            const { identity, caller, responseMemory } = await resolveCallOptions(service, call.context);
+            const store = observerStoreOf(service, ports, { identity, caller, responseMemory });
             for await (const record of observeLeader(store, queueOf(name), signal))
               yield { header: headers.header(record.modRevision), kv: keyValueOf(record) };
           },

@@ -1,9 +1,9 @@
 /** Tests that a memtable finds its newest versions without walking the range, and finds the same ones. */
 import * as assert from 'uvu/assert';
-import { compareKeys, compareRecords, type StoredRecord } from '../../src/foundation/record.ts';
-import { Memtable, MIN_MEMTABLE_BYTES } from '../../src/storage/memtable/memtable.ts';
-import { SeededRandom } from '../support/random.ts';
-import { test } from '../support/suite.ts';
+import { compareKeys, compareRecords, type StoredRecord } from '../../../src/foundation/record.ts';
+import { Memtable, MIN_MEMTABLE_BYTES } from '../../../src/storage/memtable/memtable.ts';
+import { SeededRandom } from '../../support/random.ts';
+import { test } from '../../support/suite.ts';
 
 const keyOf = (n: number): Uint8Array => Buffer.from(String(n).padStart(5, '0'));
 const nameOf = ({ key, modRevision }: StoredRecord): string => `${Buffer.from(key)}@${modRevision}`;
