@@ -10,7 +10,7 @@ import { nextNode } from './skiplist';
 /** The caller takes about as long for an entry of the ring as a walk takes for this many keys. */
 const KEYS_PER_ENTRY: u32 = 16;
 
-/** A full memtable has about `KEYS_PER_ENTRY` small keys for each entry, so a longer ring would not be used. */
+/** A full memtable has about `KEYS_PER_ENTRY` small keys for each entry, so a longer ring is useless. */
 export function ringBytes(slotsLog2: u32): u32 {
   return 8 << (slotsLog2 - 2);
 }

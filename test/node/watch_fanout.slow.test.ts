@@ -1,4 +1,4 @@
-/** Tests that events reach many remote watchers within the response budget and a bounded part of each turn. */
+/** Tests that events reach many remote watchers within the response budget and a part of each turn. */
 import * as assert from 'uvu/assert';
 import { ResponseBudget } from '../../src/api/response_budget.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
@@ -31,7 +31,7 @@ const bytesOf = ({ events }: WatchBatch): number =>
     0,
   );
 
-/** Every other watcher wants previous values. Its connection holds what it gets until the client has read it. */
+/** Every other watcher wants previous values. A connection holds its output until the client reads it. */
 async function run(load: Load) {
   const config = { server: { maxQueuedBytes: BUDGET_BYTES }, storage: { memtableSizeBytes: 64 * MIB } };
   const { node, store } = await startSingleNode(new MemoryDisk(), config, 'io');

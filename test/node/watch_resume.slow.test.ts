@@ -1,4 +1,4 @@
-/** Tests that resuming a watch costs what it missed, whatever its range holds and however many others watch. */
+/** Tests that resuming a watch costs what it missed, whatever its range and the other watches. */
 import * as assert from 'uvu/assert';
 import { WatchHub } from '../../src/kv/watch/watch_hub.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';

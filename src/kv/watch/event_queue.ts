@@ -39,7 +39,7 @@ export class EventBatch {
   }
 }
 
-/** Gives consecutive watchers of the same events the same batch. It serves one revision or read of history. */
+/** Gives consecutive watchers of the same events one batch. It serves one revision or read of history. */
 export class SharedBatches {
   private matched: readonly KvEvent[] = [];
   private withPrevious: EventBatch | undefined;

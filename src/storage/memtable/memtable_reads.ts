@@ -216,7 +216,7 @@ export class MemtableReads {
     return { records, more };
   }
 
-  /** Serves `versions` from the ring of the newest records, unless the walk from `node` to `stop` is cheaper. */
+  /** Serves `versions` from the ring of the newest records, unless a walk from `node` on is cheaper. */
   private recentVersions(request: VersionsRequest, node: number, stop: number): ScanPage | undefined {
     const { start, end, after, minRevision, maxRevision, limit, maxBytes } = request;
     const { mem } = this;
