@@ -2,7 +2,9 @@
  * Collects garbage when buffers take much of the memory limit. V8 begins to mark after some 64 MiB of new
  * buffers whatever the limit is, and as much again may arrive before it has finished.
  *
- * Invariant: buffers that stay alive cause one collection for each `STEP_SHARE` that they grow.
+ * If V8 has sized its heap for more memory than there is, this also collects when the heap nears its real limit.
+ *
+ * Invariant: buffers and objects that stay alive cause one collection for each `STEP_SHARE` that they grow.
  */
 
 /** Below this share of the limit, V8 decides alone. */
@@ -17,21 +19,43 @@ export interface BufferHeap {
   collect(): void;
 }
 
-export function collectBuffers(
-  heap: BufferHeap,
+type After = (delayMs: number, run: () => void) => void;
+
+export function collectBuffers(heap: BufferHeap, limitBytes: number, after: After): void {
+  collectAbove(() => limitBytes * START_SHARE, heap.bufferBytes, heap.collect, limitBytes, after);
+}
+
+export interface ObjectHeap {
+  /** What the heap may take of the real memory. */
+  readonly limitBytes: number;
+  /** The size of all objects, alive or not yet collected. */
+  usedBytes(): number;
+  collect(): void;
+}
+
+/** Collects halfway between the live objects and the heap's limit, as V8 does at the latest. */
+export function collectObjects(heap: ObjectHeap, limitBytes: number, after: After): void {
+  const halfway = (liveBytes: number): number => (liveBytes + heap.limitBytes) / 2;
+  collectAbove(halfway, heap.usedBytes, heap.collect, limitBytes, after);
+}
+
+function collectAbove(
+  startBytes: (liveBytes: number) => number,
+  measure: () => number,
+  collect: () => void,
   limitBytes: number,
-  after: (delayMs: number, run: () => void) => void,
+  after: After,
 ): void {
   /** The lowest size since the last collection, which frees its buffers in the background. */
   let lowestBytes = 0;
   let lastBytes = 0;
   let delayMs = IDLE_CHECK_MS;
   const check = (): void => {
-    const bytes = heap.bufferBytes();
+    const bytes = measure();
     lowestBytes = Math.min(lowestBytes, bytes);
-    if (bytes > Math.max(limitBytes * START_SHARE, lowestBytes + limitBytes * STEP_SHARE)) {
-      heap.collect();
-      lowestBytes = heap.bufferBytes();
+    if (bytes > Math.max(startBytes(lowestBytes), lowestBytes + limitBytes * STEP_SHARE)) {
+      collect();
+      lowestBytes = measure();
     }
     const isBusy = Math.abs(bytes - lastBytes) > (limitBytes * STEP_SHARE) / 8;
     delayMs = isBusy ? BUSY_CHECK_MS : Math.min(IDLE_CHECK_MS, delayMs + BUSY_CHECK_MS);

@@ -6,8 +6,8 @@
  */
 import { getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { processMemory } from '../storage/process_memory.ts';
-import { collectBuffers } from './buffer_collector.ts';
+import { memoryLimit } from '../storage/memory_limit.ts';
+import { collectBuffers, collectObjects } from './buffer_collector.ts';
 
 /** The largest growth that V8 chooses by itself. */
 const GROWTH_PERCENT = 300;
@@ -18,19 +18,22 @@ const MIN_MEMORY_BYTES = 1024 * 1024 * 1024;
 export function tuneCollector(): void {
   // New contexts get `gc`, also that of the flush thread (storage/tables/jobs/job_worker.ts).
   setFlagsFromString('--expose-gc');
-  const heap = {
-    bufferBytes: () => getHeapStatistics().external_memory,
-    // Other runtimes ignore the flag.
-    collect: runInNewContext('globalThis.gc'),
-  };
-  if (heap.collect !== undefined)
-    collectBuffers(heap, processMemory().limitBytes, (delayMs, run) => setTimeout(run, delayMs).unref());
+  // Other runtimes ignore the flag.
+  const collect = runInNewContext('globalThis.gc');
+  if (collect !== undefined) {
+    const { limitBytes, heapBytes } = memoryLimit();
+    const after = (delayMs: number, run: () => void): unknown => setTimeout(run, delayMs).unref();
+    collectBuffers({ bufferBytes: () => getHeapStatistics().external_memory, collect }, limitBytes, after);
+    const usedBytes = (): number => getHeapStatistics().used_heap_size;
+    if (heapBytes < getHeapStatistics().heap_size_limit)
+      collectObjects({ limitBytes: heapBytes, usedBytes, collect }, limitBytes, after);
+  }
   allowHeapGrowth();
 }
 
 /** Does nothing if the operator has set the flag, or if the process has little memory. */
 function allowHeapGrowth(): void {
   if (process.execArgv.some((flag) => /heap.growing.percent/.test(flag))) return;
-  if (processMemory().limitBytes < MIN_MEMORY_BYTES) return;
+  if (memoryLimit().limitBytes < MIN_MEMORY_BYTES) return;
   setFlagsFromString(`--heap-growing-percent=${GROWTH_PERCENT}`);
 }

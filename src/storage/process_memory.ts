@@ -6,8 +6,8 @@
  * - A store with that setting and `storage.blockCacheBytes` depends on neither the machine nor another store,
  *   as the simulator requires.
  */
-import { freemem, totalmem } from 'node:os';
-import { getHeapStatistics } from 'node:v8';
+import { freemem } from 'node:os';
+import { type Logger, weighty } from '../foundation/observability/logger.ts';
 import { isMemtableSizeSet, type StorageConfig } from '../foundation/settings/config.ts';
 import {
   BASE_CACHE_BYTES,
@@ -20,19 +20,19 @@ import {
   SPARE_MEMTABLES,
   VERSION_CACHE_SHARE,
 } from '../foundation/settings/memory_budget.ts';
+import { memoryLimit } from './memory_limit.ts';
 import type { MemtablePool } from './memtable/memtable.ts';
 import type { Tree } from './tree.ts';
 
 interface ProcessMemory {
-  /** The machine's memory, or the control group's limit if that is lower. */
+  /** The machine's memory, or the limit of its control groups if that is lower. */
   readonly limitBytes: number;
   availableBytes(): number;
 }
 
 export function processMemory(): ProcessMemory {
   return {
-    // Without a limit, Node reports 0, undefined or a huge number.
-    limitBytes: Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY),
+    limitBytes: memoryLimit().limitBytes,
     // Not process.availableMemory(): in a control group it counts the page cache as used.
     // Uses the peak RSS, because reading the current one fails when no file descriptor is free.
     availableBytes() {
@@ -43,7 +43,7 @@ export function processMemory(): ProcessMemory {
   };
 }
 
-export const heapLimitBytes = (): number => getHeapStatistics().heap_size_limit;
+export const heapLimitBytes = (): number => memoryLimit().heapBytes;
 
 export const heapShareBytes = (share: keyof typeof HEAP_SHARES): number =>
   Math.floor(heapLimitBytes() * HEAP_SHARES[share]);
@@ -103,8 +103,19 @@ export class StoreMemory {
   #memtableBytes: number;
 
   /** Joins the stores that share the default budget, until `close`. */
-  static open(config: StorageConfig): StoreMemory {
-    return new StoreMemory(config, processMemory(), storesOfProcess);
+  static open(config: StorageConfig, logger?: Logger, memory = processMemory()): StoreMemory {
+    const { memoryBytes = 0 } = config;
+    const { limitBytes } = memory;
+    if (memoryBytes > limitBytes) {
+      const mib = (bytes: number): string => `${Math.floor(bytes / 2 ** 20)} MiB`;
+      logger?.warn(
+        `storage.memoryBytes is ${mib(memoryBytes)}, above the memory limit of ${mib(limitBytes)}, so the system may kill this process`,
+        weighty('KVORUM_MEMORY_BUDGET', {
+          correctWith: `remove the setting, or lower it to ${mib(defaultBudgetBytes(limitBytes))}`,
+        }),
+      );
+    }
+    return new StoreMemory(config, memory, storesOfProcess);
   }
 
   constructor(config: StorageConfig, memory = processMemory(), sharers = new Set<StoreMemory>()) {

@@ -1,6 +1,6 @@
 /** Tests the bounds on concurrent reads and on the garbage of buffers. */
 import * as assert from 'uvu/assert';
-import { collectBuffers } from '../../src/cli/buffer_collector.ts';
+import { collectBuffers, collectObjects } from '../../src/cli/buffer_collector.ts';
 import { ByteSemaphore } from '../../src/foundation/byte_semaphore.ts';
 import { test } from '../support/suite.ts';
 import { turns } from '../support/waiting.ts';
@@ -41,6 +41,25 @@ test('collects when buffers exceed a fifth of the limit, but not again for those
     [live, garbage] = step;
     check();
     assert.is(collections, step[2]);
+  }
+});
+
+test('collects halfway between the live objects and the real limit of the heap', () => {
+  for (let live = 0; live <= 300; live += 20) {
+    let [garbage, mostGarbage, collections] = [0, 0, 0];
+    let check = (): void => undefined;
+    const collect = (): void => {
+      garbage = 0;
+      collections++;
+    };
+    collectObjects(
+      { limitBytes: 256, usedBytes: () => live + garbage, collect },
+      512,
+      (_, run) => (check = run),
+    );
+    for (let step = 0; step < 1_000; step++, check()) mostGarbage = Math.max(mostGarbage, ++garbage);
+    assert.is(mostGarbage, Math.max(32, (256 - live) / 2) + 1, `${live}`);
+    assert.ok(collections <= 1_000 / 32);
   }
 });
 

@@ -67,7 +67,7 @@ export async function openReplicaDirectory(
   await refuseOtherData(disk, path);
   await makeDataDirectory(disk, path);
   const lock = await disk.lock(path, true);
-  const memory = StoreMemory.open(config.storage);
+  const memory = StoreMemory.open(config.storage, options.logger);
   const release = (): Promise<void> => lock.release().finally(() => memory.close());
   let kind = config.storage.tree;
   let newestTerm = -1;

@@ -142,7 +142,7 @@ async function openLocked(
   opened: { close(): Promise<void> }[],
 ): Promise<NodeStorage> {
   const { disk, path, config, ports, logger } = options;
-  const memory = StoreMemory.open(config.storage);
+  const memory = StoreMemory.open(config.storage, logger);
   opened.push(memory);
   const levelMark = await LevelMark.read(disk, `${path}/log`);
   opened.push(levelMark);

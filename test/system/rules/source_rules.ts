@@ -86,6 +86,7 @@ const NOT_SIMULATED = [
   'src/security/jwt/',
   'src/security/tls/',
   'src/storage/disk/node_retries.ts',
+  'src/storage/memory_limit.ts',
   'src/storage/process_memory.ts',
   'src/storage/rocksdb/',
   'src/storage/tables/jobs/job_worker.ts',

@@ -1,0 +1,113 @@
+/**
+ * Finds the memory that this process may use, and the JavaScript heap that fits it.
+ *
+ * Node's `constrainedMemory` reads only the process's own control group, and takes a soft limit for a limit.
+ * The kernel enforces the limits of all groups up to the root, and ECS, systemd and Slurm set them on a parent.
+ *
+ * - `memory.high` (version 2) is a limit. Above it the kernel throttles every allocation until it has
+ *   reclaimed the excess, which it cannot do for a process's own memory without swap.
+ * - `memory.soft_limit_in_bytes` (version 1) is none. It only says whose pages go first when the machine is
+ *   short of memory.
+ *
+ * Invariant: the files are read once, so a later call needs no file descriptor.
+ */
+import { existsSync, readFileSync } from 'node:fs';
+import { totalmem } from 'node:os';
+import { getHeapStatistics } from 'node:v8';
+
+const MIB = 1024 * 1024;
+const MOUNT = '/sys/fs/cgroup';
+
+/** V8 gives its heap half of the memory that Node reports, and a little more for new objects. */
+const HEAP_SHARE = 131 / 256;
+const MIN_HEAP_BYTES = 259 * MIB;
+
+export interface Machine {
+  readonly totalBytes: number;
+  /** Node's view of the control group. Without a limit it is 0, undefined or a huge number. */
+  readonly constrainedBytes: number | undefined;
+  /** V8's limit of the heap. */
+  readonly heapBytes: number;
+  /** Node's flags, from the command line and the environment. */
+  readonly flags: string;
+  exists(path: string): boolean;
+  /** Returns an empty text if the file cannot be read. */
+  read(path: string): string;
+}
+
+export interface MemoryLimit {
+  /** The least of the machine's memory and the limits of the control groups. */
+  readonly limitBytes: number;
+  /** V8's limit, or less if V8 has sized its heap for more memory than there is. */
+  readonly heapBytes: number;
+}
+
+let ofProcess: MemoryLimit | undefined;
+
+export function memoryLimit(): MemoryLimit {
+  ofProcess ??= findLimit({
+    totalBytes: totalmem(),
+    constrainedBytes: process.constrainedMemory(),
+    heapBytes: getHeapStatistics().heap_size_limit,
+    flags: `${process.execArgv.join(' ')} ${process.env['NODE_OPTIONS'] ?? ''}`,
+    exists: (path) => process.platform === 'linux' && orElse(() => existsSync(path), false),
+    read: (path) => orElse(() => readFileSync(path, 'latin1'), ''),
+  });
+  return ofProcess;
+}
+
+function orElse<T>(read: () => T, fallback: T): T {
+  try {
+    return read();
+  } catch {
+    // A sandbox or Node's permission model may hide the files. The limit that Node reports then counts.
+    return fallback;
+  }
+}
+
+export function findLimit(machine: Machine): MemoryLimit {
+  const { hard, soft } = limitsOfGroups(machine);
+  const reportedBytes = Math.min(machine.totalBytes, machine.constrainedBytes || Number.POSITIVE_INFINITY);
+  const limitBytes = Math.min(soft.includes(reportedBytes) ? machine.totalBytes : reportedBytes, ...hard);
+  const isHeapSet = /--max.(old.space|heap).size/.test(machine.flags);
+  if (limitBytes >= reportedBytes || isHeapSet) return { limitBytes, heapBytes: machine.heapBytes };
+  const fittingBytes = Math.max(MIN_HEAP_BYTES, Math.floor(limitBytes * HEAP_SHARE));
+  return { limitBytes, heapBytes: Math.min(machine.heapBytes, fittingBytes) };
+}
+
+function limitsOfGroups(machine: Machine): { hard: number[]; soft: number[] } {
+  // An exception for each missing file would slow `open` down.
+  const read = (path: string): string => (machine.exists(path) ? machine.read(path) : '');
+  const sizesIn = (folders: string[], file: string, pattern = /^(\d+)$/m): number[] =>
+    folders
+      .map((folder) => Number(pattern.exec(read(`${folder}/${file}`))?.[1]))
+      .filter((bytes) => bytes > 0);
+  const groups = read('/proc/self/cgroup');
+  // On a machine with both versions, the memory controller belongs to version 1 if that lists it.
+  const [, controllers, oldGroup] = /^\d+:((?:[^:\n]*,)?memory(?:,[^:\n]*)?):(.*)$/m.exec(groups) ?? [];
+  if (oldGroup !== undefined) {
+    const folders = foldersOf(machine, `${MOUNT}/${controllers}`, oldGroup);
+    // This also covers the parents that a container cannot see.
+    const inherited = sizesIn(folders.slice(0, 1), 'memory.stat', /^hierarchical_memory_limit (\d+)$/m);
+    return {
+      hard: [...inherited, ...sizesIn(folders, 'memory.limit_in_bytes')],
+      soft: sizesIn(folders, 'memory.soft_limit_in_bytes'),
+    };
+  }
+  const group = /^0::(.*)$/m.exec(groups)?.[1];
+  const folders = group === undefined ? [] : foldersOf(machine, MOUNT, group);
+  return { hard: [...sizesIn(folders, 'memory.max'), ...sizesIn(folders, 'memory.high')], soft: [] };
+}
+
+/** Returns the folders of a group and of its visible parents, the group's own first. */
+function foldersOf({ exists }: Machine, mount: string, group: string): string[] {
+  const names = group.split('/').filter((name) => name !== '');
+  // The process is outside of its cgroup namespace, whose groups are therefore not its parents.
+  if (names.includes('..')) return [];
+  const folderOf = (path: string[]): string => [mount, ...path].join('/');
+  // A container's mount begins at its own group, so the first names of the path are missing in it.
+  const hidden = names.findIndex((_, count) => exists(folderOf(names.slice(count))));
+  const visible = names.slice(Math.max(0, hidden));
+  const folders = visible.map((_, up) => folderOf(visible.slice(0, visible.length - up)));
+  return [...folders.filter((folder) => exists(folder)), mount];
+}
