@@ -44,10 +44,11 @@ persistence:
   # "": the default class.
   storageClass: ""
 
+# A node sizes its caches from the memory limit, so the memory request defaults to that limit.
+# With a lower request, Kubernetes may evict a node that uses what it was sized for.
 resources:
   requests:
     cpu: 500m
-    memory: 1Gi
   limits:
     memory: 2Gi
 

@@ -122,7 +122,7 @@ test('the Helm chart rejects invalid values by name', () => {
     [{ podLabels: { 'app.kubernetes.io/name': 'a' } }, /podLabels/],
     [{ podAnnotations: { scrape: true } }, /podAnnotations/],
     [{ extraEnv: [{ name: 'A', value: 1 }] }, /extraEnv/],
-    [{ resources: { limits: { memory: '512Mi' } } }, /resources\.requests\.memory is 1Gi/],
+    [{ resources: { requests: { memory: '3Gi' } } }, /resources\.requests\.memory is 3Gi/],
     [{ resources: { requests: { memory: '512m' }, limits: { memory: '512m' } } }, /limits\.memory is 512m/],
     [{ podSecurityContext: { runAsUser: 0 } }, /runAsNonRoot/],
     [mounted('data'), /extraVolumes: .*"data"/],
@@ -142,6 +142,23 @@ test('the Helm chart accepts a scaled-down or stopped cluster, and a backup to a
   const resources = { requests: { cpu: '1500m', memory: 1e9 }, limits: { cpu: 2, memory: '0.95Gi' } };
   assert.is(nodesOf(render(helm, { replicas: 0, backup, resources })).spec!.replicas, 0);
   assert.is(nodesOf(render(helm, { replicas: 1 })).spec!.replicas, 1);
+});
+
+test('the Helm chart requests the memory limit unless a request is set', () => {
+  if (helm === undefined) return;
+  const requested = [
+    {},
+    { limits: { memory: '512Mi' } },
+    { requests: { memory: '1Gi' } },
+    { limits: null },
+  ].map(
+    (resources) =>
+      nodesOf(render(helm, { resources })).spec!.template.spec!.containers[0]!.resources!.requests,
+  );
+  assert.equal(
+    requested,
+    ['2Gi', '512Mi', '1Gi', '1Gi'].map((memory) => ({ cpu: '500m', memory })),
+  );
 });
 
 test('the notes of the Helm chart warn when an install has too few replicas for its founders', () => {

@@ -172,8 +172,9 @@ spec:
           securityContext:
             {{- include "kvorum.containerSecurity" . | nindent 12 }}
           {{- with .Values.resources }}
+          {{- $requests := dict "memory" (get (default dict .limits) "memory" | default "1Gi") }}
           resources:
-            {{- toYaml . | nindent 12 }}
+            {{- toYaml (merge (deepCopy .) (dict "requests" $requests)) | nindent 12 }}
           {{- end }}
           volumeMounts:
             - name: data
