@@ -421,10 +421,14 @@ export class VersionCache {
     if (this.find(key)) this.set(key, 0, 0);
   }
 
-  /** Empties the cache and ends a suspension. */
-  reset(): void {
+  clear(): void {
     this.#shards = [];
     this.#record = 0;
+  }
+
+  /** Empties the cache and ends a suspension. */
+  reset(): void {
+    this.clear();
     this.#isSuspended = false;
   }
 

@@ -7,6 +7,7 @@
 
 import { isCorruptionError, KvError } from '../foundation/errors.ts';
 import { lazy } from '../foundation/lazy.ts';
+import { nextTurn } from '../foundation/turns.ts';
 import { hasNoPeers, isSoleVoter, removedMembers } from '../raft/configuration.ts';
 import type { Configuration, NodeId } from '../raft/types.ts';
 import { PEER_STATUS, type PeerOperation } from '../wire/peer_codec.ts';
@@ -338,6 +339,10 @@ export class KvorumNode {
 
   #startTasks(): PeriodicTasks {
     const { gauge, duties } = this.#background;
+    const { engine, memory } = this.#storage;
+    engine.onWritten = memory.shareBuffers(() =>
+      this.#shed().catch((error) => this.#housekeepingFailed(error)),
+    );
     const jobs = jobsOf(this.#replicator, this.#background, {
       tick: () => this.#tick(),
       sweep: () => this.#sweep(),
@@ -476,6 +481,19 @@ export class KvorumNode {
   get #mayFlush(): boolean {
     const { readyLoop, snapshots } = this.#replicator;
     return !readyLoop.failed && !snapshots.installing && this.#repair.blocked === undefined;
+  }
+
+  /** Frees this store's buffers for the other stores of the process. */
+  async #shed(): Promise<void> {
+    const { applier, health, timers } = this.#replicator;
+    const { engine, log, stateMachine } = this.#storage;
+    await nextTurn(timers);
+    if (!this.#mayFlush || health.facts.isStopping) return;
+    stateMachine.versionCache.clear();
+    log.releaseCached(applier.appliedIndex, 0);
+    // On a nearly full disk, housekeeping flushes as soon as the flush may fit.
+    if (!health.policy.freesSpace)
+      await engine.shed(applier.appliedIndex, applier.appliedTerm, applier.capture);
   }
 
   #housekeepingFailed(error: unknown): void {

@@ -11,12 +11,16 @@ import type { Disk } from './disk/disk.ts';
 import { NodeDisk } from './disk/node_disk.ts';
 import { largestMemtableBytes, StoreMemory } from './process_memory.ts';
 import { InlineRunner } from './tables/jobs/job_runner.ts';
-import { WorkerRunner } from './tables/jobs/worker_runner.ts';
+import { SharedRunner } from './tables/jobs/shared_runner.ts';
+import { newScanMemories } from './tables/merge/scan.ts';
 import { DEFAULT_SETTINGS, TablesTree, type TablesTreeSettings } from './tables/tables_tree.ts';
 import type { Tree } from './tree.ts';
 
 /** The entries of a tree's directory that belong to RocksDB (rocksdb/generation.ts). */
 export const ROCKSDB_ENTRY = /^(CURRENT(\.tmp)?|rocksdb-\d+)$/;
+
+/** The scans of all stores take their memory from one pool. */
+const scanMemories = newScanMemories();
 
 /** @throws KvError TREE_UNAVAILABLE, CORRUPT, STORAGE_FAILED, UNAVAILABLE; DiskError */
 export async function openTree(
@@ -31,7 +35,7 @@ export async function openTree(
     // Bun crashes when a thread that has used shared WebAssembly memory ends.
     const runner =
       disk instanceof NodeDisk && !('Bun' in globalThis)
-        ? new WorkerRunner({ mergesKeepProcessAlive: ports.background !== true })
+        ? new SharedRunner(memory.maxThreads, ports.background !== true)
         : InlineRunner.timeSliced(disk, ports);
     const tree = await TablesTree.open({
       disk,
@@ -39,6 +43,8 @@ export async function openTree(
       ports,
       settings: tablesSettings(config, memory),
       runner,
+      // A simulation must not depend on the memories that an earlier one has left.
+      scanMemories: disk instanceof NodeDisk ? scanMemories : undefined,
     });
     const limitBytes = config.blockCacheBytes ?? Math.min(memory.plan.cacheBytes, TABLE_MEMORY_BYTES);
     memory.track('block_cache', limitBytes, () => {
@@ -58,7 +64,11 @@ function tablesSettings(config: StorageConfig, memory: StoreMemory): TablesTreeS
     blockSizeBytes,
     tableSizeBytes,
     ...(blockCacheBytes === undefined
-      ? { blockCacheBytes: memory.plan.blockCacheBytes, cacheMayGrow: memory.cacheMayGrow.bind(memory) }
+      ? {
+          blockCacheBytes: memory.plan.blockCacheBytes,
+          cacheMayGrow: memory.growCache.bind(memory),
+          firstCacheBytes: memory.firstCacheBytes,
+        }
       : { blockCacheBytes }),
     compression,
     minSeparatedBytes,

@@ -3,6 +3,8 @@
  *
  * Invariants:
  * - Stores without `storage.memoryBytes` share one budget: what one holds, the others cannot cache.
+ * - Their buffers together get a lone store's part, and what the block caches leave. Near that limit the stores
+ *   shed in turn: one flushes, and frees its memtables, log cache and version cache. Above it, writes wait.
  * - A store with that setting and `storage.blockCacheBytes` depends on neither the machine nor another store,
  *   as the simulator requires.
  */
@@ -14,8 +16,11 @@ import {
   CACHE_STEP_BYTES,
   defaultBudgetBytes,
   HEAP_SHARES,
+  LIMIT_BYTES_PER_THREAD,
   MAX_CACHE_BYTES,
   type MemoryPlan,
+  MIN_CACHE_BYTES,
+  MIN_SHARE_BYTES,
   planMemory,
   SPARE_MEMTABLES,
   VERSION_CACHE_SHARE,
@@ -23,6 +28,7 @@ import {
 import { memoryLimit } from './memory_limit.ts';
 import type { MemtablePool } from './memtable/memtable.ts';
 import type { Tree } from './tree.ts';
+import { UnusedMemory } from './wasm_module.ts';
 
 interface ProcessMemory {
   /** The machine's memory, or the limit of its control groups if that is lower. */
@@ -89,7 +95,16 @@ export interface PartUsage {
   readonly limitBytes: number;
 }
 
+/** Stores begin to shed at this share of the buffers' limit, so that writes rarely have to wait. */
+const SHED_SHARE = 3 / 4;
+/** More flushes at once would all end late, and writes wait for the first that ends. */
+const MAX_SHEDDING = 4;
+
+/** The store that has shed last comes last. */
 const storesOfProcess = new Set<StoreMemory>();
+
+/** A larger heap takes longer to collect, so more garbage may wait in a larger process. */
+const unused = new UnusedMemory(memoryLimit().limitBytes / 16);
 
 /** One store's account. */
 export class StoreMemory {
@@ -101,6 +116,10 @@ export class StoreMemory {
   /** WebAssembly keeps the memory of evicted blocks, so another store cannot have it. */
   #peakCacheBytes = 0;
   #memtableBytes: number;
+  #shed: (() => Promise<void>) | undefined;
+  readonly #waiting: (() => void)[] = [];
+  #isShedding = false;
+  #hasWrittenSinceShed = true;
 
   /** Joins the stores that share the default budget, until `close`. */
   static open(config: StorageConfig, logger?: Logger, memory = processMemory()): StoreMemory {
@@ -145,6 +164,73 @@ export class StoreMemory {
     };
   }
 
+  /**
+   * Returns the function that the store calls as it writes. If that returns a promise, further writes wait.
+   * @param shed Frees the store's buffers, starting in a later turn. Never rejects.
+   */
+  shareBuffers(shed: () => Promise<void>): () => Promise<void> | undefined {
+    this.#shed = shed;
+    // The store may have replayed its log.
+    if (this.#sharers.size > 1) this.#balance();
+    return () => {
+      this.#hasWrittenSinceShed = true;
+      if (this.#sharers.size < 2 || !this.#sharers.has(this) || this.#balance()) return undefined;
+      return new Promise((resolve) => this.#waiting.push(resolve));
+    };
+  }
+
+  /** Makes stores shed as the buffers of all near their limit. Returns whether writes may continue. */
+  #balance(): boolean {
+    const { cacheBytes, memtableSizeBytes, logCacheBytes } = this.plan;
+    const stores = [...this.#sharers].map((store) => ({ store, bytes: store.#bufferBytes() }));
+    const sum = (some: typeof stores): number => some.reduce((total, { bytes }) => total + bytes, 0);
+    const limitBytes =
+      (1 + SPARE_MEMTABLES) * memtableSizeBytes +
+      logCacheBytes +
+      Math.max(0, cacheBytes - this.#cachesBytes());
+    const shedding = stores.filter(({ store }) => store.#isShedding);
+    // Smaller buffers are not worth a flush, and together they leave half to the busy stores.
+    const keptBytes = Math.max(MIN_SHARE_BYTES, limitBytes / 2 / stores.length);
+    const heldBytes = sum(stores);
+    for (const one of stores.length > 1 ? stores : []) {
+      if (heldBytes - sum(shedding) <= limitBytes * SHED_SHARE || shedding.length >= MAX_SHEDDING) break;
+      if (one.bytes > keptBytes && one.store.#startShedding(one.bytes)) shedding.push(one);
+    }
+    // Without a shed to wait for, waiting would never end.
+    if (heldBytes > limitBytes && shedding.length > 0) return false;
+    for (const { store } of stores) store.#resumeWrites();
+    return true;
+  }
+
+  #startShedding(bytes: number): boolean {
+    if (this.#shed === undefined || this.#isShedding || !this.#hasWrittenSinceShed) return false;
+    this.#isShedding = true;
+    this.#hasWrittenSinceShed = false;
+    this.#sharers.delete(this);
+    this.#sharers.add(this);
+    void this.#shed().then(() => {
+      this.#isShedding = false;
+      unused.add(bytes);
+      this.#balance();
+    });
+    return true;
+  }
+
+  #resumeWrites(): void {
+    while (this.#waiting.length > 0) this.#waiting.pop()!();
+  }
+
+  get maxThreads(): number {
+    return Math.max(1, Math.floor(this.#process.limitBytes / LIMIT_BYTES_PER_THREAD));
+  }
+
+  /** What the block cache may hold without asking. It shrinks with each store that is already open. */
+  get firstCacheBytes(): number {
+    const { size } = this.#sharers;
+    if (size === 1) return MIN_CACHE_BYTES;
+    return Math.max(MIN_SHARE_BYTES, Math.min(MIN_CACHE_BYTES, Math.floor(this.plan.cacheBytes / 2 / size)));
+  }
+
   /** Doubles the configured size towards `wantedBytes`. */
   #affordableMemtableBytes(wantedBytes: number): number {
     const { cacheBytes } = this.plan;
@@ -178,8 +264,21 @@ export class StoreMemory {
   /** Whether the block cache may hold this much more than it does. */
   cacheMayGrow(moreBytes = CACHE_STEP_BYTES): boolean {
     const wantedBytes = this.#cacheBytes() + moreBytes;
+    // Up to the least size of a lone store's cache, the buffers of the other stores give way.
+    if (wantedBytes <= MIN_CACHE_BYTES && this.#cachesBytes() + moreBytes <= this.plan.cacheBytes)
+      return true;
     if (wantedBytes + this.#growthBytes() + this.#othersBytes() > this.plan.cacheBytes) return false;
     return wantedBytes <= BASE_CACHE_BYTES || !this.#isMemoryShort();
+  }
+
+  /** As `cacheMayGrow`, but counts the memory at once, or many stores would be granted the same bytes. */
+  growCache(moreBytes: number): boolean {
+    if (!this.cacheMayGrow(moreBytes)) return false;
+    if (this.#sharers.size === 1) return true;
+    const grantedBytes = this.#cacheBytes() + moreBytes;
+    this.#peakCacheBytes = Math.max(this.#peakCacheBytes, grantedBytes);
+    this.#balance();
+    return true;
   }
 
   /** Whether this many flushed memtables may stay for reads. */
@@ -194,7 +293,8 @@ export class StoreMemory {
   }
 
   async close(): Promise<void> {
-    this.#sharers.delete(this);
+    if (this.#sharers.delete(this)) unused.add(this.#bufferBytes() + this.#cacheBytes());
+    this.#resumeWrites();
   }
 
   #held(part: Part): number {
@@ -207,14 +307,23 @@ export class StoreMemory {
     return bytes;
   }
 
+  /** The memory of all sharers' block caches, which none of them can give back. */
+  #cachesBytes(): number {
+    let bytes = 0;
+    for (const store of this.#sharers) bytes += Math.max(store.#cacheBytes(), store.#peakCacheBytes);
+    return bytes;
+  }
+
+  #bufferBytes(): number {
+    return this.#held('memtables') + this.#held('log_cache') + this.#held('version_cache');
+  }
+
   /** What the other stores hold between calls. */
   #othersBytes(): number {
     let bytes = 0;
-    for (const other of this.#sharers) {
-      if (other === this) continue;
-      bytes += Math.max(other.#cacheBytes(), other.#peakCacheBytes);
-      bytes += other.#held('memtables') + other.#held('log_cache') + other.#held('version_cache');
-    }
+    for (const other of this.#sharers)
+      if (other !== this)
+        bytes += Math.max(other.#cacheBytes(), other.#peakCacheBytes) + other.#bufferBytes();
     return bytes;
   }
 

@@ -185,6 +185,8 @@ export interface Tree {
   install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void>;
   /** Called about once a second while no flush is expected. */
   releaseIdleMemory?(): void;
+  /** Reports dropped memtables, which stay in memory until the thread that flushed them collects garbage. */
+  collect?(unusedBytes: number): void;
   stats(): TreeStats;
   /**
    * Called with a CORRUPT error (file and offset) when a read or background work finds damage. May be called

@@ -336,6 +336,26 @@ export function reportUnusedMemory(bytes: number): void {
   }
 }
 
+/** V8 starts a collection once buffers have grown by 64 MiB. */
+const COLLECTION_BYTES = 128 * 1024 * 1024;
+
+/** Adds up small memories that were dropped, each of which would not prompt a collection. */
+export class UnusedMemory {
+  readonly #limitBytes: number;
+  #bytes = 0;
+
+  constructor(limitBytes: number) {
+    this.#limitBytes = limitBytes;
+  }
+
+  add(bytes: number): void {
+    this.#bytes += bytes;
+    if (this.#bytes < this.#limitBytes) return;
+    this.#bytes = 0;
+    reportUnusedMemory(COLLECTION_BYTES);
+  }
+}
+
 /**
  * Returns true for a WebAssembly trap. Without V8's trap handler, each thread checks addresses against its
  * own copy of the memory's size, so a valid read traps just after another thread has grown the memory.

@@ -43,7 +43,13 @@ async function createFixture(memtableSizeBytes: number) {
       await ports.advance(1000);
     }
   };
-  return { engine, seen, write, wait };
+  const shed = async (): Promise<void> => {
+    let isDone = false;
+    const shedding = engine.shed(revision, 1, NO_STATE).finally(() => (isDone = true));
+    while (!isDone) await ports.step();
+    await shedding;
+  };
+  return { engine, pool, seen, write, wait, shed };
 }
 
 test('prefaults the unused part of each new memtable once when writes are fast', async () => {
@@ -88,6 +94,35 @@ test('keeps a flushed memtable in memory as long as reads hit it', async () => {
   assert.is(seen.discarded, 0);
   await wait(IDLE_MS + 3000, () => engine.get(keyOf(20), Number.MAX_SAFE_INTEGER));
   assert.is(seen.discarded, 1, 'reads of the active memtable do not keep it');
+  await engine.close();
+});
+
+test('frees all memtables when it sheds, however full they are, losing no data', async () => {
+  for (const mebibytes of [0, 1, 4, 5, 12, 13]) {
+    const { engine, pool, write, shed } = await createFixture(4 * MIB);
+    const emptyBytes = pool.heldBytes;
+    for (const _ of ['first', 'again']) {
+      await write(mebibytes, 2);
+      await shed();
+      assert.is(pool.heldBytes, emptyBytes, `${mebibytes}`);
+    }
+    for (let n = 1; n <= 32 * mebibytes; n++)
+      assert.is((await engine.get(keyOf(n), Number.MAX_SAFE_INTEGER))?.modRevision, n);
+    await write(9, 2);
+    assert.ok(pool.heldBytes > 8 * MIB, 'a store that is busy again keeps spare memtables');
+    await engine.close();
+  }
+});
+
+test('stalls entries while the stores of the process wait for memory', async () => {
+  const { engine, write } = await createFixture(4 * MIB);
+  let resume = (): void => undefined;
+  engine.onWritten = () => new Promise((resolve) => (resume = resolve));
+  await write(1, 100);
+  assert.ok(engine.behind);
+  resume();
+  await engine.caughtUp();
+  assert.not(engine.behind);
   await engine.close();
 });
 

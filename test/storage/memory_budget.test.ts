@@ -109,15 +109,16 @@ test('shares the default budget among stores until they close, but not a configu
     (memoryBytes) =>
       new StoreMemory(parseConfig({ storage: { memoryBytes } }, 512 * MIB).storage, machine, sharers),
   );
-  let cachedBytes = 40 * MIB;
+  let cachedBytes = 30 * MIB;
   first!.track('block_cache', 0, () => cachedBytes);
-  assert.ok(second!.cacheMayGrow() && second!.mayRetain(2));
+  assert.ok(second!.cacheMayGrow(10 * MIB) && second!.mayRetain(2));
   first!.track('memtables', 0, () => 20 * MIB);
   cachedBytes = 0;
-  assert.not(second!.cacheMayGrow() || second!.mayRetain(2));
+  assert.not(second!.cacheMayGrow(10 * MIB) || second!.mayRetain(2));
+  assert.ok(second!.cacheMayGrow(8 * MIB), 'buffers give way to a small cache');
   assert.ok(first!.cacheMayGrow() && own!.cacheMayGrow());
   await first!.close();
-  assert.ok(second!.cacheMayGrow());
+  assert.ok(second!.cacheMayGrow(40 * MIB));
 });
 
 test('counts a store against the others while it is open', async () => {
@@ -128,11 +129,11 @@ test('counts a store against the others while it is open', async () => {
     // Leaves room for one step and less than the value below, beside whatever else is open.
     const hog = StoreMemory.open(storageOf({}));
     hog.track('memtables', 0, () => cachedBytes);
-    for (cachedBytes = other.plan.cacheBytes; !other.cacheMayGrow(); ) cachedBytes -= MIB;
+    for (cachedBytes = other.plan.cacheBytes; !other.cacheMayGrow(10 * MIB); ) cachedBytes -= MIB;
     await store.put('key', new Uint8Array(2 * MIB));
-    const whileOpen = other.cacheMayGrow();
+    const whileOpen = other.cacheMayGrow(10 * MIB);
     await store.close();
-    const afterClose = other.cacheMayGrow();
+    const afterClose = other.cacheMayGrow(10 * MIB);
     await hog.close();
     assert.equal([whileOpen, afterClose], [false, true]);
   } finally {

@@ -10,6 +10,7 @@
 
 import { asError, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 import { StateMachine } from '../../kv/state_machine.ts';
 import { Watches } from '../../node/calls/reads/watches.ts';
 import { decodeNodeState } from '../../node/node_state.ts';
@@ -72,6 +73,7 @@ export class LocalCopy {
     this.engine = engine;
     this.stateMachine = stateMachine;
     engine.onFailure = this.end;
+    engine.onWritten = directory.memory.shareBuffers(() => this.#shed().catch(this.end));
     engine.onDamage = this.#damaged;
     const { durable } = tree;
     const state = durable && decodeNodeState(durable.state);
@@ -130,6 +132,12 @@ export class LocalCopy {
   sweep(nowMs: number): void {
     this.#ownWaiters.check();
     this.waiters.sweep(nowMs);
+  }
+
+  async #shed(): Promise<void> {
+    await nextTurn(this.#options.ports.timers);
+    if (this.failure === undefined && !this.needsSnapshot)
+      await this.engine.shed(this.index, this.term, this.#applier.capture);
   }
 
   /** Gives back idle memory, and the space of compacted history. Call it about once a second. */

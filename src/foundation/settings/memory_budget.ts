@@ -39,8 +39,12 @@ const SIZES = {
 /** Frozen, retained and pooled memtables replace each other, so this many exist beside the active one. */
 export const SPARE_MEMTABLES = 4;
 export const DEFAULT_FRAME_BYTES = 20 * MIB;
-/** Every store may cache this much, whatever its indexes and the other stores take. */
+/** A store may cache this much whatever its indexes take, unless many stores share the budget. */
 export const MIN_CACHE_BYTES = 8 * MIB;
+/** Among any number of stores, each may keep this much in its cache, and as much in its buffers. */
+export const MIN_SHARE_BYTES = MIB / 2;
+/** The stores of a process get one flush thread for this much of the memory limit. */
+export const LIMIT_BYTES_PER_THREAD = 512 * MIB;
 /** A cache asks for this much at a time. */
 export const CACHE_STEP_BYTES = 2 * MIB;
 /** Up to this size, a cache also grows for the lookups of writes, and while the machine's memory is short. */

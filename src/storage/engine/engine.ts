@@ -75,12 +75,15 @@ export class StorageEngine implements Engine {
     throw error;
   };
   onDamage: (error: Error) => void = () => undefined;
+  /** Called for every `THROTTLE_UPDATE_BYTES`, in the middle of an entry. A promise stalls later entries. */
+  onWritten: () => Promise<void> | undefined = () => undefined;
   /** Set by simulations, so that reads of a few keys span flushes, merges and installs. */
   readPace: ((range: KeyRange) => ReadPace) | undefined;
   readonly space: SpaceKeeper;
   readonly spaceGate = new SpaceGate();
   readonly #tree: Tree;
   readonly #layers: Layers;
+  readonly #pool: MemtablePool;
   readonly #publisher: MemtablePublisher | undefined;
   readonly #queue: FlushQueue;
   readonly #prefetch: Prefetch;
@@ -99,6 +102,10 @@ export class StorageEngine implements Engine {
   /** The log index of the last memtable freeze, initially the tree's durable index. */
   #frozenIndex: number;
   readonly #guard = new ReadGuard();
+  #memoryWait: Promise<void> | undefined;
+  readonly #endMemoryWait = (): void => {
+    this.#memoryWait = undefined;
+  };
   #failed = false;
   #closed = false;
 
@@ -114,6 +121,7 @@ export class StorageEngine implements Engine {
     this.#publisher = publisher;
     if (publisher !== undefined) publisher.tree = tree.forReaders;
     const pool = options.pool ?? memtablePoolFor(config, publisher);
+    this.#pool = pool;
     const retention = new MemtableRetention(options.mayRetain ?? (() => false));
     this.#layers = new Layers(pool, ports.timers, retention, publisher);
     this.#active = this.#layers.active;
@@ -149,7 +157,8 @@ export class StorageEngine implements Engine {
   }
 
   get behind(): boolean {
-    if (this.#queue.behind || this.spaceGate.held !== undefined) return true;
+    if (this.#queue.behind || this.spaceGate.held !== undefined || this.#memoryWait !== undefined)
+      return true;
     return this.#throttle.limited && this.#throttle.delayMs(this.#clock.monotonicMs()) > 0;
   }
 
@@ -168,6 +177,7 @@ export class StorageEngine implements Engine {
 
   caughtUp(): Promise<void> {
     if (this.spaceGate.held !== undefined) return this.spaceGate.held;
+    if (this.#memoryWait !== undefined) return this.#memoryWait;
     if (this.#queue.behind) return this.#queue.until(() => !this.#queue.behind);
     // Without writes, nothing else updates the throttle when compaction catches up.
     this.#updateThrottle();
@@ -228,7 +238,9 @@ export class StorageEngine implements Engine {
     else this.history.deleted(replacedBytes);
     this.#bytesSinceUpdate += bytes;
     if (this.#throttle.limited) this.#throttle.spend(bytes);
-    if (this.#bytesSinceUpdate >= THROTTLE_UPDATE_BYTES) this.#updateThrottle();
+    if (this.#bytesSinceUpdate < THROTTLE_UPDATE_BYTES) return;
+    this.#updateThrottle();
+    this.#memoryWait ??= this.onWritten()?.then(this.#endMemoryWait);
   }
 
   restoredAt(revision: number, oldestRevision: number): void {
@@ -269,8 +281,9 @@ export class StorageEngine implements Engine {
     this.history.applied(this.#active.largestRevision);
     const wasLoading = this.#prefetch.isLoading;
     this.#prefetch.clear();
-    if (wasLoading) this.#layers.dropFlushed(this.#retainsFlushed);
+    if (wasLoading) this.#dropFlushed();
     if (!this.#active.full) return;
+    this.#pool.keepsIdle = true;
     this.#freeze(index, term, captureState);
     this.#queue.start();
   }
@@ -336,18 +349,23 @@ export class StorageEngine implements Engine {
   }
 
   async checkpoint(index: number, term: number, captureState: () => Uint8Array): Promise<void> {
-    this.#assertUsable();
-    if (this.isDiscarded)
-      throw new KvError('UNAVAILABLE', 'cannot flush while this node waits for a snapshot');
-    if (index > this.#frozenIndex || this.#active.recordCount > 0) this.#freeze(index, term, captureState);
-    this.#queue.start();
-    const waiting = new Set(this.#layers.awaitingFlush);
+    const waiting = new Set(this.#startFlush(index, term, captureState));
     await this.#queue.until(() => this.#layers.awaitingFlush.every((layer) => !waiting.has(layer)));
     try {
       await this.#tree.checkpoint();
     } catch (error) {
       throw this.#handleTreeError(error);
     }
+  }
+
+  /** Returns the memtables that await their flush. */
+  #startFlush(index: number, term: number, captureState: () => Uint8Array): readonly Layer[] {
+    this.#assertUsable();
+    if (this.isDiscarded)
+      throw new KvError('UNAVAILABLE', 'cannot flush while this node waits for a snapshot');
+    if (index > this.#frozenIndex || this.#active.recordCount > 0) this.#freeze(index, term, captureState);
+    this.#queue.start();
+    return this.#layers.awaitingFlush;
   }
 
   snapshot(): Promise<TreeSnapshot> {
@@ -430,6 +448,28 @@ export class StorageEngine implements Engine {
     this.#idleMemory.release(this.#clock.monotonicMs());
   }
 
+  /**
+   * Flushes and frees the memtables, for the other stores of the process. The engine keeps no spare memtable
+   * until it has filled one again. Does not wait for a full disk, because the other stores may wait for this.
+   */
+  async shed(index: number, term: number, captureState: () => Uint8Array): Promise<void> {
+    if (this.#closed) return;
+    const { heldBytes } = this.#pool;
+    this.#pool.keepsIdle = false;
+    try {
+      this.#layers.shed();
+      this.#active = this.#layers.active;
+      const waiting = this.#startFlush(index, term, captureState);
+      await this.#queue.until(() => this.noSpace || waiting.every((layer) => layer.flushed || layer.dropped));
+    } catch (error) {
+      // Closing frees the memory too.
+      if (!this.#closed) throw error;
+    }
+    // The memtables leave the pool after this turn.
+    await nextTurn(this.#timers);
+    this.#tree.collect?.(heldBytes);
+  }
+
   stats(): EngineStats {
     return {
       memtableBytes: this.#layers.memoryBytes,
@@ -483,7 +523,11 @@ export class StorageEngine implements Engine {
     if (usedBytes * 2 >= sizeBytes) this.#throttle.recordFlush(dataBytes, elapsedMs);
     this.#updateThrottle();
     this.space.flushed(layer.compactRevision);
-    if (!this.#prefetch.isLoading) this.#layers.dropFlushed(this.#retainsFlushed);
+    if (!this.#prefetch.isLoading) this.#dropFlushed();
+  }
+
+  #dropFlushed(): void {
+    this.#layers.dropFlushed(this.#retainsFlushed && this.#pool.keepsIdle);
   }
 
   #scan(merge: ScanMerge, readTree: (round: ScanRequest) => MaybePromise<ScanPage>): MaybePromise<ScanPage> {

@@ -190,6 +190,17 @@ export class Layers {
     if (this.#retained.length > 0 && this.#publisher === undefined) this.#retainOnly(0);
   }
 
+  /** Drops the memtables that hold nothing unflushed. An empty active one may have been used before. */
+  shed(): void {
+    this.#pool.clear();
+    this.#retainOnly(0);
+    if (this.active.recordCount > 0) return;
+    const used = this.#active;
+    this.#active = new Layer(this.#pool.acquire());
+    this.#rebuildList();
+    this.#drop(used);
+  }
+
   #retainOnly(count: number): void {
     const dropped = this.#retained.splice(count);
     this.#rebuildList();

@@ -43,6 +43,7 @@ export class MemtablePrefault {
   #prefaultIfFast(memtable: Memtable): void {
     if (!this.#isFast || this.#mapped.has(memtable)) return;
     this.#mapped.add(memtable);
+    memtable.markTouched();
     this.#prefault({ memory: memtable.sharedMemory, fromByte: memtable.usedBytes });
   }
 }

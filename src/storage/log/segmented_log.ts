@@ -210,8 +210,8 @@ export class SegmentedLog implements RaftLog {
   }
 
   /** Drops cached entries up to `index`. Buffers that stay cached for long cause full garbage collections. */
-  releaseCached(index: number): void {
-    if (this.#writer.queuedBytes === 0) this.#cache.evict(MIN_CACHED_BYTES, index);
+  releaseCached(index: number, keptBytes = MIN_CACHED_BYTES): void {
+    if (this.#writer.queuedBytes === 0) this.#cache.evict(keptBytes, index);
   }
 
   /**

@@ -107,6 +107,10 @@ export class Memtable extends MemtableReads implements Run {
   get touchedBytes(): number {
     return Math.max(this.peakBytes, this.usedBytes);
   }
+  /** Records that another thread maps all of its pages. */
+  markTouched(): void {
+    this.peakBytes = Math.max(this.peakBytes, this.fullBytes);
+  }
   /** Bytes of memory allocated. */
   get memoryBytes(): number {
     return this.mem.memory.buffer.byteLength;
@@ -210,6 +214,8 @@ const MAX_POOLED_EXTRA_BYTES = 20 * 1024 * 1024;
 export class MemtablePool {
   /** Returns the size of the next memtable. Those of an earlier size are not reused. */
   nextSize: (isRead: boolean) => number = () => this.options.sizeBytes;
+  /** While false, a released memtable is dropped, and the store's account prompts its collection. */
+  keepsIdle = true;
   private options: MemtableOptions;
   private readonly maxPooled: number;
   private readonly free: Memtable[] = [];
@@ -276,9 +282,9 @@ export class MemtablePool {
       memtable.fullBytes + MAX_POOLED_EXTRA_BYTES,
     );
     const fits = memtable.sizeBytes === this.options.sizeBytes && memtable.memoryBytes <= maxPooledBytes;
-    if (this.free.length >= this.maxPooled || !fits) {
+    if (this.free.length >= this.maxPooled || !fits || !this.keepsIdle) {
       this.onDropped(memtable);
-      reportUnusedMemory(memtable.memoryBytes);
+      if (this.keepsIdle) reportUnusedMemory(memtable.memoryBytes);
       return;
     }
     memtable.reset();

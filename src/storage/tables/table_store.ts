@@ -40,6 +40,7 @@ interface TableStoreOptions {
   readonly ports: Ports;
   readonly blockCacheBytes: number;
   readonly cacheMayGrow?: ((moreBytes: number) => boolean) | undefined;
+  readonly firstCacheBytes?: number | undefined;
 }
 
 /** An atomic change to the store. */
@@ -112,6 +113,7 @@ export class TableStore {
       ports,
       cacheBytes: options.blockCacheBytes,
       cacheMayGrow: options.cacheMayGrow,
+      firstCacheBytes: options.firstCacheBytes,
     });
     try {
       await openLevels(set, directory, manifest.levels);

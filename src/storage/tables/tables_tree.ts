@@ -65,6 +65,7 @@ import {
 } from './jobs/job_runner.ts';
 import { ReaderTables } from './lookup/reader_tables.ts';
 import type { TableSetStats } from './lookup/table_set.ts';
+import type { MergeMemoryPool } from './merge/merge_memory.ts';
 import { RunPins } from './merge/open_scan.ts';
 import { TableScanner } from './merge/scan.ts';
 import { TablesSnapshot } from './merge/tables_snapshot.ts';
@@ -82,6 +83,8 @@ export interface TablesTreeSettings {
   readonly blockCacheBytes: number;
   /** Polled while the cache grows. The cache keeps its size while this returns false. */
   readonly cacheMayGrow?: ((moreBytes: number) => boolean) | undefined;
+  /** The cache's size before it first asks to grow. */
+  readonly firstCacheBytes?: number;
   readonly compression: 'none' | 'lz4';
   /** After `separateValues`, values of this size or more go to value tables. */
   readonly minSeparatedBytes: number;
@@ -117,6 +120,7 @@ interface TablesTreeOptions {
   readonly settings?: Partial<TablesTreeSettings>;
   /** Runs flushes and merges. Default: time slices on this thread. The tree closes it. */
   readonly runner?: JobRunner;
+  readonly scanMemories?: MergeMemoryPool | undefined;
   readonly onDamage?: (error: Error) => void;
 }
 
@@ -160,7 +164,7 @@ export class TablesTree implements Tree {
     };
     fitToSize();
     this.#runs = new RunPins(store.set);
-    this.#scanner = new TableScanner({ tables: this.#runs, ports });
+    this.#scanner = new TableScanner({ tables: this.#runs, ports, memories: options.scanMemories });
     this.#compactor = new Compactor({
       disk,
       store,
@@ -189,8 +193,15 @@ export class TablesTree implements Tree {
     const settings: TablesTreeSettings = { ...DEFAULT_SETTINGS, ...options.settings };
     const { disk, path, ports } = options;
     try {
-      const { blockCacheBytes, cacheMayGrow } = settings;
-      const store = await TableStore.open({ disk, path, ports, blockCacheBytes, cacheMayGrow });
+      const { blockCacheBytes, cacheMayGrow, firstCacheBytes } = settings;
+      const store = await TableStore.open({
+        disk,
+        path,
+        ports,
+        blockCacheBytes,
+        cacheMayGrow,
+        firstCacheBytes,
+      });
       const tree = new TablesTree(options, settings, store);
       tree.#compactor.wake();
       return tree;
@@ -266,6 +277,10 @@ export class TablesTree implements Tree {
 
   prefault(tail: MemoryTail): void {
     this.#runner.prefault?.(tail);
+  }
+
+  collect(unusedBytes: number): void {
+    this.#runner.collect?.(unusedBytes);
   }
 
   releaseIdleMemory(): void {

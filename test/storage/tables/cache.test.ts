@@ -252,10 +252,10 @@ test('sizes the block cache from the budget and stops growing when memory is low
   assert.is(entries.cache.usedBytes, 64 * MIB);
   availableBytes = 300 * MIB;
   for (let i = 0; i < 20_000; i++) entries.touch(i);
-  assert.is(entries.cache.usedBytes, 138 * MIB);
+  assert.is(entries.cache.usedBytes, 120 * MIB);
   const real = processMemory();
   assert.ok(real.availableBytes() > 0 && real.availableBytes() < real.limitBytes);
-  assert.is(memoryPlanOf(storage, { ...real, limitBytes: 384 * MIB }).blockCacheBytes, 13 * MIB);
+  assert.is(memoryPlanOf(storage, { ...real, limitBytes: 384 * MIB }).blockCacheBytes, 8 * MIB);
   assert.is(memoryPlanOf(storage, { ...real, limitBytes: 2 ** 40 }).blockCacheBytes, 1536 * MIB);
 });
 
@@ -274,10 +274,10 @@ test('charges filters, indexes and other stores to an auto-sized block cache', (
     return entries.cache;
   };
   const first = filledCache();
-  assert.is(first.usedBytes, 40 * MIB);
+  assert.is(first.usedBytes, 32 * MIB);
   metaBytes = 30 * MIB;
   first.reserveForMetadata(metaBytes);
-  assert.is(first.usedBytes, 20 * MIB);
+  assert.is(first.usedBytes, 12 * MIB);
   assert.is(filledCache().usedBytes, 8 * MIB);
 });
 

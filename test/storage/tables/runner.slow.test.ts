@@ -22,6 +22,7 @@ import {
   type MergeControl,
   type MergeJob,
 } from '../../../src/storage/tables/jobs/job_runner.ts';
+import { SharedRunner } from '../../../src/storage/tables/jobs/shared_runner.ts';
 import { WorkerRunner } from '../../../src/storage/tables/jobs/worker_runner.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
@@ -247,6 +248,29 @@ test('fails current and later jobs when the compaction thread dies', async () =>
       assert.match(error instanceof Error ? error.message : '', name === 'throws' ? 'struck' : 'code 3');
       await runner.close();
     }
+  });
+});
+
+test('shares a limited number of threads, keeps one for its last store, and replaces one that died', async () => {
+  await onRealDisk(async (directory) => {
+    const workers: Worker[] = [];
+    const started = (worker: Worker): number => workers.push(worker);
+    process.on('worker', started);
+    let flushes = 0;
+    const flush = (runner: JobRunner) =>
+      outcome(runner.flush(flushJob(directory, memtableOf(0, 10, 1), 50 * ++flushes)));
+    const runners = Array.from({ length: 5 }, () => new SharedRunner(2, true));
+    const [ok] = await Promise.all(runners.map(flush));
+    assert.is(workers.length, 2);
+    const busy = runners.pop()!;
+    for (const idle of [...runners, ...runners]) idle.stopIfIdle();
+    for (const idle of runners) await idle.close();
+    assert.equal([await flush(busy), workers.length], [ok, 2]);
+    await Promise.all(workers.map((worker) => worker.terminate()));
+    const next = new SharedRunner(1, true);
+    assert.equal([await flush(busy), await flush(next)], ['STORAGE_FAILED', ok]);
+    await Promise.all([busy.close(), next.close()]);
+    process.off('worker', started);
   });
 });
 

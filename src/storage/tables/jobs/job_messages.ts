@@ -18,6 +18,7 @@ export type ToWorker =
   | { readonly type: 'granted'; readonly id: number }
   | { readonly type: 'cancel'; readonly id: number }
   | { readonly type: 'prefault'; readonly tail: MemoryTail }
+  | { readonly type: 'collect'; readonly unusedBytes: number }
   | { readonly type: 'close' };
 
 export type FromWorker =

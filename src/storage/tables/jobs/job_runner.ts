@@ -4,7 +4,7 @@
  *
  * Invariants:
  * - A job writes only the file numbers reserved for it.
- * - A running merge pauses while a flush runs.
+ * - A running merge pauses while a flush of its own tree runs. Other trees' flushes cannot starve it.
  * - A job's inputs (tables, memtable memory) stay unchanged until the job ends.
  */
 import { KvError } from '../../../foundation/errors.ts';
@@ -75,6 +75,8 @@ export interface JobRunner {
   merge(job: MergeJob, control: MergeControl): Promise<TableInfo[]>;
   /** Maps a memory's pages, if the runner has a thread for that. Best effort. */
   prefault?(tail: MemoryTail): void;
+  /** Lets the runner's thread free dropped memtables of this size, which it may still refer to. */
+  collect?(unusedBytes: number): void;
   /** Stops the runner's thread if it has had no work since the last call. The next job starts another. */
   stopIfIdle?(): void;
   /** REQUIRES: every job has ended or is about to end. */
@@ -117,7 +119,8 @@ export class InlineRunner implements JobRunner {
   readonly #maybeYield: () => MaybePromise<void>;
   readonly #blocking: boolean;
   readonly #memoryPool: MergeMemoryPool;
-  #runningFlushes = 0;
+  /** The directory of each running flush. */
+  readonly #flushing: string[] = [];
   #pausedMerges: (() => void)[] = [];
 
   constructor(options: InlineRunnerOptions) {
@@ -134,7 +137,7 @@ export class InlineRunner implements JobRunner {
   }
 
   async flush(job: FlushJob): Promise<TableInfo[]> {
-    this.#runningFlushes++;
+    this.#flushing.push(job.directory);
     try {
       return await runFlush({
         disk: this.#disk,
@@ -147,8 +150,8 @@ export class InlineRunner implements JobRunner {
         sync: this.#blocking,
       });
     } finally {
-      this.#runningFlushes--;
-      if (this.#runningFlushes === 0) for (const resolve of this.#pausedMerges.splice(0)) resolve();
+      this.#flushing.splice(this.#flushing.indexOf(job.directory), 1);
+      for (const resolve of this.#pausedMerges.splice(0)) resolve();
     }
   }
 
@@ -162,7 +165,7 @@ export class InlineRunner implements JobRunner {
       below: job.below,
       options: job.options,
       nextFileNumber: fileNumberAllocator(job.numbers),
-      pace: { step: (bytes) => this.#pace(bytes, control) },
+      pace: { step: (bytes) => this.#pace(job, bytes, control) },
       cancelled: () => control.cancelled,
       sync: this.#blocking,
       memories: this.#memoryPool,
@@ -173,9 +176,9 @@ export class InlineRunner implements JobRunner {
     this.#memoryPool.clear();
   }
 
-  async #pace(bytes: number, control: MergeControl): Promise<void> {
+  async #pace({ directory }: MergeJob, bytes: number, control: MergeControl): Promise<void> {
     await control.take(bytes);
-    while (this.#runningFlushes > 0 && !control.cancelled)
+    while (this.#flushing.includes(directory) && !control.cancelled)
       await new Promise<void>((resolve) => this.#pausedMerges.push(resolve));
     await this.#maybeYield();
   }

@@ -13,7 +13,7 @@ import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
 import { touchPages } from '../../memtable/touch_pages.ts';
-import { reportUnusedMemory } from '../../wasm_module.ts';
+import { reportUnusedMemory, UnusedMemory } from '../../wasm_module.ts';
 import type { TableInfo } from '../format/format.ts';
 import { MergeMemoryPool } from '../merge/merge_memory.ts';
 import { type FromWorker, serializeError, type ToWorker } from './job_messages.ts';
@@ -62,6 +62,8 @@ const port = parentPort;
 if (port === null) throw new KvError('INTERNAL', 'job_worker.ts must run as a worker thread');
 const memories = new MergeMemoryPool(MAX_POOLED_BYTES);
 const runner = new InlineRunner({ disk: new NodeDisk(), blocking: true, memories });
+/** This thread's heap is small, so a collection costs little. */
+const unused = new UnusedMemory(16 * 1024 * 1024);
 const merges = new Map<number, MergeControlProxy>();
 
 function send(message: FromWorker): void {
@@ -122,6 +124,9 @@ port.on('message', (message: ToWorker) => {
       break;
     case 'prefault':
       touchPages(message.tail);
+      break;
+    case 'collect':
+      unused.add(message.unusedBytes);
       break;
     case 'close':
       // Ends only this thread. Deno lacks `port.close`.

@@ -97,6 +97,14 @@ export class WorkerRunner implements JobRunner {
     this.#send({ type: 'prefault', tail });
   }
 
+  collect(unusedBytes: number): void {
+    this.#worker?.postMessage({ type: 'collect', unusedBytes } satisfies ToWorker);
+  }
+
+  get hasDied(): boolean {
+    return this.#fatalError !== undefined;
+  }
+
   get #lacksCode(): boolean {
     return this.#script === undefined && bundledCode === undefined;
   }

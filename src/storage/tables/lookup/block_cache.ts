@@ -76,12 +76,17 @@ export class BlockCache {
   /** The end of the memory that was prefaulted. */
   #mappedEnd = 0;
 
-  constructor(memory: TableMemory, limitBytes: number, mayGrow?: (moreBytes: number) => boolean) {
+  constructor(
+    memory: TableMemory,
+    limitBytes: number,
+    mayGrow?: (moreBytes: number) => boolean,
+    firstBytes = MIN_CACHE_BYTES,
+  ) {
     this.#memory = memory;
     this.limitBytes = limitBytes;
     this.#mayGrow = mayGrow;
     this.#maxCapacityBytes = limitBytes;
-    this.#capacityBytes = mayGrow === undefined ? limitBytes : Math.min(limitBytes, MIN_CACHE_BYTES);
+    this.#capacityBytes = mayGrow === undefined ? limitBytes : Math.min(limitBytes, firstBytes);
     memory.onOutOfMemory = () => {
       if (this.frames === 0) return false;
       this.#evict();

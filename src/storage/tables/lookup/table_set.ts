@@ -41,6 +41,7 @@ interface TableSetOptions {
   /** Block cache capacity. 0 disables the cache. */
   readonly cacheBytes: number;
   readonly cacheMayGrow?: ((moreBytes: number) => boolean) | undefined;
+  readonly firstCacheBytes?: number | undefined;
   readonly build?: WasmBuild;
 }
 
@@ -111,7 +112,12 @@ export class TableSet {
     this.memory = new TableMemory(options.build ?? 'release');
     const { scratch, reader } = this.memory.addReader();
     this.#scratch = new LookupScratch(this.memory, scratch);
-    this.#cache = new BlockCache(this.memory, options.cacheBytes, options.cacheMayGrow);
+    this.#cache = new BlockCache(
+      this.memory,
+      options.cacheBytes,
+      options.cacheMayGrow,
+      options.firstCacheBytes,
+    );
     this.budget = new ReadBudget(options.ports.clock);
     this.#source = new BlockSource(this.memory, scratch, this.#cache, this.budget);
     this.#ranges = new CachedRanges(this.memory, this.#scratch, this.memory.epochOf(reader), {

@@ -62,7 +62,12 @@ interface TableScannerOptions {
   readonly tables: ScanTables;
   readonly ports: Ports;
   readonly build?: WasmBuild;
+  /** Default: a pool of its own. */
+  readonly memories?: MergeMemoryPool | undefined;
 }
+
+export const newScanMemories = (build?: WasmBuild): MergeMemoryPool =>
+  new MergeMemoryPool(MAX_POOLED_BYTES, build);
 
 export class TableScanner {
   readonly #tables: ScanTables;
@@ -82,7 +87,7 @@ export class TableScanner {
     this.#tables = options.tables;
     this.#ports = options.ports;
     this.#budget = new ReadBudget(options.ports.clock);
-    this.#pool = new MergeMemoryPool(MAX_POOLED_BYTES, options.build);
+    this.#pool = options.memories ?? newScanMemories(options.build);
   }
 
   /**
