@@ -2,7 +2,7 @@
  * Collects garbage when buffers take much of the memory limit. V8 begins to mark after some 64 MiB of new
  * buffers whatever the limit is, and as much again may arrive before it has finished.
  *
- * If V8 has sized its heap for more memory than there is, this also collects when the heap nears its real limit.
+ * If V8 has sized its heap for more memory than there is, this also collects near the heap's real limit.
  *
  * Invariant: buffers and objects that stay alive cause one collection for each `STEP_SHARE` that they grow.
  */

@@ -2,7 +2,7 @@
  * Finds the memory that this process may use, and the JavaScript heap that fits it.
  *
  * Node's `constrainedMemory` reads only the process's own control group, and takes a soft limit for a limit.
- * The kernel enforces the limits of all groups up to the root, and ECS, systemd and Slurm set them on a parent.
+ * The kernel enforces the limits of all parent groups too, where ECS, systemd and Slurm set them.
  *
  * - `memory.high` (version 2) is a limit. Above it the kernel throttles every allocation until it has
  *   reclaimed the excess, which it cannot do for a process's own memory without swap.

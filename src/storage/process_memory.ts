@@ -3,7 +3,7 @@
  *
  * Invariants:
  * - Stores without `storage.memoryBytes` share one budget: what one holds, the others cannot cache.
- * - Their buffers together get a lone store's part, and what the block caches leave. Near that limit the stores
+ * - Their buffers together get a lone store's part, and what the block caches leave. Near that limit they
  *   shed in turn: one flushes, and frees its memtables, log cache and version cache. Above it, writes wait.
  * - A store with that setting and `storage.blockCacheBytes` depends on neither the machine nor another store,
  *   as the simulator requires.

@@ -23,7 +23,7 @@ const SIZES = {
   maxPendingBytes: [16, 128],
   /** Part of the pending writes. */
   maxUncommittedBytes: [8, 64],
-  /** Entries that a follower has committed but not applied. They take the place of a leader's pending writes. */
+  /** A follower's committed but unapplied entries. They take the place of a leader's pending writes. */
   backlogBytes: [8, 64],
   /** The records that are read ahead for one log entry. */
   prefetchBytes: [1, 64],

@@ -3,7 +3,7 @@
  * merges, so a small container cannot afford one for each store.
  *
  * Invariants:
- * - A store has a thread to itself while fewer than `maxThreads` are in use, and keeps its thread until it closes.
+ * - A store has a thread to itself while fewer than `maxThreads` are in use. It never changes threads.
  * - A thread stops only when all of its stores are idle or closed.
  * - A store that opens never gets a thread that has died.
  */
