@@ -88,7 +88,7 @@ test('gives memtables up when memory gets short', async () => {
 test('retains large memtables within a quarter of the cache, and none when memory is short', () => {
   const { storage } = parseConfig({ storage: { memtableSizeBytes: 64 * MIB } });
   const memory = (availableBytes: number) =>
-    new StoreMemory(storage, { limitBytes: 2048 * MIB, availableBytes: () => availableBytes });
+    new StoreMemory(storage, { limitBytes: 2304 * MIB, availableBytes: () => availableBytes });
   assert.ok(memory(1024 * MIB).mayRetain(2));
   assert.not(memory(1024 * MIB).mayRetain(3));
   assert.not(memory(256 * MIB).mayRetain(2));
