@@ -73,6 +73,8 @@ type Part =
   | 'block_cache'
   | 'version_cache'
   | 'log_cache'
+  | 'prefetch'
+  | 'backlog'
   | 'pending_writes'
   | 'uncommitted_writes'
   | 'requests'

@@ -31,10 +31,12 @@ test('keeps the parts within the budget and the rejecting limits of 0.5.0 under 
     const before = (most: number) => Math.floor(most * Math.min(1, Math.max(256, limit) / 2048)) * MIB;
     assert.ok(node.maxPendingBytes >= before(128) && raft.maxUncommittedBytes >= before(64), `${limit}`);
     assert.ok(server.maxQueuedBytes >= before(96) && server.maxQueuedBytesPerConnection >= before(32));
-    const { memoryBytes, cacheBytes } = planMemory(defaultBudgetBytes(limit * MIB));
+    const plan = planMemory(defaultBudgetBytes(limit * MIB));
+    const { memoryBytes, cacheBytes, prefetchBytes } = plan;
+    assert.ok(plan.backlogBytes <= node.maxPendingBytes && plan.smallRequestBytes === 32 * MIB);
     const storageBytes = 5 * storage.memtableSizeBytes + storage.logCacheBytes + (9 / 8) * cacheBytes;
     const callBytes = node.maxPendingBytes + 2 * server.maxFrameBytes + server.maxQueuedBytes;
-    if (limit >= 384) assert.ok(storageBytes + callBytes <= memoryBytes, `${limit}`);
+    if (limit >= 384) assert.ok(storageBytes + prefetchBytes + callBytes <= memoryBytes, `${limit}`);
   }
 });
 
@@ -45,7 +47,7 @@ test('prints the sizes that a budget implies, and an override of one', () => {
     'memoryBytes: 192MiB',
     '# memtableSizeBytes: 6MiB',
     'logCacheBytes: 1GiB',
-    '# blockCacheBytes: 51MiB',
+    '# blockCacheBytes: 43MiB',
     'maxPendingBytes: 32MiB',
   ])
     assert.match(text, `\n  ${line} `);

@@ -19,10 +19,16 @@ export const AMPLE_BUDGET_BYTES = 960 * MIB;
 /** Sizes in MiB with the smallest and with an ample budget. They are linear in between. */
 const SIZES = {
   memtableSizeBytes: [4, 16],
-  logCacheBytes: [4, 32],
+  logCacheBytes: [2, 32],
   maxPendingBytes: [16, 128],
   /** Part of the pending writes. */
   maxUncommittedBytes: [8, 64],
+  /** Entries that a follower has committed but not applied. They take the place of a leader's pending writes. */
+  backlogBytes: [8, 64],
+  /** The records that are read ahead for one log entry. */
+  prefetchBytes: [1, 64],
+  /** Part of the requests. It rejects calls, so it is the same with every budget. */
+  smallRequestBytes: [32, 32],
   /** Responses. */
   maxQueuedBytes: [12, 96],
   maxQueuedBytesPerConnection: [4, 32],
@@ -90,6 +96,7 @@ export function planMemory(memoryBytes: number): MemoryPlan {
   const bufferBytes =
     (1 + SPARE_MEMTABLES) * sizes.memtableSizeBytes +
     sizes.logCacheBytes +
+    sizes.prefetchBytes +
     requestBytes(sizes.maxPendingBytes, DEFAULT_FRAME_BYTES) +
     sizes.maxQueuedBytes;
   const cacheMib = Math.floor((memoryBytes - bufferBytes) / (1 + VERSION_CACHE_SHARE) / MIB);
