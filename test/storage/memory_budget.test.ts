@@ -79,8 +79,8 @@ test('grows memtables for a large tree only into memory that the cache has left'
   };
   assert.equal(grown(4096, 1536), [64, true]);
   assert.equal(grown(960, 0), [32, true]);
-  assert.equal(grown(960, 430), [32, false]);
-  assert.equal(grown(960, 480), [16, true]);
+  assert.equal(grown(960, 373), [32, false]);
+  assert.equal(grown(960, 423), [16, true]);
   assert.equal(grown(128, 0), [5, false]);
 });
 
