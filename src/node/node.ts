@@ -137,9 +137,11 @@ export class KvorumNode {
     memory.track(
       'pending_writes',
       config.node.maxPendingBytes,
-      () => proposals.pendingBytes + this.#submitter.admission.waitingBytes,
+      () =>
+        proposals.pendingBytes + this.#submitter.admission.waitingBytes + this.#submitter.memory.heldBytes,
     );
     memory.track('uncommitted_writes', config.raft.maxUncommittedBytes, () => raft.status().uncommittedBytes);
+    memory.track('backlog', memory.plan.backlogBytes, () => replicator.applier.backlogBytes);
 
     // Peers.
     const rpc = new PeerRpc(
@@ -566,7 +568,8 @@ export class KvorumNode {
     }
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', 'timed out waiting for pending writes at shutdown');
-    const isDrained = (): boolean => !proposals.pending && this.#submitter.admission.counts.reads === 0;
+    const { counts } = this.#submitter.admission;
+    const isDrained = (): boolean => !proposals.pending && counts.reads + counts.memory === 0;
     try {
       // Peers may keep forwarding writes, and another leader can finish the pending ones.
       if (hasNoPeers(applier.appliedConfiguration, raft.id))

@@ -134,10 +134,10 @@ export function handleGet(
 export function handleWrite(
   service: Service,
   reader: ByteReader,
-  source: CallSource,
+  source: CallSource & Pick<ClientContext, 'answers'>,
   moreFollow = false,
 ): Promise<CommandResult> {
-  const call = callOptionsOf(reader.varint(), source);
+  const call = callOptionsOf(reader.varint(), source, source.answers);
   return Promise.resolve(
     service.write(reader.rest(), moreFollow ? Object.assign(call, { moreFollow }) : call),
   );

@@ -67,6 +67,7 @@ export class LocalCopy {
       retainsFlushed,
       pool,
       publisher,
+      maxLoadedBytes: directory.memory.plan.prefetchBytes,
     });
     const stateMachine = new StateMachine({ results: KEPT_RESULTS, engine, limits: config.limits });
     this.engine = engine;

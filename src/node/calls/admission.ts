@@ -1,16 +1,23 @@
 /**
  * The one queue of the writes that cannot be proposed at once. They wait side by side, each for something of
  * its own, and leave in their order of arrival. A write keeps its place from its first wait to its last.
+ * Before that, it may wait for memory in a line of its own connection (write_memory.ts).
  *
  * Invariant: the writes that wait here and those that are proposed but not applied share one bound.
  */
-import { KvError } from '../../foundation/errors.ts';
+import type { Proposals } from '../replication/proposals.ts';
 
-export type Awaited = 'level' | 'space' | 'reads';
+export type Awaited = 'level' | 'space' | 'reads' | 'memory';
+
+export interface Line {
+  /** Undefined while no write waits. */
+  last: Place | undefined;
+}
 
 export interface Place {
   waitsFor: Awaited;
   readonly bytes: number;
+  readonly line: Line;
   /** Resolves when all earlier writes have left. Undefined if there were none. */
   earlier?: Promise<void>;
   becomeFirst?: () => void;
@@ -19,36 +26,30 @@ export interface Place {
   hasLeft?: true;
 }
 
-export class Admission {
+export class Admission implements Line {
   /** The number of writes that wait for each thing. */
-  readonly counts: Record<Awaited, number> = { level: 0, space: 0, reads: 0 };
-  /** Undefined while no write waits. */
+  readonly counts: Record<Awaited, number> = { level: 0, space: 0, reads: 0, memory: 0 };
   last: Place | undefined;
   waitingBytes = 0;
-  readonly #maxBytes: number;
-  readonly #proposals: { readonly pendingBytes: number };
+  readonly #proposals: Pick<Proposals, 'overloadBy'>;
 
-  constructor(maxBytes: number, proposals: { readonly pendingBytes: number }) {
-    this.#maxBytes = maxBytes;
+  constructor(proposals: Pick<Proposals, 'overloadBy'>) {
     this.#proposals = proposals;
   }
 
   /** @throws KvError OVERLOADED */
-  enter(bytes: number, waitsFor: Awaited): Place {
-    const pendingBytes = this.waitingBytes + this.#proposals.pendingBytes;
-    if (pendingBytes > 0 && pendingBytes + bytes > this.#maxBytes)
-      throw new KvError(
-        'OVERLOADED',
-        `too many ${waitsFor === 'space' ? 'writes are waiting for disk space' : 'pending writes'} (${pendingBytes} bytes, node.maxPendingBytes is ${this.#maxBytes}); try again`,
-      );
-    const place: Place = { waitsFor, bytes, previous: this.last };
-    if (this.last !== undefined) {
-      this.last.next = place;
+  enter(bytes: number, waitsFor: Awaited, line: Line = this): Place {
+    const what = waitsFor === 'space' ? 'writes are waiting for disk space' : undefined;
+    const overload = this.#proposals.overloadBy(bytes, this.waitingBytes, what);
+    if (overload !== undefined) throw overload;
+    const place: Place = { waitsFor, bytes, line, previous: line.last };
+    if (line.last !== undefined) {
+      line.last.next = place;
       place.earlier = new Promise((resolve) => {
         place.becomeFirst = resolve;
       });
     }
-    this.last = place;
+    line.last = place;
     this.counts[waitsFor]++;
     this.waitingBytes += bytes;
     return place;
@@ -67,7 +68,7 @@ export class Admission {
     Object.assign(place, { hasLeft: true, previous: undefined, next: undefined });
     this.counts[place.waitsFor]--;
     this.waitingBytes -= place.bytes;
-    if (next === undefined) this.last = previous;
+    if (next === undefined) place.line.last = previous;
     else next.previous = previous;
     if (previous === undefined) next?.becomeFirst?.();
     else previous.next = next;

@@ -1,6 +1,6 @@
 /**
- * Takes a command into the log: checks its limits, authorizes it, reads what it will read (preflight.ts),
- * proposes it and returns its result.
+ * Takes a command into the log: checks its limits, reserves memory for what it causes (write_memory.ts),
+ * authorizes it, reads what it will read (preflight.ts), proposes it and returns its result.
  *
  * A follower forwards the command to the leader. The leader never forwards it again.
  *
@@ -35,6 +35,7 @@ import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 import { Preflight } from './preflight.ts';
 import { SessionEviction } from './session_eviction.ts';
+import { WriteMemory } from './write_memory.ts';
 
 /** Keeps a drawn lease id positive and 16 hex digits long, like a generated one. */
 const DRAWN_LEASE_BIT = 1n << 62n;
@@ -47,6 +48,7 @@ type Host = Uses<
   | 'engine'
   | 'health'
   | 'isSingleNode'
+  | 'log'
   | 'logRoom'
   | 'pendingInstall'
   | 'proposals'
@@ -76,6 +78,7 @@ interface Submission {
   readonly call: CallOptions | undefined;
   /** Set before the first wait. Most writes do not wait here, and so read no clock. */
   deadlineMs: number | undefined;
+  costBytes: number;
   /** Set from its first wait on. */
   readonly place: Place | undefined;
 }
@@ -87,6 +90,7 @@ export class CommandSubmitter {
   readonly #preflight: Preflight<Submission>;
   readonly #eviction: SessionEviction;
   readonly admission: Admission;
+  readonly memory: WriteMemory<Submission>;
 
   constructor(replicator: Host, options: CommandSubmitterOptions) {
     this.#replicator = replicator;
@@ -94,7 +98,8 @@ export class CommandSubmitter {
     this.#maxItems = maxCommandItems(replicator.config.limits);
     this.#preflight = new Preflight(replicator, options.expiry, (write) => this.#fixDeadline(write));
     this.#eviction = new SessionEviction(replicator);
-    this.admission = new Admission(replicator.config.node.maxPendingBytes, replicator.proposals);
+    this.admission = new Admission(replicator.proposals);
+    this.memory = new WriteMemory(replicator, this.admission, options.gate);
   }
 
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
@@ -106,13 +111,18 @@ export class CommandSubmitter {
       const { history } = this.#options;
       if (history.followsWriters) history.noteCommand(command, call?.caller);
       if (command.type === 'import') return this.#submitImport(submission, command);
-      const needsLevel =
-        this.#lacksAtomicWrites(command) || (command.type === 'txn' && this.#lacksEmptyRanges(submission));
-      return needsLevel ? this.#submitGated(submission) : this.#submitUngated(submission);
+      return this.memory.admit(submission, 'caller', this.#submitAdmitted);
     } catch (error) {
       return Promise.reject(error);
     }
   }
+
+  readonly #submitAdmitted = (submission: Submission): MaybePromise<CommandResult> => {
+    const { decoded } = submission;
+    const needsLevel =
+      this.#lacksAtomicWrites(decoded) || (decoded.type === 'txn' && this.#lacksEmptyRanges(submission));
+    return needsLevel ? this.#submitGated(submission) : this.#submitUngated(submission);
+  };
 
   #lacksAtomicWrites(command: Command): boolean {
     return usesAtomicWrites(command) && !this.#options.features.isKnownActive('atomicWrites');
@@ -219,7 +229,8 @@ export class CommandSubmitter {
     if (isExempt) Object.assign(command, { isExempt });
     try {
       const call = { identity: INTERNAL_IDENTITY };
-      return throwIfFailed(await this.#authorize(this.#submission(encodeCommand(command), command, call)));
+      const submission = this.#submission(encodeCommand(command), command, call);
+      return throwIfFailed(await this.memory.admit(submission, 'queue', (one) => this.#authorize(one)));
     } catch (error) {
       const isForSpace =
         error instanceof KvError && !error.maybeApplied && SPACE_REFUSALS.includes(error.code);
@@ -236,7 +247,7 @@ export class CommandSubmitter {
     try {
       const submission = this.#submission(bytes, undefined, call);
       checkForwardedCommand(submission.decoded, this.#replicator.config.limits, bytes.length);
-      return Promise.resolve(this.#propose(submission));
+      return Promise.resolve(this.memory.admit(submission, 'peer', (one) => this.#propose(one)));
     } catch (error) {
       return Promise.reject(error);
     }
@@ -251,6 +262,7 @@ export class CommandSubmitter {
       shape: isPut ? undefined : shapeOf(command),
       call,
       deadlineMs: undefined,
+      costBytes: 0,
       place: undefined,
     };
   }
@@ -302,7 +314,7 @@ export class CommandSubmitter {
     checkOpen();
     if (raft.role !== 'leader') return this.#forward(submission);
     const reading = this.#check(submission);
-    if (reading === undefined) return writer.propose(bytes, deadlineMs, call, decoded);
+    if (reading === undefined) return writer.propose(bytes, deadlineMs, call, decoded, submission.costBytes);
     // If the queue refuses the write, nothing else awaits its check.
     reading.catch(() => undefined);
     return this.#inLine(submission, 'reads', (held, place) => this.#proposeInTurn(held, place, reading));
@@ -366,7 +378,7 @@ export class CommandSubmitter {
     // The next write goes on only after this turn.
     this.admission.leave(place);
     if (raft.role !== 'leader') return this.#forward(held);
-    return readyLoop.propose(held.bytes, this.#fixDeadline(held), held.call, held.decoded);
+    return readyLoop.propose(held.bytes, this.#fixDeadline(held), held.call, held.decoded, held.costBytes);
   }
 
   #forward(submission: Submission): Promise<CommandResult> {
@@ -402,7 +414,7 @@ function withoutLimitedGets(submission: Submission): Submission {
 function asUser(submission: Submission, command: PlainCommand, author: Identity | undefined): Submission {
   if (author === undefined) return submission;
   const { user, generation } = author;
-  const { bytes, shape, call, deadlineMs, place } = submission;
+  const { bytes, shape, call, deadlineMs, costBytes, place } = submission;
   const decoded: Command = { type: 'asUser', user, generation, command };
-  return { bytes: encodeAsUser(user, generation, bytes), decoded, shape, call, deadlineMs, place };
+  return { bytes: encodeAsUser(user, generation, bytes), decoded, shape, call, deadlineMs, costBytes, place };
 }

@@ -189,11 +189,13 @@ async function openLocked(
     mayRetain: (memtables) => memory.mayRetain(memtables),
     pool,
     publisher: options.publisher,
+    maxLoadedBytes: memory.plan.prefetchBytes,
     counts: await CountsFile.open(disk, path, (error) =>
       logger?.debug('cannot keep the counts of history: they will be made again', { error }),
     ),
   });
   opened.push(engine);
+  memory.track('prefetch', memory.plan.prefetchBytes, () => engine.prefetchedBytes);
 
   const stateMachine = new StateMachine({
     results: KEPT_RESULTS,

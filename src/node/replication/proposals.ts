@@ -2,9 +2,9 @@
  * Batches commands into Raft proposals and tracks the callers waiting for their results.
  *
  * Commands that arrive in one event loop turn become one log entry, or several if they exceed
- * `maxEntryBytes`. Each waiter is tied to a position in an entry and resolves when that entry is applied. If
- * an entry of another term is applied at that index, the command was never committed and definitely had no
- * effect.
+ * `maxEntryBytes` or `MAX_ENTRY_COST_BYTES`. Each waiter is tied to a position in an entry and resolves when
+ * that entry is applied. If an entry of another term is applied at that index, the command was never
+ * committed and definitely had no effect.
  *
  * Lease renewals overtake writes that are throttled or stalled, because a late renewal loses its lease.
  *
@@ -35,6 +35,7 @@ import { type LogRoom, SPACE_REPLY_MS } from './log_room.ts';
 interface Waiter {
   readonly command: Uint8Array;
   readonly decoded: Command | undefined;
+  readonly costBytes: number;
   readonly resolve: (result: CommandResult) => void;
   readonly reject: (error: KvError) => void;
   readonly deadlineMs: number;
@@ -56,6 +57,13 @@ interface Batch {
   /** When each peer acknowledged the entry. Set only if the batch contains a traced write. */
   readonly acknowledged: Acknowledgement[] | undefined;
 }
+
+/**
+ * What the commands of one entry may read, rewrite and return (calls/write_costs.ts). A costlier command gets
+ * an entry of its own. An entry is applied in one step and into one memtable, and its commands share the
+ * state machine's limit on rewritten bytes.
+ */
+export const MAX_ENTRY_COST_BYTES = 8 * 1024 * 1024;
 
 /** Placeholder for a command that is already in the log. */
 const NO_COMMAND = new Uint8Array(0);
@@ -146,6 +154,15 @@ export class Proposals {
     return count;
   }
 
+  /** Returns the error for a write that does not fit beside the pending ones and `waitingBytes`. */
+  overloadBy(bytes: number, waitingBytes = 0, what = 'pending writes'): KvError | undefined {
+    const { maxPendingBytes } = this.#options;
+    const heldBytes = this.pendingBytes + waitingBytes;
+    if (heldBytes === 0 || heldBytes + bytes <= maxPendingBytes) return undefined;
+    const message = `too many ${what} (${heldBytes} bytes, node.maxPendingBytes is ${maxPendingBytes}); try again`;
+    return new KvError('OVERLOADED', message);
+  }
+
   /**
    * Queues a command for the next `flush`. The bytes must not change until they are applied. The applier
    * reuses `decoded`, unless the call has only borrowed it.
@@ -156,17 +173,14 @@ export class Proposals {
     deadlineMs: number,
     call?: CallOptions,
     decoded?: Command,
+    costBytes = 0,
   ): Promise<CommandResult> {
     // After `close`, nothing would flush or reject a new proposal.
     if (this.#stopReason !== undefined) return Promise.reject(this.#stopReason(false));
-    if (this.pendingBytes + command.length > this.#options.maxPendingBytes && this.pendingBytes > 0) {
+    const overload = this.overloadBy(command.length);
+    if (overload !== undefined) {
       this.failed++;
-      return Promise.reject(
-        new KvError(
-          'OVERLOADED',
-          `too many pending writes (${this.pendingBytes} bytes, node.maxPendingBytes is ${this.#options.maxPendingBytes}); try again`,
-        ),
-      );
+      return Promise.reject(overload);
     }
     this.#queuedBytes += command.length;
     if (this.#turnMs === 0) this.#turnMs = this.#options.clock.monotonicMs();
@@ -178,6 +192,7 @@ export class Proposals {
       this.#queue.push({
         command,
         decoded: kept,
+        costBytes,
         resolve,
         reject,
         deadlineMs,
@@ -198,6 +213,7 @@ export class Proposals {
         {
           command,
           decoded: undefined,
+          costBytes: 0,
           resolve,
           reject,
           deadlineMs,
@@ -280,6 +296,7 @@ export class Proposals {
     const { maxEntryBytes, logRoom, raft } = this.#options;
     let to = from;
     let bytes = 0;
+    let costBytes = 0;
     let hasLimits = false;
     do {
       const { command } = queue[to]!;
@@ -289,8 +306,12 @@ export class Proposals {
       }
       this.#builder.add(command);
       bytes += command.length;
-      to++;
-    } while (to < queue.length && bytes + queue[to]!.command.length <= maxEntryBytes);
+      costBytes += queue[to++]!.costBytes;
+    } while (
+      to < queue.length &&
+      bytes + queue[to]!.command.length <= maxEntryBytes &&
+      costBytes + queue[to]!.costBytes <= MAX_ENTRY_COST_BYTES
+    );
     const waiters = from === 0 && to === queue.length ? queue : queue.slice(from, to);
     const entry = this.#builder.finish(timeMs);
     if (!logRoom.hasSpace(entry.length)) {

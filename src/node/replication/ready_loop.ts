@@ -57,8 +57,6 @@ const REFUSAL_MS = 1_500;
 const FORGET_PEER_MS = 5_000;
 /** The maximum number of peers known only from their introduction, not from the configuration. */
 const MAX_UNLISTED_PEERS = 64;
-/** Appends from the leader are dropped while more committed bytes than this wait to be applied. */
-const MAX_BACKLOG_BYTES = 64 * 1024 * 1024;
 /** Beyond this, responses to the leader's probes are lost, or they would pile up while a disk hangs. */
 const MAX_WAITING_APPENDS = 4_096;
 /** An upper bound on the size of a log record excluding its data. */
@@ -178,9 +176,10 @@ export class ReadyLoop {
     deadlineMs: number | undefined,
     call?: CallOptions,
     decoded?: Command,
+    costBytes?: number,
   ): Promise<CommandResult> {
     const { proposals, deadline } = this.#options;
-    const result = proposals.add(command, deadlineMs ?? deadline(call), call, decoded);
+    const result = proposals.add(command, deadlineMs ?? deadline(call), call, decoded, costBytes);
     this.schedule();
     return result;
   }
@@ -257,7 +256,7 @@ export class ReadyLoop {
     if (message.type !== 'appendRequest' || message.entries.length === 0) return false;
     const { snapshots, log, storage } = this.#options;
     if (snapshots.installer.refusesEntries(message.commit)) return true;
-    if (this.applier.backlogBytes > MAX_BACKLOG_BYTES) return true;
+    if (this.applier.backlogBytes > storage.memory.plan.backlogBytes) return true;
     let bytes = 0;
     for (const entry of message.entries) bytes += entry.data.length + RECORD_OVERHEAD_BYTES;
     const isRefused = !log.hasSpace(bytes) || !storage.levelMark.admits(message.entries);

@@ -56,11 +56,12 @@ export class SingleNodeWriter {
     deadlineMs: number | undefined,
     call: CallOptions | undefined,
     decoded: Command,
+    costBytes?: number,
   ): MaybePromise<CommandResult> {
     const { readyLoop } = this.#options;
     const mayWrite = call?.moreFollow !== true && this.#isIdle() && readyLoop.tryBeginTurn();
     const result = mayWrite ? this.#write(bytes, deadlineMs, call, decoded) : undefined;
-    return result ?? readyLoop.propose(bytes, deadlineMs, call, decoded);
+    return result ?? readyLoop.propose(bytes, deadlineMs, call, decoded, costBytes);
   }
 
   #isIdle(): boolean {

@@ -7,7 +7,7 @@
  *     durable   <= submitted <= lastIndex    on local disk / returned in a Ready to be persisted
  *
  * Invariants:
- * - The window covers (min(durable, delivered), lastIndex], unless it has grown past `WINDOW_BYTES`.
+ * - The window covers (min(durable, delivered), lastIndex], unless it has grown past its limit.
  * - It always covers (durable, lastIndex], so the port is never asked for an entry that is unsynced or being
  *   overwritten.
  * - Committed entries never change.
@@ -23,8 +23,8 @@ import type { Entry, RaftLog } from '../types.ts';
 
 /** The size charged per entry on top of its data, so that byte limits also bound empty entries. */
 export const ENTRY_OVERHEAD_BYTES = 16;
-/** The window keeps durable, committed entries until they are delivered, unless it exceeds this size. */
-const WINDOW_BYTES = 64 * 1024 * 1024;
+/** Entries that have left the window are read back in pages of this size. */
+const PAGE_BYTES = 1024 * 1024;
 const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
 
 interface OutstandingAppend {
@@ -44,7 +44,10 @@ export function entryBytes(entry: Entry): number {
 
 export class RaftLogView {
   readonly #log: RaftLog;
-  /** Delivery of committed entries pauses while this many delivered bytes are not yet applied. */
+  /**
+   * Delivery of committed entries pauses while this many delivered bytes are not yet applied. The window keeps
+   * as much again of those that wait for their delivery.
+   */
   readonly #maxUnappliedBytes: number;
   #window: Entry[] = [];
   /** Index of #window[0]. */
@@ -259,7 +262,7 @@ export class RaftLogView {
     let bytes = 0;
     let index = from;
     while (index <= to && index < this.#offset) {
-      for (const entry of this.#log.entries(index, Math.min(to + 1, this.#offset), WINDOW_BYTES / 64)) {
+      for (const entry of this.#log.entries(index, Math.min(to + 1, this.#offset), PAGE_BYTES)) {
         bytes += entryBytes(entry);
         index++;
       }
@@ -360,7 +363,8 @@ export class RaftLogView {
    */
   #shrink(): void {
     let keepFrom = Math.min(this.durableIndex, this.deliveredIndex) + 1;
-    if (this.#windowBytes > WINDOW_BYTES) keepFrom = Math.min(this.durableIndex, this.commitIndex) + 1;
+    if (this.#windowBytes > this.#maxUnappliedBytes)
+      keepFrom = Math.min(this.durableIndex, this.commitIndex) + 1;
     const count = keepFrom - this.#offset;
     if (count <= 0) return;
     if (count >= this.#window.length) {

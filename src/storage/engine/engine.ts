@@ -64,7 +64,7 @@ interface StorageEngineOptions {
   readonly pool?: MemtablePool;
   /** State shared with reader threads. */
   readonly publisher?: MemtablePublisher | undefined;
-  /** Limit on the tree records preloaded for one entry. Default: 64 MiB. */
+  /** Limit on the tree records read ahead for one entry. Default: 64 MiB. */
   readonly maxLoadedBytes?: number;
   /** Without it, history is counted anew after each start. */
   readonly counts?: CountsFile;
@@ -254,6 +254,10 @@ export class StorageEngine implements Engine {
 
   checkReadable(request: LoadRequest, meter?: ReadMeter): Promise<void> | undefined {
     return this.#prefetch.check(request, meter);
+  }
+
+  get prefetchedBytes(): number {
+    return this.#prefetch.heldBytes;
   }
 
   get largestReadBytes(): number {

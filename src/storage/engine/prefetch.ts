@@ -3,7 +3,7 @@
  * walk over that list serves two purposes:
  *
  * - `load` keeps the records, so that a log entry can be applied synchronously although the tree is slow. If
- *   the tree can also read synchronously, it stops at `MAX_LOADED_BYTES`, skips unneeded values and honors
+ *   the tree can also read synchronously, it stops at its limit in bytes, skips unneeded values and honors
  *   range limits. The rest is read on demand, so the limit affects timing but never results. Without
  *   synchronous reads (RocksDB), everything is loaded.
  * - `check` reads what apply will read before the leader logs the write, and yields between pages. That
@@ -15,7 +15,8 @@
  * - Nothing is kept beyond the next entry, and loads that finish later are discarded.
  * - Memtables flushed since a load stay readable until then (engine.ts), so a concurrent flush hides no
  *   record.
- * - A costly read of a key is not repeated within an entry, up to `MAX_LOADED_BYTES`.
+ * - A costly read of a key is not repeated within an entry while the limit has room. Past the limit, it is
+ *   made at most `READS_BEFORE_KEPT` times, up to `MAX_REPEATED_BYTES`.
  * - A write that is refused after its check holds no memory once the engine has released idle memory.
  */
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
@@ -45,9 +46,16 @@ const NOT_LOADED = null;
 const NO_KEYS: readonly Uint8Array[] = [];
 /** Estimated memory overhead per record, excluding its key and value. */
 const RECORD_OVERHEAD_BYTES = 256;
-const MAX_LOADED_BYTES = 64 * 1024 * 1024;
+const DEFAULT_LIMIT_BYTES = 64 * 1024 * 1024;
+/**
+ * The read budget charges repeated reads of this much data once. That decides which writes are refused, so it
+ * does not depend on the memory.
+ */
+const MAX_REPEATED_BYTES = 64 * 1024 * 1024;
+/** More than a write needs to plan and execute one operation. */
+const READS_BEFORE_KEPT = 3;
 /** Loading is given up after passing this much data. A key counts as `RECORD_OVERHEAD_BYTES`. */
-const MAX_PASSED_BYTES = 4 * MAX_LOADED_BYTES;
+const MAX_PASSED_BYTES = 256 * 1024 * 1024;
 const COSTLY_READ_BYTES = 32 * 1024;
 /** The pages of a range, as apply reads them (kv/ranges/txn_ranges.ts). */
 const PAGE = { limit: 1024, maxBytes: 1024 * 1024 };
@@ -70,7 +78,10 @@ export class Prefetch {
   readonly #layers: Layers;
   readonly #engine: Scanner;
   readonly #timers: Timers;
+  /** What `load` may keep. */
   readonly #limitBytes: number;
+  /** What is kept only to save a second read. */
+  readonly #keptLimitBytes: number;
   #loaded: LoadedRecords | undefined;
   /**
    * What the tree answered to `check`, also a miss, which saves the write a second lookup. Keys are compared
@@ -79,18 +90,23 @@ export class Prefetch {
   #firstKey: Uint8Array | undefined;
   #firstRecord: Found;
   #laterRecords: WeakMap<Uint8Array, Found> | undefined;
-  /** The results of costly reads. */
-  #costly: LoadedRecords | undefined;
+  #checkedBytes = 0;
+  #costly: CostlyReads | undefined;
   readonly #tally = new Tally();
 
   /** @param engine scans the memtables and the tree together */
-  constructor(tree: Tree, layers: Layers, engine: Scanner, timers: Timers, limitBytes = MAX_LOADED_BYTES) {
+  constructor(tree: Tree, layers: Layers, engine: Scanner, timers: Timers, limitBytes = DEFAULT_LIMIT_BYTES) {
     this.#timers = timers;
     this.#tree = tree;
     this.#layers = layers;
     this.#engine = engine;
     const readsOnDemand = tree.getNow !== undefined && tree.scanNow !== undefined;
     this.#limitBytes = readsOnDemand ? limitBytes : Number.POSITIVE_INFINITY;
+    this.#keptLimitBytes = limitBytes;
+  }
+
+  get heldBytes(): number {
+    return (this.#loaded?.heldBytes ?? 0) + this.#checkedBytes + (this.#costly?.records.heldBytes ?? 0);
   }
 
   /** True from `load` until `clear`. */
@@ -181,11 +197,12 @@ export class Prefetch {
   /** Safe at any time: the write reads its keys again. */
   forgetChecked(): void {
     this.#firstKey = this.#firstRecord = this.#laterRecords = this.#costly = undefined;
+    this.#checkedBytes = 0;
   }
 
   /** REQUIRES: the tree has `getNow`. */
   #getNow(key: Uint8Array, revision: number, wantsValue: boolean, meter?: ReadMeter): Found {
-    const known = this.#costly === undefined ? NOT_LOADED : this.#costly.get(key, revision);
+    const known = this.#costly === undefined ? NOT_LOADED : this.#costly.records.get(key, revision);
     if (serves(known, wantsValue)) return known;
     const tree = this.#tree;
     const tally = this.#tally;
@@ -195,11 +212,12 @@ export class Prefetch {
         ? tree.getNow!(key, revision, tally)
         : tree.headerNow(key, revision, tally);
     const bytes = tally.costOf(record);
-    meter?.charge(1, bytes);
+    let isRepeat = false;
     if (bytes >= COSTLY_READ_BYTES) {
-      this.#costly ??= new LoadedRecords(MAX_LOADED_BYTES);
-      this.#costly.addKey(key, revision, record);
+      this.#costly ??= new CostlyReads();
+      isRepeat = this.#costly.add(key, revision, record, this.#keptLimitBytes - this.heldBytes);
     }
+    if (!isRepeat) meter?.charge(1, bytes);
     return record;
   }
 
@@ -251,6 +269,10 @@ export class Prefetch {
   }
 
   #keepChecked(key: Uint8Array, record: Found): void {
+    const bytes = record?.value?.length ?? 0;
+    // A costly record is kept by `#costly`, until the next check.
+    if (bytes >= COSTLY_READ_BYTES || (bytes > 0 && this.heldBytes + bytes > this.#keptLimitBytes)) return;
+    this.#checkedBytes += bytes;
     if (this.#firstKey === undefined) {
       this.#firstKey = key;
       this.#firstRecord = record;
@@ -344,6 +366,31 @@ export class Prefetch {
       () => this.#readVersions(versions, into),
     ]);
   }
+}
+
+/** Keeps the results of costly reads, so that a command cannot multiply their cost by repeating them. */
+class CostlyReads {
+  readonly records = new LoadedRecords(MAX_REPEATED_BYTES);
+  readonly #counts = new Map<string, number>();
+  #countedBytes = 0;
+
+  /** Returns whether this is one of the few repeats of a read that there was no room to keep. */
+  add(key: Uint8Array, revision: number, record: Found, roomBytes: number): boolean {
+    const name = `${revision} ${record?.value === undefined} ${mapKey(key)}`;
+    const count = (this.#counts.get(name) ?? 0) + 1;
+    const bytes = keptBytes(key, record);
+    if (count === 1) {
+      if (this.#countedBytes >= MAX_REPEATED_BYTES) return false;
+      this.#countedBytes += bytes;
+    }
+    this.#counts.set(name, count);
+    if (bytes <= roomBytes || count >= READS_BEFORE_KEPT) this.records.addKey(key, revision, record);
+    return count > 1 && count <= READS_BEFORE_KEPT;
+  }
+}
+
+function keptBytes(key: Uint8Array, record: Found): number {
+  return key.length + (record?.value?.length ?? 0) + RECORD_OVERHEAD_BYTES;
 }
 
 /** Sums the blocks that one lookup reads. */
@@ -461,31 +508,32 @@ class LoadedRecords implements ReadMeter {
   /** Maps a revision and a key to the key's newest version at or below that revision. */
   readonly #keys = new Map<number, Map<string, Found>>();
   readonly #ranges: LoadedRange[] = [];
-  #bytesLeft: number;
+  heldBytes = 0;
+  #limitBytes: number;
   #passedBytes = 0;
 
   constructor(limitBytes: number) {
-    this.#bytesLeft = limitBytes;
+    this.#limitBytes = limitBytes;
   }
 
   get isFull(): boolean {
-    return this.#bytesLeft <= 0;
+    return this.heldBytes >= this.#limitBytes;
   }
 
   /** Ends the loads of ranges that pass much and keep little, unless everything must be loaded. */
   charge(keys: number, bytes: number): void {
     this.#passedBytes += keys * RECORD_OVERHEAD_BYTES + bytes;
-    if (this.#passedBytes > MAX_PASSED_BYTES && Number.isFinite(this.#bytesLeft)) this.discard();
+    if (this.#passedBytes > MAX_PASSED_BYTES && Number.isFinite(this.#limitBytes)) this.discard();
   }
 
   /** Ends the loads that are still running. */
   discard(): void {
-    this.#bytesLeft = 0;
+    this.#limitBytes = 0;
   }
 
   /** Copies a record and counts its size. */
   copy(record: StoredRecord): StoredRecord {
-    this.#bytesLeft -= record.key.length + record.value.length + RECORD_OVERHEAD_BYTES;
+    this.heldBytes += keptBytes(record.key, record);
     return copyRecord(record);
   }
 
@@ -496,7 +544,7 @@ class LoadedRecords implements ReadMeter {
 
   addKey(key: Uint8Array, revision: number, record: Found): void {
     if (this.isFull || this.has(key, revision, true)) return;
-    this.#bytesLeft -= key.length + (record?.value?.length ?? 0) + RECORD_OVERHEAD_BYTES;
+    this.heldBytes += keptBytes(key, record);
     const records = this.#keys.get(revision) ?? new Map<string, Found>();
     // A record from the tree owns its value, but has the caller's key.
     this.#keys.set(revision, records.set(mapKey(key), record && { ...record, key: new Uint8Array(key) }));

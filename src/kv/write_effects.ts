@@ -1,0 +1,35 @@
+/** Tells whether a command can change the store, and whether it has. An error must not claim more. */
+import type { Command, CommandResult, Operation, WriteId } from './model/command.ts';
+
+/** Returns undefined for a command without a session. */
+export function writeIdOf(command: Command): WriteId | undefined {
+  const plain = command.type === 'asUser' ? command.command : command;
+  return 'id' in plain && plain.id.session !== 0 ? plain.id : undefined;
+}
+
+/** Whether a command is a transaction without a write in any branch. */
+export function onlyReads(command: Command): boolean {
+  if (command.type === 'asUser') return onlyReads(command.command);
+  return command.type === 'txn' && isRead(command);
+}
+
+function isRead(operation: Operation): boolean {
+  if (operation.type !== 'txn') return operation.type === 'range';
+  return operation.success.every(isRead) && operation.failure.every(isRead);
+}
+
+/** Whether a result shows that its command has changed nothing. */
+export function wroteNothing(result: CommandResult): boolean {
+  switch (result.type) {
+    case 'txn':
+      return result.results.every(wroteNothing);
+    case 'range':
+      return true;
+    case 'touch':
+      return !result.found;
+    case 'delete':
+      return result.deleted === 0;
+    default:
+      return false;
+  }
+}
