@@ -7,6 +7,7 @@
 import { createHash } from 'node:crypto';
 import { KvError } from '../foundation/errors.ts';
 import type { Command, CommandResult, FailedResult, WriteId } from '../kv/model/command.ts';
+import { onlyReads } from '../kv/write_effects.ts';
 import type { CallOptions, Service } from '../service/service.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
@@ -23,6 +24,7 @@ export async function write<T extends CommandResult['type']>(
   options: CallOptions,
 ): Promise<Result<T>> {
   const result = await service.write(encodeCommand(withFingerprint(command)), options);
+  if (result.type === 'failed') throw toKvError(result, command);
   return expectResult(result, expectedType, 'id' in command ? command.id : NO_WRITE_ID);
 }
 
@@ -35,13 +37,11 @@ function withFingerprint(command: Command): Command {
   return { ...command, id: { ...command.id, fingerprint: hash.readUIntBE(0, FINGERPRINT_BYTES) || 1 } };
 }
 
-/** @throws KvError if the store rejected the write */
 function expectResult<T extends CommandResult['type']>(
   result: CommandResult,
   expectedType: T,
   id: WriteId,
 ): Result<T> {
-  if (result.type === 'failed') throw toKvError(result);
   if (result.type === expectedType) return result as Result<T>;
   if (id.session !== 0) throw keyReused();
   throw new KvError('INTERNAL', `unexpected write result '${result.type}', expected '${expectedType}'`);
@@ -50,9 +50,9 @@ function expectResult<T extends CommandResult['type']>(
 export const keyReused = (): KvError =>
   new KvError('INVALID_ARGUMENT', 'idempotency key was already used for a different write');
 
-function toKvError({ code, message, details = {} }: FailedResult): KvError {
+function toKvError({ code, message, details = {} }: FailedResult, command: Command): KvError {
   // An earlier attempt may have been applied. Without the session, its outcome is unknown.
   if (code === 'SESSION_EXPIRED')
-    return new KvError(code, `${message}; open a new session`, { maybeApplied: true });
+    return new KvError(code, `${message}; open a new session`, { maybeApplied: !onlyReads(command) });
   return new KvError(code, message, { details });
 }

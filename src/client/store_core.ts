@@ -5,6 +5,7 @@ import type { Ports } from '../foundation/ports.ts';
 import type { MaybePromise } from '../foundation/record.ts';
 import { PutMemory } from '../foundation/slab.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
+import { onlyReads, rethrowWithoutEffect } from '../kv/write_effects.ts';
 import { ByteWriter } from '../wire/bytes/varint.ts';
 import {
   decodeCommand,
@@ -175,6 +176,11 @@ export class StoreCore implements ReadSource {
   }
 
   write(command: Command, options: CallOptions): MaybePromise<CommandResult> {
+    const result = this.send(command, options);
+    return result instanceof Promise && onlyReads(command) ? result.catch(rethrowWithoutEffect) : result;
+  }
+
+  private send(command: Command, options: CallOptions): MaybePromise<CommandResult> {
     this.hasWritten = true;
     this.onWrite?.(command);
     if (this.isRemote) return this.channel.write(encodeCommand(command), options);

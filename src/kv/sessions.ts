@@ -17,6 +17,7 @@
 import type { CommandResult, FailedResult, OperationResult, WriteId } from './model/command.ts';
 import { MAX_SESSION_RESULTS, recordBytes, type SessionLimits } from './model/limits.ts';
 import { SequenceMap } from './sequence_map.ts';
+import { wroteNothing } from './write_effects.ts';
 
 export interface SessionState {
   readonly id: number;
@@ -49,6 +50,7 @@ export const MAX_CACHED_RESULT_BYTES = 512 * 1024;
 /** Maximum size of cached results across all sessions. */
 const MAX_CACHED_TOTAL_BYTES = 64 * 1024 * 1024;
 
+export const RESULT_NOT_KEPT = 'its result was too large to be kept';
 const KEY_REUSED = 'the Idempotency-Key was already used for a different write; use the next sequence number';
 
 /** Estimated heap size of a slot, of its object if it has one, and of an encoded result's array. */
@@ -59,7 +61,13 @@ const ARRAY_HEAP_BYTES = 256;
 /** A plain put without a fingerprint needs only its revision. */
 type Slot =
   | number
-  | { readonly result: KeptResult; readonly cachedBytes: number; readonly fingerprint: number | undefined };
+  | {
+      readonly result: KeptResult;
+      readonly cachedBytes: number;
+      readonly fingerprint: number | undefined;
+      /** Set if the result was too large to be kept. It is not captured, so nothing replicated may read it. */
+      readonly wroteNothing?: boolean;
+    };
 
 type KeptWrite = Pick<WriteId, 'session' | 'sequence'>;
 
@@ -114,6 +122,12 @@ export class SessionTable {
 
   keeps({ session, sequence }: KeptWrite): boolean {
     return this.sessions.get(session)?.slots.get(sequence) !== undefined;
+  }
+
+  /** Whether a write whose result was not kept has changed nothing. Undefined after a restore. */
+  wroteNothing({ session, sequence }: KeptWrite): boolean | undefined {
+    const slot = this.sessions.get(session)?.slots.get(sequence);
+    return typeof slot === 'object' ? slot.wroteNothing : undefined;
   }
 
   has(session: number): boolean {
@@ -185,13 +199,15 @@ export class SessionTable {
     let cachedBytes = cachedBytesOf(result);
     let cached = result;
     if (cachedBytes > MAX_CACHED_RESULT_BYTES || this.cachedBytes + cachedBytes > MAX_CACHED_TOTAL_BYTES) {
-      const message = `the write took effect at revision ${result.revision}; its result was too large to be kept`;
+      const message = `the write took effect at revision ${result.revision}; ${RESULT_NOT_KEPT}`;
       cached = failed('SESSION_EXPIRED', message, result.revision);
       cachedBytes = 0;
     }
     const kept = this.codec.keep(cached);
     const isPlain = typeof kept === 'number' && fingerprint === undefined;
-    const slot = isPlain ? kept : { result: kept, cachedBytes, fingerprint };
+    let slot: Slot = isPlain ? kept : { result: kept, cachedBytes, fingerprint };
+    if (cached !== result)
+      slot = { result: kept, cachedBytes, fingerprint, wroteNothing: wroteNothing(result) };
     const session = this.current as Session;
     session.slots.set(sequence, slot);
     this.count(session, slot, 1);

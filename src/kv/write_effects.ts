@@ -1,4 +1,5 @@
 /** Tells whether a command can change the store, and whether it has. An error must not claim more. */
+import { KvError } from '../foundation/errors.ts';
 import type { Command, CommandResult, Operation, WriteId } from './model/command.ts';
 
 /** Returns undefined for a command without a session. */
@@ -32,4 +33,12 @@ export function wroteNothing(result: CommandResult): boolean {
     default:
       return false;
   }
+}
+
+export const mayHaveWritten = (result: CommandResult): boolean => !wroteNothing(result);
+
+/** Throws the error of a command that `onlyReads`, whose outcome is never in doubt. */
+export function rethrowWithoutEffect(error: unknown): never {
+  if (!(error instanceof KvError) || !error.maybeApplied) throw error;
+  throw new KvError(error.code, error.message, { details: error.details, cause: error.cause });
 }

@@ -115,7 +115,7 @@ export async function handleBinaryCall(
   const { memory, maxPayloadBytes } = parts.output;
   const context = { identity, caller: NATS_CALLER, request, answers: memory, maxFrameBytes: maxPayloadBytes };
   const write = await handleRequest(parts.service, opcode, reader, context);
-  const maybeApplied = opcode === OPCODE.WRITE;
+  const maybeApplied = write.mayHaveWritten === true;
   const out = new ByteWriter();
   try {
     write(out);

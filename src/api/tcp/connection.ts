@@ -13,6 +13,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
+import { mayHaveWritten } from '../../kv/write_effects.ts';
 import { type ApiName, type Caller, callerOf } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { Identity } from '../../service/identity.ts';
@@ -344,7 +345,7 @@ export class ListenerConnection implements StreamOutput {
           requestId,
           handleWrite(service, reader, this, moreFollow),
           this.writeResult,
-          true,
+          mayHaveWritten,
         );
       }
       if (opcode === OPCODE.GET) {
@@ -396,13 +397,13 @@ export class ListenerConnection implements StreamOutput {
     requestId: number,
     pending: Promise<T>,
     write: ResultWriter<T>,
-    maybeApplied = false,
+    hasEffect?: (result: T) => boolean,
   ): Promise<void> {
     this.running++;
     return pending.then(
       (result) => {
         this.running--;
-        this.respond(requestId, result, write, maybeApplied);
+        this.respond(requestId, result, write, hasEffect?.(result) === true);
       },
       (error) => {
         this.running--;

@@ -8,6 +8,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import { SPACE_USER } from '../../kv/model/keyspace.ts';
+import { mayHaveWritten } from '../../kv/write_effects.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, RequestContext, ResponseMemory, Service } from '../../service/service.ts';
@@ -152,14 +153,15 @@ export async function handleRequest(
   opcode: number,
   reader: ByteReader,
   client: ClientContext,
-): Promise<(out: ByteWriter) => void> {
+): Promise<((out: ByteWriter) => void) & { readonly mayHaveWritten?: boolean }> {
   if (opcode === OPCODE.GET) {
     const found = await handleGet(service, reader, client);
     return (out) => writeGetResponse(out, found);
   }
   if (opcode === OPCODE.WRITE) {
     const result = await handleWrite(service, reader, client);
-    return (out) => encodeResult(result, out);
+    const write = (out: ByteWriter): void => encodeResult(result, out);
+    return Object.assign(write, { mayHaveWritten: mayHaveWritten(result) });
   }
   return handleAdmin(service, opcode, reader, client);
 }

@@ -244,6 +244,8 @@ export class ClusterClient implements CallOwner {
   attemptFailed(call: PendingCall, error: KvError, connection: TcpConnection): void {
     this.#endAttempt(call);
     if (error.maybeApplied) call.outcomeUnknown = true;
+    // The node knows the outcome of the earlier attempts.
+    else if (error.details['wroteNothing'] === true) call.outcomeUnknown = false;
     const leaderless = error.code === 'NOT_LEADER' || error.code === 'NO_LEADER';
     if (leaderless) {
       // A node that is cut off says nothing about the leader, and a route asks such nodes too.

@@ -15,6 +15,7 @@ import type {
   TxnBody,
   TxnResult,
 } from '../../kv/model/command.ts';
+import { wroteNothing } from '../../kv/write_effects.ts';
 import { checkDepth } from '../../wire/commands/operation_codec.ts';
 import { PLAIN_SELECTION } from '../../wire/commands/selection_codec.ts';
 import type { AnyLease } from '../types/lease_types.ts';
@@ -226,7 +227,8 @@ function comparedKeys(
 
 /**
  * Builds the public response to a transaction, decoding its values.
- * @throws KvError with `maybeApplied`: PROTOCOL if the result does not match `request`, or a decoding error
+ * @throws KvError PROTOCOL if the result does not match `request`, or a decoding error, which has
+ * `maybeApplied` if the transaction has written
  */
 export function txnResponse<Out, K>(
   request: TxnRequest<unknown, AnyLease>,
@@ -241,7 +243,11 @@ export function txnResponse<Out, K>(
     // A caller that took this for a rejection would apply the transaction twice.
     const message = `the transaction ran at revision ${revision}, but ${error.message}`;
     const details = { ...error.details, succeeded, revision };
-    const applied = new KvError(error.code, message, { maybeApplied: true, details, cause: error.cause });
+    const applied = new KvError(error.code, message, {
+      maybeApplied: !wroteNothing(result),
+      details,
+      cause: error.cause,
+    });
     // Keeps the class of a codec's error.
     throw Object.setPrototypeOf(applied, Object.getPrototypeOf(error));
   }

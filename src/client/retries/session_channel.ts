@@ -9,7 +9,7 @@
  * - Writes are sent in the order of their calls.
  * - A write waits for the start revisions requested before it, which it could otherwise overtake.
  * - A session is opened on the first write, and reopened after it expires.
- * - After a session expires, only a write that was certainly not applied is sent again, ahead of the queue.
+ * - After a session expires, only a write that certainly had no effect is sent again, ahead of the queue.
  * - A write has one deadline for all its waits and sessions.
  * - Nothing refers to a write after it has settled.
  */
@@ -19,7 +19,13 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult, WriteId } from '../../kv/model/command.ts';
-import { encodeCommand, hasEmptyWriteId, withWriteId } from '../../wire/commands/command_codec.ts';
+import { onlyReads } from '../../kv/write_effects.ts';
+import {
+  decodeCommand,
+  encodeCommand,
+  hasEmptyWriteId,
+  withWriteId,
+} from '../../wire/commands/command_codec.ts';
 import { wrapChannel } from '../channel_wrappers.ts';
 import { cancelled, GRACE_MS, onAbort } from '../requests/call_options.ts';
 import { unexpectedResult } from '../requests/operations.ts';
@@ -140,8 +146,10 @@ class SessionWriter {
       return await this.#channel.write(withWriteId(command, id), options);
     } catch (error) {
       if (!(error instanceof KvError) || error.code !== 'SESSION_EXPIRED') throw error;
-      this.#session.expired(id.session);
-      if (error.maybeApplied || expiries + 1 >= MAX_SESSIONS_PER_CALL) throw error;
+      // A session that has only dropped a large result goes on.
+      if (error.details['wroteNothing'] !== true) this.#session.expired(id.session);
+      const isInDoubt = error.maybeApplied && !onlyReads(decodeCommand(command));
+      if (isInDoubt || expiries + 1 >= MAX_SESSIONS_PER_CALL) throw error;
       return this.#enqueue(command, options.signal, deadlineMs, expiries + 1);
     } finally {
       this.#session.end(id);

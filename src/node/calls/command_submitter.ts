@@ -36,6 +36,7 @@ import type { Forwarding } from './forwarding.ts';
 import { Preflight } from './preflight.ts';
 import { SessionEviction } from './session_eviction.ts';
 import { WriteMemory } from './write_memory.ts';
+import { trueOutcome } from './write_outcome.ts';
 
 /** Keeps a drawn lease id positive and 16 hex digits long, like a generated one. */
 const DRAWN_LEASE_BIT = 1n << 62n;
@@ -111,7 +112,8 @@ export class CommandSubmitter {
       const { history } = this.#options;
       if (history.followsWriters) history.noteCommand(command, call?.caller);
       if (command.type === 'import') return this.#submitImport(submission, command);
-      return this.memory.admit(submission, 'caller', this.#submitAdmitted);
+      const outcome = this.memory.admit(submission, 'caller', this.#submitAdmitted);
+      return trueOutcome(command, outcome, this.#replicator.stateMachine.sessions);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -247,7 +249,10 @@ export class CommandSubmitter {
     try {
       const submission = this.#submission(bytes, undefined, call);
       checkForwardedCommand(submission.decoded, this.#replicator.config.limits, bytes.length);
-      return Promise.resolve(this.memory.admit(submission, 'peer', (one) => this.#propose(one)));
+      const outcome = this.memory.admit(submission, 'peer', (one) => this.#propose(one));
+      return Promise.resolve(
+        trueOutcome(submission.decoded, outcome, this.#replicator.stateMachine.sessions),
+      );
     } catch (error) {
       return Promise.reject(error);
     }

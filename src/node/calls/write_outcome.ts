@@ -1,0 +1,38 @@
+/**
+ * Keeps the outcome of a write from claiming an effect that it cannot have had.
+ *
+ * A session replaces a large result with a failure that says "the write took effect". That text is replicated
+ * state and cannot change, so the node corrects it on its way to the caller.
+ */
+import { KvError } from '../../foundation/errors.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
+import type { Command, CommandResult } from '../../kv/model/command.ts';
+import { RESULT_NOT_KEPT, type SessionTable } from '../../kv/sessions.ts';
+import { onlyReads, rethrowWithoutEffect, writeIdOf } from '../../kv/write_effects.ts';
+
+/** @throws KvError SESSION_EXPIRED with `details.wroteNothing`, after which the command can be sent anew */
+export function trueOutcome(
+  command: Command,
+  outcome: MaybePromise<CommandResult>,
+  sessions: Pick<SessionTable, 'wroteNothing'>,
+): MaybePromise<CommandResult> {
+  if (command.type === 'write' && command.operation.type === 'put') return outcome;
+  const [id, isRead] = [writeIdOf(command), onlyReads(command)];
+  if (id === undefined && !isRead) return outcome;
+  const correct = (result: CommandResult): CommandResult => {
+    if (id === undefined || result.type !== 'failed' || !result.message.endsWith(RESULT_NOT_KEPT))
+      return result;
+    const wroteNothing = isRead || sessions.wroteNothing(id);
+    if (wroteNothing === false) return result;
+    const { code, revision } = result;
+    if (wroteNothing === undefined)
+      return {
+        ...result,
+        message: `the call ran at revision ${revision} and may have written; ${RESULT_NOT_KEPT}`,
+      };
+    const message = `the call wrote nothing, and ${RESULT_NOT_KEPT}: send it again with a new sequence number`;
+    throw new KvError(code, message, { details: { wroteNothing } });
+  };
+  if (!(outcome instanceof Promise)) return correct(outcome);
+  return outcome.then(correct, isRead ? rethrowWithoutEffect : undefined);
+}
