@@ -49,6 +49,8 @@ export interface ResultCodec {
 export const MAX_CACHED_RESULT_BYTES = 512 * 1024;
 /** Maximum size of cached results across all sessions. */
 const MAX_CACHED_TOTAL_BYTES = 64 * 1024 * 1024;
+/** Up to this size, a result takes little more than its slot, which `heapBytes` counts. */
+const SMALL_RESULT_BYTES = 256;
 
 export const RESULT_NOT_KEPT = 'its result was too large to be kept';
 const KEY_REUSED = 'the Idempotency-Key was already used for a different write; use the next sequence number';
@@ -118,6 +120,30 @@ export class SessionTable {
         .findLast(([, slot]) => typeof slot !== 'number' && showsData(this.codec.restore(slot.result)));
       return last === undefined ? [] : [{ session: id, sequence: last[0] }];
     });
+  }
+
+  /** The size of the cached results, as it counts towards `MAX_CACHED_TOTAL_BYTES`. */
+  get resultBytes(): number {
+    return this.cachedBytes;
+  }
+
+  /** Returns the writes through which the least recently active sessions must forget, to free `bytes`. */
+  oldestResults(bytes: number): KeptWrite[] {
+    const writes: KeptWrite[] = [];
+    let leftBytes = bytes;
+    for (const { id, slots } of [...this.sessions.values()].sort((a, b) => a.lastActiveMs - b.lastActiveMs)) {
+      if (leftBytes <= 0) break;
+      let last: number | undefined;
+      for (const [sequence, slot] of slots.entries()) {
+        // An acknowledgement needs a window of sequences above it.
+        if (leftBytes <= 0 || sequence >= Number.MAX_SAFE_INTEGER - MAX_SESSION_RESULTS) break;
+        if (typeof slot === 'number' || slot.cachedBytes <= SMALL_RESULT_BYTES) continue;
+        leftBytes -= slot.cachedBytes;
+        last = sequence;
+      }
+      if (last !== undefined) writes.push({ session: id, sequence: last });
+    }
+    return writes;
   }
 
   keeps({ session, sequence }: KeptWrite): boolean {

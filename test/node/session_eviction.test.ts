@@ -4,7 +4,7 @@ import type { Command } from '../../src/kv/model/command.ts';
 import { SessionEviction } from '../../src/node/calls/session_eviction.ts';
 import type { KvorumNode } from '../../src/node/node.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { code, put, write } from '../kv/commands.ts';
+import { code, put, range, txn, write } from '../kv/commands.ts';
 import { test } from '../support/suite.ts';
 import { until } from '../support/waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
@@ -71,6 +71,35 @@ test('closes the session with many results, on every member, when results take t
     const members = [...lab.nodes.values()].map((one) => one.node.parts.replication.stateMachine);
     await until(() => members.every(({ sessionCount }) => sessionCount === 1), 'the eviction');
     assert.equal([await client.put(small, 2), await client.put(large, 201)], ['put', 'SESSION_EXPIRED']);
+  } finally {
+    await lab.stop();
+  }
+});
+
+test('drops the oldest large results on every member, and keeps their sessions open', async () => {
+  const MIB = 1024 * 1024;
+  const lab = await ClusterLab.start(3, { storage: { memoryBytes: 64 * MIB } });
+  try {
+    const { node, store } = await lab.leader();
+    await store.put('large', new Uint8Array(400_000));
+    const client = senderOf(node);
+    const sessions = [Number(await client.open()), Number(await client.open())];
+    const read = async (session: number, sequence: number): Promise<string> => {
+      const command = txn([range('large'), put('a', '')], [], [], {
+        session,
+        sequence,
+        acknowledgedBelow: 1,
+      });
+      return code(await node.service.write(encodeCommand(command)));
+    };
+    for (const session of sessions) for (let n = 1; n <= 10; n++) assert.is(await read(session, n), 'fine');
+    const members = [...lab.nodes.values()].map((one) => one.node.parts.replication.stateMachine);
+    const { revision } = node.parts.replication.stateMachine;
+    await until(() => members.every((member) => member.revision === revision), 'the followers');
+    for (const member of members) assert.ok(member.sessions.resultBytes < 5 * MIB);
+    assert.equal([await read(sessions[0]!, 1), await read(sessions[1]!, 10)], ['SESSION_EXPIRED', 'fine']);
+    assert.is(node.parts.replication.stateMachine.revision, revision, 'no retry was applied');
+    assert.is(await read(sessions[0]!, 11), 'fine');
   } finally {
     await lab.stop();
   }

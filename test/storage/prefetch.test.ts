@@ -1,4 +1,5 @@
 /** Tests that the shortcuts of a write's lookup skip only what cannot have the key. */
+import { randomBytes } from 'node:crypto';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
@@ -12,11 +13,11 @@ import { SteppedPorts } from './stepped_ports.ts';
 const NO_STATE = () => new Uint8Array(0);
 const keyOf = (name: string) => Buffer.from(`\u0001${name}`);
 
-async function openEngine(disk = new MemoryDisk()) {
+async function openEngine(disk = new MemoryDisk(), maxLoadedBytes = 64 * 1024 * 1024) {
   const ports = new SteppedPorts();
   const tree = await TablesTree.open({ disk, path: '/tree', ports, settings: { blockCacheBytes: 0 } });
   const config = { memtableSizeBytes: 1024 * 1024, maxFrozenMemtables: 2 };
-  const engine = new StorageEngine({ config, tree, ports });
+  const engine = new StorageEngine({ config, tree, ports, maxLoadedBytes });
   return {
     disk,
     tree,
@@ -100,6 +101,29 @@ test('searches the LSM tree only once for an absent key that passes the Bloom fi
   for (const key of keys) assert.is(engine.latest(key), undefined);
   assert.is(searches, 2);
   await engine.close();
+});
+
+test('keeps within its limit what it reads ahead, and charges repeated reads once all the same', async () => {
+  const limitBytes = 100_000;
+  for (const valueBytes of [10_000, 40_000]) {
+    const { engine } = await openEngine(undefined, limitBytes);
+    const keys = Array.from({ length: 20 }, (_, n) => keyOf(`key ${n}`));
+    for (const key of keys) engine.put(key, randomBytes(valueBytes), 1, 1, 1, 0, 0, 0n, 0);
+    await engine.checkpoint(1, 1, NO_STATE);
+    for (const key of keys) engine.checkReadable({ keys: [key], ranges: [] });
+    for (const key of [...keys, ...keys]) assert.is(engine.latest(key)?.value.length, valueBytes);
+    assert.ok(
+      engine.prefetchedBytes > 0 && engine.prefetchedBytes <= limitBytes,
+      `${engine.prefetchedBytes}`,
+    );
+    engine.afterEntry(2, 1, NO_STATE);
+    assert.is(engine.prefetchedBytes, 0);
+    let charges = 0;
+    const repeated = Array.from({ length: 5 }, () => keys).flat();
+    engine.checkReadable({ keys: repeated, ranges: [] }, { charge: () => void charges++ });
+    assert.is(charges, valueBytes === 40_000 ? keys.length : repeated.length, 'only costly reads are kept');
+    await engine.close();
+  }
 });
 
 test('frees prefetched records when their writes are rejected', async () => {

@@ -359,7 +359,7 @@ const node = {
     64 * KIB,
     4 * GIB,
     'maxPendingBytes',
-    'Maximum size of commands waiting for the log; above it, writes fail with `OVERLOADED`.',
+    'Maximum size of commands waiting for the log; above it, writes fail with `OVERLOADED`. Writes also wait while the stored values that earlier ones rewrite or return take a quarter of it.',
   ),
   historyRevisions: number(
     0,

@@ -20,6 +20,7 @@ import type { Clock } from '../../foundation/ports.ts';
 import type { AppliedState } from '../../foundation/record.ts';
 import type { StorageConfig } from '../../foundation/settings/config.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
+import { type RollableLog, SingleRoll } from '../../storage/log/single_roll.ts';
 import type { Facts } from '../condition/facts.ts';
 import type { Applier } from '../replication/applier.ts';
 import type { Health } from '../replication/health.ts';
@@ -56,12 +57,10 @@ const SLOW_TREE_DIVISOR = 3;
 const SLOW_MEMTABLE_DIVISOR = 4;
 
 /** The subset of the log interface that housekeeping uses. */
-interface TruncatableLog {
+interface TruncatableLog extends RollableLog {
   firstIndex(): number;
-  lastIndex(): number;
   sizeBytes(): number;
   bytesAfter(index: number): number;
-  roll(): Promise<void>;
   cut(index: number): Promise<void> | undefined | void;
 }
 
@@ -97,7 +96,7 @@ export class Housekeeping {
   #durableSinceMs: number;
   /** Whether the log has begun a new segment for the next checkpoint. */
   #hasRolled = false;
-  #rolledIndex = 0;
+  readonly #roll = new SingleRoll();
   #currentRound: Promise<void> | undefined;
   #currentCheckpoint: Promise<void> | undefined;
   #shrinking: Promise<void> | undefined;
@@ -219,11 +218,8 @@ export class Housekeeping {
       await log.roll();
     }
     // The last segment may hold all that the store has to give back.
-    const isSpent = durableIndex === log.lastIndex() && durableIndex > this.#rolledIndex;
-    if (isSpent && this.#options.health.policy.freesSpace && log.sizeBytes() > this.#worthBytes) {
-      await log.roll();
-      this.#rolledIndex = durableIndex;
-    }
+    if (this.#options.health.policy.freesSpace && log.sizeBytes() > this.#worthBytes)
+      await this.#roll.start(log, durableIndex);
     if (applier.appliedIndex !== this.#seen.index)
       this.#seen = { index: applier.appliedIndex, sinceMs: nowMs };
     else if (nowMs - this.#seen.sinceMs >= QUIET_MS && this.canShrink) void this.shrink();

@@ -35,6 +35,7 @@ import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 import { Preflight } from './preflight.ts';
 import { SessionEviction } from './session_eviction.ts';
+import { LARGE_PUT_BYTES } from './write_costs.ts';
 import { WriteMemory } from './write_memory.ts';
 import { trueOutcome } from './write_outcome.ts';
 
@@ -56,6 +57,7 @@ type Host = Uses<
   | 'raft'
   | 'readyLoop'
   | 'stateMachine'
+  | 'storage'
   | 'storeClock'
   | 'waiters'
   | 'writer'
@@ -112,6 +114,8 @@ export class CommandSubmitter {
       const { history } = this.#options;
       if (history.followsWriters) history.noteCommand(command, call?.caller);
       if (command.type === 'import') return this.#submitImport(submission, command);
+      if (this.admission.counts.memory === 0 && isSmallPut(submission))
+        return this.#submitAdmitted(submission);
       const outcome = this.memory.admit(submission, 'caller', this.#submitAdmitted);
       return trueOutcome(command, outcome, this.#replicator.stateMachine.sessions);
     } catch (error) {
@@ -403,6 +407,13 @@ function followsPendingWrite(command: Command): boolean {
   return (
     'id' in plain && plain.id.fingerprint === undefined && plain.id.acknowledgedBelow < plain.id.sequence
   );
+}
+
+/** Whether a write costs nothing beyond its bytes, and makes no later one costly. */
+function isSmallPut({ bytes, decoded }: Submission): boolean {
+  if (decoded.type !== 'write' || bytes.length > LARGE_PUT_BYTES) return false;
+  const { operation } = decoded;
+  return operation.type === 'put' && !operation.prevKv && !operation.ignoreValue;
 }
 
 function hasFingerprint(command: Command): command is Extract<Command, { id: unknown }> {

@@ -2,18 +2,24 @@
  * Closes write sessions on the leader, so that one user cannot take all of them, and their results cannot
  * fill the heap. A client whose session is closed opens a new one.
  *
- * Invariant: a session is closed by an ordinary command, so members of every release agree.
+ * The leader also acknowledges the oldest large results in their clients' place, once they exceed a share of
+ * its memory. Every flush copies them several times, as a part of the state.
+ *
+ * Invariant: both are done by ordinary commands, so members of every release agree.
  */
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Command } from '../../kv/model/command.ts';
+import { MAX_SESSION_RESULTS } from '../../kv/model/limits.ts';
 import type { SessionUsage } from '../../kv/sessions.ts';
 import { heapShareBytes } from '../../storage/process_memory.ts';
 import type { Uses } from '../replication/replicator.ts';
 
 /** An eviction frees this share of the results' memory, so that evictions are rare. */
 const FREED_SHARE = 0.1;
+/** The share of `storage.memoryBytes` that the records in kept results may take. */
+const RESULTS_SHARE = 1 / 16;
 
-type Host = Uses<'encodeAsCluster' | 'readyLoop' | 'stateMachine'>;
+type Host = Uses<'encodeAsCluster' | 'readyLoop' | 'stateMachine' | 'storage'>;
 
 export class SessionEviction {
   readonly #replicator: Host;
@@ -21,6 +27,7 @@ export class SessionEviction {
   readonly #maxHeapBytes: number;
   /** Sessions whose close is proposed and not yet applied. */
   readonly #closing = new Set<number>();
+  #isAcknowledging = false;
 
   constructor(replicator: Host, maxHeapBytes = heapShareBytes('sessions')) {
     this.#replicator = replicator;
@@ -30,11 +37,31 @@ export class SessionEviction {
 
   /** Call before the command is proposed. REQUIRES: this node leads. */
   makeRoomFor(command: Command): void {
-    const { stateMachine, config } = this.#replicator;
+    const { stateMachine, config, storage } = this.#replicator;
     const { sessions } = stateMachine;
     if (sessions.heapBytes > this.#maxHeapBytes && this.#closing.size === 0) this.#freeMemory();
+    const maxResultBytes = storage.memory.plan.memoryBytes * RESULTS_SHARE;
+    if (sessions.resultBytes > maxResultBytes && !this.#isAcknowledging)
+      this.#acknowledge(sessions.resultBytes - maxResultBytes * (1 - FREED_SHARE));
     if (command.type !== 'asUser' || command.command.type !== 'openSession') return;
     if (sessions.size >= config.limits.maxSessions) this.#freeSessionFor(command.user);
+  }
+
+  /** A write beyond its session's window is refused, and takes no sequence, but its acknowledgement counts. */
+  #acknowledge(bytes: number): void {
+    const replicator = this.#replicator;
+    const { stateMachine, readyLoop, logger } = replicator;
+    const drops = stateMachine.sessions.oldestResults(bytes).map(({ session, sequence }) => {
+      const id = { session, sequence: sequence + 1 + MAX_SESSION_RESULTS, acknowledgedBelow: sequence + 1 };
+      const command = replicator.encodeAsCluster({ type: 'txn', id, compares: [], success: [], failure: [] });
+      return readyLoop.propose(command, replicator.deadline());
+    });
+    this.#isAcknowledging = true;
+    Promise.all(drops)
+      .catch((error: unknown) => logger.debug('failed to drop the results of write sessions', { error }))
+      .finally(() => {
+        this.#isAcknowledging = false;
+      });
   }
 
   /** Closes the least recently active of the sessions that keep at least the average. */

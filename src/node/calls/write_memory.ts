@@ -15,6 +15,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Command, CommandResult, WriteId } from '../../kv/model/command.ts';
+import { MAX_CACHED_RESULT_BYTES } from '../../kv/sessions.ts';
 import { writeIdOf } from '../../kv/write_effects.ts';
 import type { CallOptions, ResponseReservation } from '../../service/service.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
@@ -81,17 +82,6 @@ export class WriteMemory<W extends CostedWrite> {
    * @throws KvError OVERLOADED at the write's deadline; CANCELLED if its connection closes
    */
   admit(write: W, source: Source, proceed: Proceed<W>): MaybePromise<CommandResult> {
-    const { decoded } = write;
-    const isPlainPut =
-      decoded.type === 'write' &&
-      decoded.operation.type === 'put' &&
-      !decoded.operation.prevKv &&
-      !decoded.operation.ignoreValue;
-    if (isPlainPut && this.#lines.size === 0 && write.bytes.length <= LARGE_PUT_BYTES) return proceed(write);
-    return this.#admit(write, source, proceed);
-  }
-
-  #admit(write: W, source: Source, proceed: Proceed<W>): MaybePromise<CommandResult> {
     const sender = write.call?.caller ?? source;
     const cost = this.#estimate(write, source);
     if (this.#lines.has(sender) || cost instanceof Promise) return this.#wait(write, source, proceed, cost);
@@ -152,6 +142,7 @@ export class WriteMemory<W extends CostedWrite> {
         if (line.last === undefined) this.#lines.delete(sender);
       };
       write.deadlineMs ??= this.#host.deadline(write.call);
+      const halfTimeMs = (this.#host.clock.monotonicMs() + write.deadlineMs) / 2;
       let cost = await firstCost;
       await place.earlier;
       if (own?.refusal !== undefined) throw own.refusal;
@@ -163,6 +154,10 @@ export class WriteMemory<W extends CostedWrite> {
         isCurrent = false;
         waiting = cost?.heldBytes ? this.#reserve(hold, cost, write, source) : undefined;
       } while (waiting !== undefined);
+      // No retry could get such a result, so the write must not begin shortly before its attempt times out.
+      const isUnkept = own !== undefined && (cost?.resultBytes ?? 0) > MAX_CACHED_RESULT_BYTES;
+      if (isUnkept && this.#host.clock.monotonicMs() > halfTimeMs)
+        throw overloaded(this.#host.config.node.maxPendingBytes);
     } catch (error) {
       if (own !== undefined && own.refusal === undefined)
         for (const other of line.ordered) if (follows(other.id, own.id)) other.refusal = error;
@@ -194,6 +189,11 @@ export class WriteMemory<W extends CostedWrite> {
       throw error;
     }
   }
+}
+
+function overloaded(maxPendingBytes: number): KvError {
+  const what = 'too many pending writes that read, rewrite or return stored values';
+  return new KvError('OVERLOADED', `${what} (node.maxPendingBytes is ${maxPendingBytes}); try again`);
 }
 
 function orderedOf(command: Command): OrderedWrite | undefined {
@@ -269,8 +269,7 @@ class Pool {
     const { nowMs, untilMs } = waitOf();
     return new Promise((resolve, reject) => {
       const timer = this.#timers.after(Math.max(0, untilMs - nowMs), () => {
-        const message = `too many pending writes that rewrite or return stored values (${this.heldBytes} bytes, node.maxPendingBytes is ${this.#maxPendingBytes}); try again`;
-        reject(new KvError('OVERLOADED', message));
+        reject(overloaded(this.#maxPendingBytes));
         this.release(hold);
       });
       const end = (): void => {

@@ -16,6 +16,7 @@ import { sleep } from '../../foundation/sleep.ts';
 import { isSoleVoter } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
 import { describeShortage, type SnapshotShortage } from '../../service/snapshot_space.ts';
+import { SingleRoll } from '../../storage/log/single_roll.ts';
 import type { IncomingSnapshot, SnapshotKey } from '../../storage/snapshot/incoming_snapshot.ts';
 import { removeSnapshotFiles, snapshotFileBytes } from '../../storage/snapshot/snapshot_files.ts';
 import { backUpAppliedState } from '../directory/applied_state_backup.ts';
@@ -48,7 +49,7 @@ export class SnapshotSpace {
   /** Bytes of tables for each byte of a snapshot, once an estimate has proved too low. */
   #learnedFactor = 0;
   #overflows = 0;
-  #rolledIndex: number | undefined;
+  readonly #roll = new SingleRoll();
   #retryAtMs = Number.NEGATIVE_INFINITY;
   #reportAtMs = Number.NEGATIVE_INFINITY;
 
@@ -219,11 +220,9 @@ export class SnapshotSpace {
     const { durable } = engine;
     if (durable === undefined || log.term(index) === term) return;
     // The last segment may also hold the zeros for a large append that never came.
-    const mayRoll = durable.index === log.lastIndex() && durable.index !== this.#rolledIndex;
-    if (mayRoll) {
-      this.#rolledIndex = durable.index;
-      await log.roll();
-    } else if (durable.index < log.firstIndex()) return;
+    const rolling = this.#roll.start(log, durable.index);
+    if (rolling === undefined && durable.index < log.firstIndex()) return;
+    await rolling;
     await backUpAppliedState(storage.stateBackup, applier.appliedConfiguration, durable.index, durable);
     await log.cut(durable.index);
   }
