@@ -206,4 +206,22 @@ test('gives a costly write an entry of its own when the memory admits many', asy
   }
 });
 
+test('takes no more entries than its backlog holds when a follower cannot apply them', async () => {
+  const lab = await ClusterLab.start(3, { storage: { memoryBytes: 64 * KIB * KIB } });
+  try {
+    const leader = await lab.leader();
+    const { applier, log, storage, stateMachine } = lab.follower(leader).node.parts.replication;
+    const { backlogBytes } = storage.memory.plan;
+    await applier.pause();
+    let revision = 0;
+    for (let bytes = 0; bytes < 2 * backlogBytes; bytes += KIB * KIB)
+      ({ revision } = await leader.store.put('large', new Uint8Array(KIB * KIB)));
+    assert.ok(log.bytesAfter(applier.appliedIndex) < 1.5 * backlogBytes);
+    applier.resume();
+    await until(() => stateMachine.revision === revision, 'the follower');
+  } finally {
+    await lab.stop();
+  }
+});
+
 test.run();

@@ -55,6 +55,8 @@ export interface HttpResponse {
    * @throws KvError FRAME_TOO_LARGE
    */
   checkWholeSize?(sizeBytes: number): void;
+  /** Present beside `checkWholeSize`. Declares that the call has had no effect, whatever its method. */
+  wroteNothing?(): void;
   /** Sends a complete response. Only the first call has an effect. */
   send(status: number, contentType: string, body: string | Buffer, headers?: HttpHeaders): void;
   /** Starts a streaming response, as an alternative to `send`. */

@@ -128,13 +128,16 @@ export class JsonCalls {
   async #run(route: Route, request: UnparsedRequest): Promise<CallResponse> {
     let response: CallResponse | undefined;
     const registered: (() => void)[] = [];
-    const maybeApplied = route.method !== 'GET';
+    let maybeApplied = route.method !== 'GET';
     const respond: HttpResponse = {
       send(status, _type, body, headers) {
         const all = { ...JSON_FORMAT.headers, ...headers, ...statusHeaders(status) };
         response = { data: typeof body === 'string' ? Buffer.from(body) : body, headers: all, maybeApplied };
       },
       checkWholeSize: (sizeBytes) => this.#deps.output.checkSize(sizeBytes, maybeApplied),
+      wroteNothing: () => {
+        maybeApplied = false;
+      },
       begin: () => {
         throw new TypeError(`${route.path} streams its response, which JSON calls over NATS do not support`);
       },

@@ -7,11 +7,14 @@ import { storedKey } from '../../../src/kv/model/keyspace.ts';
 import { ByteWriter } from '../../../src/wire/bytes/varint.ts';
 import { readMembers, readStatus } from '../../../src/wire/client/client_admin_codec.ts';
 import { readGetResponse, readPage, writeScan } from '../../../src/wire/client/client_codec.ts';
+import { encodeCommand } from '../../../src/wire/commands/command_codec.ts';
+import { compare, put, range, txn } from '../../kv/commands.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { failureOf } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
 import { getPayload, NatsLab, SUBJECTS, timeoutOnlyPayload } from './nats_lab.ts';
 
+const AS_JSON = { headers: { 'Content-Type': 'application/json' } };
 const binaries = requireBinaries(['nats-server']);
 
 if (binaries !== undefined) {
@@ -71,6 +74,28 @@ if (binaries !== undefined) {
     assert.is(error.code, 'FRAME_TOO_LARGE');
     assert.ok((error.details['limitBytes'] as number) < 65_536);
     assert.not(error.maybeApplied);
+  });
+
+  test('says whether a transaction with an oversized response may have been applied', async () => {
+    await lab.testServer.embedded().put('large', Buffer.alloc(100_000));
+    const doubts: unknown[] = [];
+    for (const version of [0, 1_000]) {
+      const compares = [compare('version', '>', 'large', version)];
+      const command = encodeCommand(txn([put('mark', ''), range('large')], compares, [range('large')]));
+      const binary = await lab.message('write', Buffer.concat([Uint8Array.of(0), command]));
+      const get = { type: 'get', key: 'large' };
+      const body = {
+        compare: [{ key: 'large', version, is: '>' }],
+        then: [{ type: 'put', key: 'mark', value: '' }, get],
+        else: [get],
+      };
+      for (const { headers } of [binary, await lab.message('txn', JSON.stringify(body), AS_JSON)])
+        doubts.push(`${headers!.get('Kvorum-Code')} ${headers!.get('Kvorum-Maybe-Applied')}`);
+    }
+    assert.equal(
+      doubts,
+      ['true', 'true', 'false', 'false'].map((doubt) => `FRAME_TOO_LARGE ${doubt}`),
+    );
   });
 
   test('an unknown call gets a no-responders error from the NATS server, not a timeout', async () => {

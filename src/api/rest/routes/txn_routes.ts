@@ -6,12 +6,14 @@
  * hexadecimal. Unknown fields pass the schemas, because the client library's validation
  * (client/requests/txn_form.ts) checks field names and combinations later.
  */
+
 import * as z from 'zod';
 import { KnownOptions } from '../../../client/requests/known_options.ts';
 import { BYTES, batchOperations } from '../../../client/requests/operations.ts';
 import { txnBody } from '../../../client/requests/txn_form.ts';
 import type { BatchOperation, TxnOperation, TxnRequest } from '../../../client/types/store_types.ts';
 import type { OperationResult, TxnBody } from '../../../kv/model/command.ts';
+import { wroteNothing } from '../../../kv/write_effects.ts';
 import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
 import { decodeBase64 } from '../../base64.ts';
 import { write } from '../../write.ts';
@@ -236,9 +238,10 @@ export const TXN_ROUTES: readonly Route[] = [
   }),
 ];
 
-async function submitTxn({ api, options, id }: Pick<RoutedRequest, 'api' | 'options' | 'id'>, body: TxnBody) {
+async function submitTxn({ api, options, id, answer }: Omit<RoutedRequest, 'path'>, body: TxnBody) {
   const command = { type: 'txn', id, ...body } as const;
   const { revision, succeeded, results } = await write(api.service, command, 'txn', options);
+  if (results.every(wroteNothing)) answer.wroteNothing?.();
   return { revision, succeeded, results: results.map(resultJson) };
 }
 
