@@ -125,8 +125,9 @@ export class WriteMemory<W extends CostedWrite> {
     const { expectedBytes } = this.#costs;
     let waiting = begun?.waiting;
     // If the line refuses the write, nothing else awaits these.
-    for (const pending of [waiting, firstCost])
-      if (pending instanceof Promise) pending.catch(() => undefined);
+    waiting?.catch(() => undefined);
+    // Otherwise they are awaited below.
+    if (firstCost instanceof Promise) firstCost.catch(() => undefined);
     // Decoded anew, because `decoded` may refer to the caller's buffers.
     const bytes = new Uint8Array(borrowed.bytes);
     const write = { ...borrowed, bytes, decoded: decodeCommand(bytes) };

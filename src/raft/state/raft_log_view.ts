@@ -45,8 +45,8 @@ export function entryBytes(entry: Entry): number {
 export class RaftLogView {
   readonly #log: RaftLog;
   /**
-   * Delivery of committed entries pauses while this many delivered bytes are not yet applied. The window keeps
-   * as much again of those that wait for their delivery.
+   * Delivery of committed entries pauses while this many delivered bytes are not yet applied. The window
+   * keeps as much again of those that wait for their delivery.
    */
   readonly #maxUnappliedBytes: number;
   #window: Entry[] = [];

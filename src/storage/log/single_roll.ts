@@ -1,6 +1,6 @@
 /**
- * Ends the last segment of a log whose entries are all flushed, so that a cut can free it too. It does so once
- * for each last index: another roll would only replace an empty segment.
+ * Ends the last segment of a log whose entries are all flushed, so that a cut can free it too. It does so
+ * once for each last index: another roll would only replace an empty segment.
  */
 export interface RollableLog {
   lastIndex(): number;
