@@ -17,6 +17,7 @@
 import type { CommandResult, FailedResult, OperationResult, WriteId } from './model/command.ts';
 import { MAX_SESSION_RESULTS, recordBytes, type SessionLimits } from './model/limits.ts';
 import { SequenceMap } from './sequence_map.ts';
+import { wroteNothing } from './write_effects.ts';
 
 export interface SessionState {
   readonly id: number;
@@ -48,7 +49,10 @@ export interface ResultCodec {
 export const MAX_CACHED_RESULT_BYTES = 512 * 1024;
 /** Maximum size of cached results across all sessions. */
 const MAX_CACHED_TOTAL_BYTES = 64 * 1024 * 1024;
+/** Up to this size, a result takes little more than its slot, which `heapBytes` counts. */
+const SMALL_RESULT_BYTES = 256;
 
+export const RESULT_NOT_KEPT = 'its result was too large to be kept';
 const KEY_REUSED = 'the Idempotency-Key was already used for a different write; use the next sequence number';
 
 /** Estimated heap size of a slot, of its object if it has one, and of an encoded result's array. */
@@ -59,7 +63,13 @@ const ARRAY_HEAP_BYTES = 256;
 /** A plain put without a fingerprint needs only its revision. */
 type Slot =
   | number
-  | { readonly result: KeptResult; readonly cachedBytes: number; readonly fingerprint: number | undefined };
+  | {
+      readonly result: KeptResult;
+      readonly cachedBytes: number;
+      readonly fingerprint: number | undefined;
+      /** Set if the result was too large to be kept. It is not captured, so nothing replicated may read it. */
+      readonly wroteNothing?: boolean;
+    };
 
 type KeptWrite = Pick<WriteId, 'session' | 'sequence'>;
 
@@ -112,8 +122,38 @@ export class SessionTable {
     });
   }
 
+  /** The size of the cached results, as it counts towards `MAX_CACHED_TOTAL_BYTES`. */
+  get resultBytes(): number {
+    return this.cachedBytes;
+  }
+
+  /** Returns the writes through which the least recently active sessions must forget, to free `bytes`. */
+  oldestResults(bytes: number): KeptWrite[] {
+    const writes: KeptWrite[] = [];
+    let leftBytes = bytes;
+    for (const { id, slots } of [...this.sessions.values()].sort((a, b) => a.lastActiveMs - b.lastActiveMs)) {
+      if (leftBytes <= 0) break;
+      let last: number | undefined;
+      for (const [sequence, slot] of slots.entries()) {
+        // An acknowledgement needs a window of sequences above it.
+        if (leftBytes <= 0 || sequence >= Number.MAX_SAFE_INTEGER - MAX_SESSION_RESULTS) break;
+        if (typeof slot === 'number' || slot.cachedBytes <= SMALL_RESULT_BYTES) continue;
+        leftBytes -= slot.cachedBytes;
+        last = sequence;
+      }
+      if (last !== undefined) writes.push({ session: id, sequence: last });
+    }
+    return writes;
+  }
+
   keeps({ session, sequence }: KeptWrite): boolean {
     return this.sessions.get(session)?.slots.get(sequence) !== undefined;
+  }
+
+  /** Whether a write whose result was not kept has changed nothing. Undefined after a restore. */
+  wroteNothing({ session, sequence }: KeptWrite): boolean | undefined {
+    const slot = this.sessions.get(session)?.slots.get(sequence);
+    return typeof slot === 'object' ? slot.wroteNothing : undefined;
   }
 
   has(session: number): boolean {
@@ -185,13 +225,15 @@ export class SessionTable {
     let cachedBytes = cachedBytesOf(result);
     let cached = result;
     if (cachedBytes > MAX_CACHED_RESULT_BYTES || this.cachedBytes + cachedBytes > MAX_CACHED_TOTAL_BYTES) {
-      const message = `the write took effect at revision ${result.revision}; its result was too large to be kept`;
+      const message = `the write took effect at revision ${result.revision}; ${RESULT_NOT_KEPT}`;
       cached = failed('SESSION_EXPIRED', message, result.revision);
       cachedBytes = 0;
     }
     const kept = this.codec.keep(cached);
     const isPlain = typeof kept === 'number' && fingerprint === undefined;
-    const slot = isPlain ? kept : { result: kept, cachedBytes, fingerprint };
+    let slot: Slot = isPlain ? kept : { result: kept, cachedBytes, fingerprint };
+    if (cached !== result)
+      slot = { result: kept, cachedBytes, fingerprint, wroteNothing: wroteNothing(result) };
     const session = this.current as Session;
     session.slots.set(sequence, slot);
     this.count(session, slot, 1);
