@@ -10,62 +10,52 @@
  * - Leases are stored and captured in grant order, so equal states encode to equal bytes.
  * - `keys` is the number of a lease's live index rows (lease_rows.ts).
  *
+ * The encoded rows are the only copy of the leases. They, their index and their deadlines lie in typed arrays
+ * outside the JavaScript heap, which a million leases as objects would fill in a small container.
+ *
  * A heap with one entry per lease finds the expired ones. A renewal does not move the entry; it is
  * rescheduled when its old expiry arrives. The heap is not replicated state.
  */
 
-import { LinkedMap } from '../foundation/linked_map.ts';
-import {
-  EncodedLeases,
-  LEASE_ROW_BYTES,
-  type LeasesState,
-  leaseRowAt,
-  NO_LEASES,
-} from './model/lease_state.ts';
+import { LeaseDeadlines } from './lease_deadlines.ts';
+import { LeaseIndex } from './lease_index.ts';
+import { EncodedLeases, type LeaseRow, type LeasesState, NO_LEASES } from './model/lease_state.ts';
 
 /**
  * Generated IDs start just above this. It is far from hand-picked IDs and has 16 hex digits, like etcd's IDs.
  */
 const FIRST_ID = 0x4b00_0000_0000_0000n;
 
-export interface Lease {
-  readonly id: bigint;
-  /** The granted TTL. Each renewal restarts it. */
-  readonly ttlMs: number;
-  /** Expiry time on the store's clock. */
-  expiresAtMs: number;
-  /** Number of attached keys. */
-  keys: number;
-  /** Heap key: when to check this lease next. Never later than `expiresAtMs`. */
-  checkAtMs: number;
-  /** Index of the lease's row in the encoded state. */
-  place: number;
-}
+/** A copy of a lease, which later changes do not affect. */
+export type Lease = LeaseRow;
 
-/** Stale heap entries or rows may outnumber the live leases by this many before they are cleaned up. */
-const STALE_ENTRY_SLACK = 32;
+/** Removed rows are dropped once they exceed this share of the live ones by `GAP_SLACK`. */
+const GAP_SHARE = 1 / 4;
+const GAP_SLACK = 32;
 
 export class LeaseTable {
-  private readonly leases = new LinkedMap<bigint, Lease>();
-  /** Binary min-heap on `checkAtMs`. Removed leases are dropped lazily when they reach the top. */
-  private heap: Lease[] = [];
-  /**
-   * The encoded state for `capture`. Updated incrementally, because encoding many leases at once is too slow.
-   */
   private readonly rows = new EncodedLeases();
+  private readonly index = new LeaseIndex(this.rows);
+  /** No entry is later than its lease's expiry. Removed leases are dropped when they reach the top. */
+  private readonly deadlines = new LeaseDeadlines();
   private generatedIds = 0;
 
   get size(): number {
-    return this.leases.size;
+    return this.rows.length - this.rows.gaps;
+  }
+
+  get heldBytes(): number {
+    return this.rows.heldBytes + this.index.heldBytes + this.deadlines.heldBytes;
   }
 
   get(id: bigint): Lease | undefined {
-    return this.leases.get(id);
+    const row = this.index.find(id);
+    return row < 0 ? undefined : this.rows.at(row);
   }
 
   /** Returns all lease IDs in grant order. */
   ids(): bigint[] {
-    return this.leases.keys();
+    return this.rows.ids();
   }
 
   /** Generates an ID that is not in use and was never generated before. */
@@ -73,141 +63,81 @@ export class LeaseTable {
     for (;;) {
       this.generatedIds++;
       const id = BigInt.asIntN(64, FIRST_ID + BigInt(this.generatedIds));
-      if (!this.leases.has(id)) return id;
+      if (this.index.find(id) < 0) return id;
     }
   }
 
   /** REQUIRES: `id` is non-zero and not in use. */
   grant(id: bigint, ttlMs: number, nowMs: number): Lease {
     const expiresAtMs = Math.min(nowMs + ttlMs, Number.MAX_SAFE_INTEGER);
-    const rowIndex = this.rows.add(id, ttlMs, expiresAtMs, 0);
-    const lease: Lease = { id, ttlMs, expiresAtMs, keys: 0, checkAtMs: expiresAtMs, place: rowIndex };
-    this.leases.set(id, lease);
-    this.push(lease);
-    return lease;
+    const row = this.rows.add(id, ttlMs, expiresAtMs, 0);
+    this.index.add(row);
+    this.deadlines.push(row, expiresAtMs);
+    return { id, ttlMs, expiresAtMs, keys: 0 };
   }
 
   /** Resets a lease to its full TTL. Returns false if the lease does not exist. */
   renew(id: bigint, nowMs: number): boolean {
-    const lease = this.leases.get(id);
-    if (lease === undefined) return false;
-    lease.expiresAtMs = Math.min(nowMs + lease.ttlMs, Number.MAX_SAFE_INTEGER);
-    this.rows.setExpiry(lease.place, lease.expiresAtMs);
+    const row = this.index.find(id);
+    if (row < 0) return false;
+    this.rows.setExpiry(row, Math.min(nowMs + this.rows.ttlMs(row), Number.MAX_SAFE_INTEGER));
     return true;
   }
 
   /**
    * Adds `delta`, which may be negative, to a lease's key count.
-   * REQUIRES: the lease belongs to this table.
+   * REQUIRES: the lease is in this table.
    */
-  adjustKeyCount(lease: Lease, delta: number): void {
-    lease.keys += delta;
-    this.rows.setKeyCount(lease.place, lease.keys);
+  adjustKeyCount({ id }: Lease, delta: number): void {
+    this.rows.addKeys(this.index.find(id), delta);
   }
 
   remove(id: bigint): void {
-    const lease = this.leases.get(id);
-    if (lease === undefined) return;
-    this.leases.delete(id);
-    this.rows.remove(lease.place);
-    if (this.rows.gaps > this.leases.size + STALE_ENTRY_SLACK) this.compactRows();
-    if (this.heap.length > 2 * this.leases.size + STALE_ENTRY_SLACK) this.rebuild();
+    const row = this.index.find(id);
+    if (row < 0) return;
+    this.rows.remove(row);
+    if (this.rows.gaps > GAP_SHARE * this.size + GAP_SLACK) this.load(this.rows.capture());
   }
 
   /** No lease expires before this time. */
   get nextCheckMs(): number {
-    return this.heap[0]?.checkAtMs ?? Number.POSITIVE_INFINITY;
+    return this.deadlines.firstMs;
   }
 
   /**
    * Returns up to `limit` expired leases. Later calls return them again until they are removed or renewed.
    */
   due(nowMs: number, limit: number): Lease[] {
-    const due: Lease[] = [];
-    while (due.length < limit) {
-      const top = this.heap[0];
-      if (top === undefined || top.checkAtMs > nowMs) break;
-      this.pop();
-      if (this.leases.get(top.id) !== top) continue;
-      if (top.expiresAtMs <= nowMs) {
-        due.push(top);
-        continue;
-      }
-      top.checkAtMs = top.expiresAtMs;
-      this.push(top);
+    const { rows, deadlines } = this;
+    const due: number[] = [];
+    while (due.length < limit && deadlines.firstMs <= nowMs && deadlines.firstMs < Number.POSITIVE_INFINITY) {
+      const row = deadlines.pop();
+      if (rows.isRemoved(row)) continue;
+      if (rows.expiresAtMs(row) <= nowMs) due.push(row);
+      else deadlines.push(row, rows.expiresAtMs(row));
     }
-    for (const lease of due) this.push(lease);
-    return due;
+    for (const row of due) deadlines.push(row, rows.expiresAtMs(row));
+    return due.map((row) => rows.at(row));
   }
 
   /**
    * Returns a snapshot that later changes do not affect, or undefined if the table is in its initial state.
    */
   capture(): LeasesState | undefined {
-    if (this.leases.size === 0 && this.generatedIds === 0) return undefined;
+    if (this.size === 0 && this.generatedIds === 0) return undefined;
     return { given: this.generatedIds, rows: this.rows.capture() };
   }
 
   restore(state: LeasesState = NO_LEASES): void {
-    this.leases.clear();
-    this.rows.clear();
     this.generatedIds = state.given;
-    const count = state.rows.length / LEASE_ROW_BYTES;
-    for (let at = 0; at < count; at++) {
-      const { id, ttlMs, expiresAtMs, keys } = leaseRowAt(state.rows, at);
-      const rowIndex = this.rows.add(id, ttlMs, expiresAtMs, keys);
-      this.leases.set(id, { id, ttlMs, expiresAtMs, keys, checkAtMs: expiresAtMs, place: rowIndex });
-    }
-    this.rebuild();
+    this.load(new Uint8Array(state.rows));
   }
 
-  /** Compacts the rows and renumbers the leases. The map and the rows are both in grant order. */
-  private compactRows(): void {
-    this.rows.compact();
-    let rowIndex = 0;
-    for (const lease of this.leases.values()) lease.place = rowIndex++;
-  }
-
-  private rebuild(): void {
-    this.heap = this.leases.values();
-    for (const lease of this.heap) lease.checkAtMs = lease.expiresAtMs;
-    for (let at = (this.heap.length >> 1) - 1; at >= 0; at--) this.siftDown(at, this.heap[at] as Lease);
-  }
-
-  private push(lease: Lease): void {
-    const { heap } = this;
-    let at = heap.length;
-    heap.push(lease);
-    while (at > 0) {
-      const parent = (at - 1) >> 1;
-      const above = heap[parent] as Lease;
-      if (above.checkAtMs <= lease.checkAtMs) break;
-      heap[at] = above;
-      at = parent;
-    }
-    heap[at] = lease;
-  }
-
-  private pop(): void {
-    const last = this.heap.pop() as Lease;
-    if (this.heap.length > 0) this.siftDown(0, last);
-  }
-
-  /** Inserts a lease at heap index `from` and sifts it down. */
-  private siftDown(from: number, lease: Lease): void {
-    const { heap } = this;
-    let at = from;
-    for (;;) {
-      let child = 2 * at + 1;
-      if (child >= heap.length) break;
-      const right = child + 1;
-      if (right < heap.length && (heap[right] as Lease).checkAtMs < (heap[child] as Lease).checkAtMs)
-        child = right;
-      const below = heap[child] as Lease;
-      if (below.checkAtMs >= lease.checkAtMs) break;
-      heap[at] = below;
-      at = child;
-    }
-    heap[at] = lease;
+  /** Takes over rows without gaps. That renumbers the leases. */
+  private load(bytes: Uint8Array): void {
+    const { rows } = this;
+    rows.adopt(bytes);
+    this.index.rebuild();
+    this.deadlines.reset(rows.length, (row) => rows.expiresAtMs(row));
   }
 }

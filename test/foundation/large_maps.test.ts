@@ -6,7 +6,6 @@ import * as assert from 'uvu/assert';
 import { LocalTurns } from '../../src/client/locks/local_turns.ts';
 import { ChurnMap } from '../../src/foundation/churn_map.ts';
 import { LinkedMap } from '../../src/foundation/linked_map.ts';
-import { LeaseTable } from '../../src/kv/lease_table.ts';
 import { MirrorCopy } from '../../src/layers/mirror_copy.ts';
 import { VerifiedTokenCache } from '../../src/security/verified_token_cache.ts';
 import { TokenBuckets } from '../../src/service/limits/token_buckets.ts';
@@ -125,20 +124,6 @@ test('a long line for a lock finds its next taker without iterating', async () =
     for (const taker of takers) (await taker).end();
   });
   assert.is(iterations, 0);
-});
-
-test('many leases leave few dead entries and keep their order when one id is granted repeatedly', async () => {
-  const table = new LeaseTable();
-  const ids = NAMES.map((_, n) => BigInt(n + 1));
-  for (const id of ids) table.grant(id, 1_000, 0);
-  const { deletes } = await countSlowCalls(() => {
-    for (const _ of ids) {
-      table.remove(1n);
-      table.grant(1n, 1_000, 0);
-    }
-  });
-  assert.ok(deletes <= 8, `${deletes} deletes`);
-  assert.equal(table.ids(), [...ids.slice(1), 1n]);
 });
 
 test.run();

@@ -3,6 +3,7 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';
+import { LeaseTable } from '../../src/kv/lease_table.ts';
 import { MAX_SESSION_RESULTS } from '../../src/kv/model/limits.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../support/suite.ts';
@@ -122,6 +123,16 @@ test('gives a watcher every previous value of a revision that replaces more than
     await events.return?.();
   }
   assert.equal(seen, [...times(20, (n) => n), ...new Array(22).fill(undefined)]);
+});
+
+test('keeps leases off the heap, in less than 100 bytes each', () => {
+  const count = 200_000;
+  const before = heapMib();
+  const table = new LeaseTable();
+  for (let n = 0; n < count; n++) table.grant(table.chooseId(), 1_000, n);
+  const grownMib = heapMib() - before;
+  assert.ok(grownMib < 2, `${grownMib} MiB of heap`);
+  assert.ok(table.heldBytes < 100 * count, `${table.heldBytes} bytes`);
 });
 
 test.run();

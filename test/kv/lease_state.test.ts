@@ -4,8 +4,17 @@
  */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
+import { LeaseIndex } from '../../src/kv/lease_index.ts';
 import { LeaseTable } from '../../src/kv/lease_table.ts';
-import { LEASE_ROW_BYTES, type LeaseRow, leaseRowAt, leaseRowsOf } from '../../src/kv/model/lease_state.ts';
+import {
+  EncodedLeases,
+  LEASE_ROW_BYTES,
+  type LeaseRow,
+  leaseRowAt,
+  leaseRowsOf,
+} from '../../src/kv/model/lease_state.ts';
+import { firstSeed } from '../support/budget.ts';
+import { SeededRandom } from '../support/random.ts';
 import { test } from '../support/suite.ts';
 
 function rowsIn(table: LeaseTable): LeaseRow[] {
@@ -74,7 +83,43 @@ test('saves all leases in grant order after any sequence of changes', () => {
   );
 });
 
-test('keeps the lease table within about twice the number of live leases', () => {
+test('finds, orders and expires leases as a Map does, for IDs that differ in any of their bits', () => {
+  const random = new SeededRandom(firstSeed());
+  const table = new LeaseTable();
+  const model = new Map<bigint, LeaseRow>();
+  for (let nowMs = 0; nowMs < 60_000; nowMs++) {
+    const id = BigInt.asIntN(64, BigInt(1 + random.below(400)) << BigInt(random.pick([0, 16, 32, 55])));
+    const lease = model.get(id);
+    assert.equal(table.get(id), lease);
+    // The table grows and shrinks in turns.
+    const isGrowing = nowMs % 10_000 < 5_000;
+    if (lease === undefined) {
+      const ttlMs = 1 + random.below(8_000);
+      if (isGrowing) model.set(id, table.grant(id, ttlMs, nowMs));
+    } else if (random.chance(0.3)) {
+      table.remove(id);
+      model.delete(id);
+    } else {
+      table.renew(id, nowMs);
+      table.adjustKeyCount(lease, 1);
+      model.set(id, { ...lease, expiresAtMs: nowMs + lease.ttlMs, keys: lease.keys + 1 });
+    }
+    if (nowMs % 500 !== 0) continue;
+    assert.equal(table.ids(), [...model.keys()]);
+    const due = [...model.values()].filter(({ expiresAtMs }) => expiresAtMs <= nowMs);
+    assert.equal(
+      new Set(table.due(nowMs, model.size).map((one) => one.id)),
+      new Set(due.map((one) => one.id)),
+    );
+    for (const one of due) {
+      table.remove(one.id);
+      model.delete(one.id);
+    }
+    if (random.chance(0.1)) table.restore(table.capture());
+  }
+});
+
+test('keeps the lease table in proportion to the number of live leases', () => {
   const table = new LeaseTable();
   let oldest = 0;
   const ids: bigint[] = [];
@@ -84,9 +129,25 @@ test('keeps the lease table within about twice the number of live leases', () =>
     table.grant(id, 1_000, n);
     if (table.size > 100) table.remove(ids[oldest++] as bigint);
   }
-  const { place } = table.get(ids.at(-1) as bigint)!;
-  assert.ok(place < 2_000, `the last row lies at place ${place}`);
+  assert.ok(table.heldBytes < 100 * 200, `${table.heldBytes} bytes`);
   assert.equal(read(table.capture()!.rows), rowsIn(table));
+});
+
+test('visits few rows when one ID is granted and revoked again and again among many leases', () => {
+  const rows = new EncodedLeases();
+  const index = new LeaseIndex(rows);
+  for (let id = 1n; id <= 10_000n; id++) index.add(rows.add(id, 1, 1, 0));
+  let visits = 0;
+  const idLow = rows.idLow.bind(rows);
+  rows.idLow = (row) => {
+    visits++;
+    return idLow(row);
+  };
+  for (let round = 0; round < 2_000; round++) {
+    rows.remove(index.find(1n));
+    index.add(rows.add(1n, 1, 1, 0));
+  }
+  assert.ok(visits < 50 * 2_000, `${visits} visits`);
 });
 
 test.run();

@@ -194,7 +194,7 @@ test('orders leases by expiry after any renewals and drops the queue slots of en
     for (let i = 0; i < 1_000; i++) table.grant(BigInt(i + 1), 1e9, 0);
     for (let i = 0; i < 1_000; i++) table.remove(BigInt(i + 1));
   }
-  assert.ok((table as unknown as { heap: unknown[] }).heap.length <= 3_000);
+  assert.ok(table.heldBytes < 10_000, `${table.heldBytes} bytes`);
 });
 
 test.run();

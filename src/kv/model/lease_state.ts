@@ -6,7 +6,7 @@
  *
  * Invariants:
  * - Rows are in grant order.
- * - A removed lease's row has the invalid ID 0 until `compact` drops it.
+ * - A removed lease's row has the invalid ID 0 until the table drops it.
  * - `capture` returns an independent copy without removed rows.
  */
 
@@ -28,8 +28,11 @@ export const NO_LEASES: LeasesState = Object.freeze({ given: 0, rows: new Uint8A
 
 export interface LeaseRow {
   readonly id: bigint;
+  /** The granted TTL. Each renewal restarts it. */
   readonly ttlMs: number;
+  /** Expiry time on the store's clock. */
   readonly expiresAtMs: number;
+  /** Number of attached keys. */
   readonly keys: number;
 }
 
@@ -38,12 +41,15 @@ export interface LeaseRow {
  * REQUIRES: the index is in bounds.
  */
 export function leaseRowAt(rows: Uint8Array, at: number): LeaseRow {
-  const view = new DataView(rows.buffer, rows.byteOffset + at * LEASE_ROW_BYTES, LEASE_ROW_BYTES);
+  return decodeRow(new DataView(rows.buffer, rows.byteOffset + at * LEASE_ROW_BYTES, LEASE_ROW_BYTES), 0);
+}
+
+function decodeRow(view: DataView, offset: number): LeaseRow {
   return {
-    id: view.getBigInt64(0, true),
-    ttlMs: getU64(view, TTL_OFFSET),
-    expiresAtMs: getU64(view, EXPIRY_OFFSET),
-    keys: view.getUint32(KEY_COUNT_OFFSET, true),
+    id: view.getBigInt64(offset, true),
+    ttlMs: getU64(view, offset + TTL_OFFSET),
+    expiresAtMs: getU64(view, offset + EXPIRY_OFFSET),
+    keys: view.getUint32(offset + KEY_COUNT_OFFSET, true),
   };
 }
 
@@ -58,10 +64,19 @@ export function leaseRowsOf(leases: readonly LeaseRow[]): Uint8Array {
 }
 
 export class EncodedLeases {
-  private bytes = new Uint8Array(INITIAL_ROWS * LEASE_ROW_BYTES);
-  private view = new DataView(this.bytes.buffer);
+  private bytes: Uint8Array = new Uint8Array(INITIAL_ROWS * LEASE_ROW_BYTES);
+  private view: DataView = new DataView(this.bytes.buffer);
   private used = 0;
   private removedRows = 0;
+
+  /** Number of rows, including the removed ones. */
+  get length(): number {
+    return this.used;
+  }
+
+  get heldBytes(): number {
+    return this.bytes.length;
+  }
 
   /** Number of removed rows that are not yet compacted. */
   get gaps(): number {
@@ -74,7 +89,7 @@ export class EncodedLeases {
   add(id: bigint, ttlMs: number, expiresAtMs: number, keys: number): number {
     const rowIndex = this.used++;
     const at = rowIndex * LEASE_ROW_BYTES;
-    if (at + LEASE_ROW_BYTES > this.bytes.length) this.grow(2 * this.bytes.length);
+    if (at + LEASE_ROW_BYTES > this.bytes.length) this.grow(Math.max(INITIAL_ROWS * LEASE_ROW_BYTES, 2 * at));
     const { view } = this;
     view.setBigInt64(at, id, true);
     putU64(view, at + TTL_OFFSET, ttlMs);
@@ -83,12 +98,45 @@ export class EncodedLeases {
     return rowIndex;
   }
 
+  at(rowIndex: number): LeaseRow {
+    return decodeRow(this.view, rowIndex * LEASE_ROW_BYTES);
+  }
+
+  idLow(rowIndex: number): number {
+    return this.view.getUint32(rowIndex * LEASE_ROW_BYTES, true);
+  }
+
+  idHigh(rowIndex: number): number {
+    return this.view.getUint32(rowIndex * LEASE_ROW_BYTES + 4, true);
+  }
+
+  ttlMs(rowIndex: number): number {
+    return getU64(this.view, rowIndex * LEASE_ROW_BYTES + TTL_OFFSET);
+  }
+
+  expiresAtMs(rowIndex: number): number {
+    return getU64(this.view, rowIndex * LEASE_ROW_BYTES + EXPIRY_OFFSET);
+  }
+
+  isRemoved(rowIndex: number): boolean {
+    return this.idLow(rowIndex) === 0 && this.idHigh(rowIndex) === 0;
+  }
+
+  /** Returns the IDs of the live rows. */
+  ids(): bigint[] {
+    const ids = new Array<bigint>(this.used - this.removedRows);
+    for (let rowIndex = 0, to = 0; rowIndex < this.used; rowIndex++)
+      if (!this.isRemoved(rowIndex)) ids[to++] = this.view.getBigInt64(rowIndex * LEASE_ROW_BYTES, true);
+    return ids;
+  }
+
   setExpiry(rowIndex: number, expiresAtMs: number): void {
     putU64(this.view, rowIndex * LEASE_ROW_BYTES + EXPIRY_OFFSET, expiresAtMs);
   }
 
-  setKeyCount(rowIndex: number, keys: number): void {
-    this.view.setUint32(rowIndex * LEASE_ROW_BYTES + KEY_COUNT_OFFSET, keys, true);
+  addKeys(rowIndex: number, delta: number): void {
+    const at = rowIndex * LEASE_ROW_BYTES + KEY_COUNT_OFFSET;
+    this.view.setUint32(at, this.view.getUint32(at, true) + delta, true);
   }
 
   remove(rowIndex: number): void {
@@ -112,24 +160,12 @@ export class EncodedLeases {
     return rows;
   }
 
-  /** Drops removed rows. The others keep their order and are renumbered from 0. */
-  compact(): void {
-    const rows = this.capture();
+  /** Replaces the rows with those of a `capture`, and keeps the array. */
+  adopt(rows: Uint8Array): void {
+    this.bytes = rows;
+    this.view = new DataView(rows.buffer, rows.byteOffset, rows.length);
     this.used = rows.length / LEASE_ROW_BYTES;
     this.removedRows = 0;
-    this.bytes = new Uint8Array(Math.max(INITIAL_ROWS * LEASE_ROW_BYTES, rows.length));
-    this.bytes.set(rows);
-    this.view = new DataView(this.bytes.buffer);
-  }
-
-  clear(): void {
-    this.used = 0;
-    this.removedRows = 0;
-  }
-
-  private isRemoved(rowIndex: number): boolean {
-    const at = rowIndex * LEASE_ROW_BYTES;
-    return this.view.getUint32(at, true) === 0 && this.view.getUint32(at + 4, true) === 0;
   }
 
   private grow(sizeBytes: number): void {

@@ -284,7 +284,7 @@ export class LeaseExpiry {
         commandsOf(batch).map((leases) => propose(encodeCommand({ type: 'leaseExpire', leases }))),
       );
       // Apply skipped some expired leases. Leave them for the next round.
-      if (batch.some((lease) => stateMachine.leases.get(lease.id) === lease && lease.expiresAtMs <= nowMs))
+      if (batch.some(({ id, expiresAtMs }) => stateMachine.leases.get(id)?.expiresAtMs === expiresAtMs))
         return;
     }
   }

@@ -585,7 +585,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['moveLeader'], parts: ['leases'] },
     edits: [
       {
-        find: 'lease.expiresAtMs = Math.min(nowMs + lease.ttlMs, Number.MAX_SAFE_INTEGER); this.rows.setExpiry(lease.place, lease.expiresAtMs); return true;',
+        find: 'this.rows.setExpiry(row, Math.min(nowMs + this.rows.ttlMs(row), Number.MAX_SAFE_INTEGER)); return true;',
         replace: 'return true;',
       },
     ],
