@@ -77,6 +77,7 @@ type Part =
   | 'uncommitted_writes'
   | 'requests'
   | 'responses'
+  | 'snapshots'
   | 'heap_sessions'
   | 'heap_calls'
   | 'heap_clients';

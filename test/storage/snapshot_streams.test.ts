@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { IncomingSnapshot } from '../../src/storage/snapshot/incoming_snapshot.ts';
-import { OutgoingSnapshot } from '../../src/storage/snapshot/outgoing_snapshot.ts';
+import { ClaimMemory, OutgoingSnapshot } from '../../src/storage/snapshot/outgoing_snapshot.ts';
 import { readNewestSnapshotState, removeSnapshotFiles } from '../../src/storage/snapshot/snapshot_files.ts';
 import { SnapshotReader, verifyBlocks } from '../../src/storage/snapshot/snapshot_reader.ts';
 import type { TreeSnapshot } from '../../src/storage/tree.ts';
@@ -20,7 +20,7 @@ const RECORDS = Array.from({ length: 100 }, (_, i) =>
   plainRecord(`\u0001${100 + i}`, 1 + i, new Uint8Array(10_000).fill(i)),
 );
 
-async function pinned(reopens = true) {
+async function pinned(reopens = true, memory = new ClaimMemory(Number.POSITIVE_INFINITY)) {
   const tree = { views: new Set<TreeSnapshot>(), opened: 0, keepsDeleted: false, isDamaged: false };
   const errors: unknown[] = [];
   const open = (): TreeSnapshot => {
@@ -37,8 +37,10 @@ async function pinned(reopens = true) {
     tree.views.add(view);
     return view;
   };
-  const snapshot = await OutgoingSnapshot.pin({ snapshot: async () => open() }, (error) =>
-    errors.push(error),
+  const snapshot = await OutgoingSnapshot.pin(
+    { snapshot: async () => open() },
+    (error) => errors.push(error),
+    memory,
   );
   await snapshot.measure();
   const sweep = (rounds: number, each: () => unknown = () => undefined): void => {
@@ -200,6 +202,35 @@ test('lends the pass of an idle claim to a waiting one, and ends the wait when d
   const waiting = claims[1]!.read(510, 10);
   snapshot.drop();
   assert.equal([await waiting, tree.views.size], [undefined, 0]);
+});
+
+test('serves the claims of all snapshots within their shared memory, or one at a time', async () => {
+  for (const limitBytes of [1, 10e6]) {
+    const memory = new ClaimMemory(limitBytes);
+    const all = [await pinned(true, memory), await pinned(true, memory)];
+    const whole = await buffer(chunksOf(all[0]!.snapshot));
+    const viewsBefore = all[0]!.tree.views.size + all[1]!.tree.views.size;
+    let mostPasses = 0;
+    const downloads = Array.from({ length: 12 }, async (_, at) => {
+      const claim = all[at % 2]!.snapshot.claim();
+      assert.ok(whole.equals(await buffer(chunksOf(claim))));
+      mostPasses = Math.max(mostPasses, all[0]!.tree.views.size + all[1]!.tree.views.size - viewsBefore);
+      claim.release();
+    });
+    await Promise.all(downloads);
+    // A pass reads 2 MiB ahead.
+    assert.ok(mostPasses <= Math.ceil(limitBytes / 2 ** 21), `${mostPasses} passes`);
+    assert.is(memory.heldBytes, 0);
+  }
+});
+
+test('lends the pass of an idle claim to one that waits for another snapshot', async () => {
+  const memory = new ClaimMemory(1);
+  const [first, second] = [await pinned(true, memory), await pinned(true, memory)];
+  const expected = await first.snapshot.claim().read(500, 10);
+  const waiting = second.snapshot.claim().read(500, 10);
+  for (let round = 0; round < 3; round++) for (const { sweep } of [second, first]) sweep(1);
+  assert.equal(await waiting, expected);
 });
 
 test.run();

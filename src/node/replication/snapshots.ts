@@ -8,17 +8,24 @@
 
 import { hasCode, isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { SnapshotMeta, SnapshotSource } from '../../raft/types.ts';
-import { OutgoingSnapshot, type SnapshotClaim } from '../../storage/snapshot/outgoing_snapshot.ts';
+import {
+  ClaimMemory,
+  OutgoingSnapshot,
+  type SnapshotClaim,
+} from '../../storage/snapshot/outgoing_snapshot.ts';
 import { decodeNodeState } from '../node_state.ts';
 import type { SnapshotHost } from './snapshot_host.ts';
 import { SnapshotInstaller } from './snapshot_installer.ts';
 
 /** Older snapshots stay, so that running transfers can finish. */
 const MAX_SNAPSHOTS = 3;
+/** The snapshots that clients download may take this share of the memory budget, on top of it. */
+const CLAIMS_SHARE = 1 / 4;
 
 export class Snapshots implements SnapshotSource {
   readonly installer: SnapshotInstaller;
   readonly #host: SnapshotHost;
+  readonly #claimMemory: ClaimMemory;
   /** Oldest first. Only the last may be unmeasured. */
   #snapshots: OutgoingSnapshot[] = [];
   readonly #metas = new WeakMap<OutgoingSnapshot, SnapshotMeta>();
@@ -26,6 +33,9 @@ export class Snapshots implements SnapshotSource {
 
   constructor(host: SnapshotHost) {
     this.#host = host;
+    const { memory } = host.storage;
+    this.#claimMemory = new ClaimMemory(Math.floor(memory.plan.memoryBytes * CLAIMS_SHARE));
+    memory.track('snapshots', this.#claimMemory.limitBytes, () => this.#claimMemory.heldBytes);
     this.installer = new SnapshotInstaller(host, () => this.#dropAll());
   }
 
@@ -181,10 +191,14 @@ export class Snapshots implements SnapshotSource {
     this.#checkComplete();
     const newest = this.find();
     if (newest?.acceptsReaders === true && newest.applied.index === engine.durable?.index) return newest;
-    const snapshot = await OutgoingSnapshot.pin(engine, (error) => {
-      logger.warn('failed to read an outgoing snapshot; its transfers start again', { error });
-      if (isCorruptionError(error)) listener.damaged(error, false);
-    });
+    const snapshot = await OutgoingSnapshot.pin(
+      engine,
+      (error) => {
+        logger.warn('failed to read an outgoing snapshot; its transfers start again', { error });
+        if (isCorruptionError(error)) listener.damaged(error, false);
+      },
+      this.#claimMemory,
+    );
     this.#snapshots = [...this.#snapshots.filter(({ isDropped }) => !isDropped), snapshot];
     await snapshot.measure();
     // A RocksDB snapshot has a reader limit. Keep a full one while a client has it open.

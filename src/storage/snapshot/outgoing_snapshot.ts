@@ -4,7 +4,8 @@
  *
  * Invariants:
  * - Every pass yields the same bytes.
- * - Beyond `MAX_PASSES`, a claim waits for a pass. An idle claim then gives up its own, and resumes later.
+ * - Beyond `MAX_PASSES` or the `ClaimMemory`, a claim waits for a pass. An idle claim then gives up its own,
+ *   and resumes later.
  * - The chunk at offset 0 is only an offer: it is tiny and starts no pass.
  */
 import { KvError } from '../../foundation/errors.ts';
@@ -17,6 +18,8 @@ import { encodeSnapshot } from './snapshot_writer.ts';
 export const OFFER_BYTES = HEADER_FIXED_BYTES;
 const PAGE_BYTES = 256 * 1024;
 const READ_AHEAD_BYTES = 2 * 1024 * 1024;
+/** The part that is being read, the next one, and the page and the buffer from which that is encoded. */
+const PARTS_OF_A_PASS = 4;
 const MAX_PASSES = 64;
 /** How long a pulled chunk may hold up the heartbeats and calls behind it. */
 const CHUNK_MS = 400;
@@ -39,6 +42,33 @@ export interface SnapshotClaim {
   release(): void;
 }
 
+/** The memory for the passes of claims, which all snapshots of a node share. One pass always fits. */
+export class ClaimMemory {
+  readonly limitBytes: number;
+  heldBytes = 0;
+  /** Includes the claims that were woken and have not run yet. */
+  waitingClaims = 0;
+  readonly #wakers: (() => void)[] = [];
+
+  constructor(limitBytes: number) {
+    this.limitBytes = limitBytes;
+  }
+
+  fits(bytes: number): boolean {
+    return this.heldBytes === 0 || this.heldBytes + bytes <= this.limitBytes;
+  }
+
+  async wait(): Promise<void> {
+    this.waitingClaims++;
+    await new Promise<void>((wake) => this.#wakers.push(wake));
+    this.waitingClaims--;
+  }
+
+  wake(): void {
+    for (const wake of this.#wakers.splice(0)) wake();
+  }
+}
+
 interface Claim {
   pass: Pass | undefined;
   /** Counts while it has no pass. */
@@ -59,14 +89,22 @@ export class OutgoingSnapshot {
   readonly #peerPasses = new Set<Pass>();
   readonly #claimPasses = new Set<Pass>();
   readonly #claims = new Set<Claim>();
-  readonly #waitingClaims: (() => void)[] = [];
+  readonly #memory: ClaimMemory;
+  /** The most that a pass holds. Known after `measure`. */
+  #passBytes = 0;
   #isForPeers = false;
   #measureMs = 0;
   /** The time since a peer asked for any chunk, and for a new one. */
   #idleMs = 0;
   #stalledMs = 0;
 
-  private constructor(view: TreeSnapshot, spareViews: TreeSnapshot[], onError: (error: unknown) => void) {
+  private constructor(
+    view: TreeSnapshot,
+    spareViews: TreeSnapshot[],
+    onError: (error: unknown) => void,
+    memory: ClaimMemory,
+  ) {
+    this.#memory = memory;
     this.applied = view.applied;
     this.#view = view;
     this.#spareViews = spareViews;
@@ -77,13 +115,14 @@ export class OutgoingSnapshot {
   static async pin(
     tree: Pick<Tree, 'snapshot'>,
     onError: (error: unknown) => void,
+    memory: ClaimMemory,
   ): Promise<OutgoingSnapshot> {
     const view = await tree.snapshot();
-    if (view.reopen !== undefined) return new OutgoingSnapshot(view, [], onError);
+    if (view.reopen !== undefined) return new OutgoingSnapshot(view, [], onError, memory);
     view.release();
     // Views that are opened in one turn are equal.
     const views = await Promise.all(Array.from({ length: SPARE_VIEWS + 1 }, () => tree.snapshot()));
-    return new OutgoingSnapshot(views.pop()!, views, onError);
+    return new OutgoingSnapshot(views.pop()!, views, onError, memory);
   }
 
   /** Whether dropping it would free disk space. */
@@ -121,6 +160,7 @@ export class OutgoingSnapshot {
       for await (const part of partsOf(this.applied, this.#view)) {
         this.#offer ??= part.slice(0, OFFER_BYTES);
         sizeBytes += part.length;
+        this.#passBytes = Math.max(this.#passBytes, READ_AHEAD_BYTES + PARTS_OF_A_PASS * part.length);
       }
     } catch (error) {
       this.drop();
@@ -202,10 +242,11 @@ export class OutgoingSnapshot {
   async #readClaimed(claim: Claim, offset: number, maxBytes: number): Promise<Uint8Array | undefined> {
     while (this.#claims.has(claim)) {
       claim.idleMs = 0;
-      if (this.#claimPasses.size < MAX_PASSES) claim.pass ??= this.#openPass(this.#claimPasses);
+      if (this.#claimPasses.size < MAX_PASSES && this.#memory.fits(this.#passBytes))
+        claim.pass ??= this.#openPass(this.#claimPasses);
       const { pass } = claim;
       if (pass === undefined) {
-        await new Promise<void>((wake) => this.#waitingClaims.push(wake));
+        await this.#memory.wait();
         continue;
       }
       const bytes = await pass.read(offset, maxBytes);
@@ -215,28 +256,29 @@ export class OutgoingSnapshot {
   }
 
   #sweepClaims(elapsedMs: number): void {
-    let wantedPasses = this.#waitingClaims.length;
+    let wantedPasses = this.#memory.waitingClaims;
     for (const claim of this.#claims) {
       (claim.pass ?? claim).idleMs += elapsedMs;
       const { idleMs } = claim.pass ?? claim;
       if (idleMs > MAX_IDLE_MS) this.#endClaim(claim);
-      else if (claim.pass !== undefined && idleMs >= UNREAD_MS && wantedPasses-- > 0) {
+      else if (
+        claim.pass !== undefined &&
+        this.#view.reopen !== undefined &&
+        idleMs >= UNREAD_MS &&
+        wantedPasses-- > 0
+      ) {
         claim.pass.close();
         claim.pass = undefined;
       }
     }
     // This also keeps the waiting claims from expiring.
-    this.#wakeClaims();
+    this.#memory.wake();
   }
 
   #endClaim(claim: Claim): void {
     this.#claims.delete(claim);
     claim.pass?.close();
-    this.#wakeClaims();
-  }
-
-  #wakeClaims(): void {
-    for (const wake of this.#waitingClaims.splice(0)) wake();
+    this.#memory.wake();
   }
 
   /** Requests do not name their reader, so each takes the pass that is nearest before its offset. */
@@ -258,8 +300,11 @@ export class OutgoingSnapshot {
   #openPass(passes: Set<Pass>): Pass {
     const view = this.isDropped ? undefined : (this.#view.reopen?.() ?? this.#spareViews.pop());
     if (view === undefined) throw new KvError('UNAVAILABLE', 'the snapshot takes no more readers; try again');
+    // Peers are few, and must not wait for clients.
+    const heldBytes = passes === this.#claimPasses ? this.#passBytes : 0;
+    this.#memory.heldBytes += heldBytes;
     const onClose = (): void => {
-      passes.delete(pass);
+      if (passes.delete(pass)) this.#memory.heldBytes -= heldBytes;
       view.release();
     };
     const pass = new Pass(partsOf(this.applied, view), onClose, (error) => this.#fail(error));
