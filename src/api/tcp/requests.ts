@@ -229,7 +229,7 @@ function unary<Request, Response>(
   const handle: Handler = async (reader, service, call, client) => {
     const request = read(reader);
     reader.expectEnd();
-    const response = await run(service, call, request, client);
+    const response = await run(service, { ...call, responseMemory: client.answers }, request, client);
     return (out) => write(out, response, service);
   };
   return Object.assign(handle, { read });

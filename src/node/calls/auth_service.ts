@@ -22,12 +22,15 @@ import { actionOf } from '../../wire/commands/actions.ts';
 import { checkAuthChange } from '../../wire/commands/as_user.ts';
 import type { ClientCommandLimits } from '../../wire/commands/command_codec.ts';
 import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../../wire/messages/messages.ts';
+import type { Uses } from '../replication/replicator.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import { ClaimedRoles, JwtIdentities } from './auth/jwt_identities.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
 import type { FeatureGate } from './feature_gate.ts';
+import { buildListing, LISTED_ITEM_BYTES } from './reads/read_memory.ts';
 
 interface AuthServiceOptions {
+  readonly replicator: Uses<never>;
   readonly gate: AuthGate;
   readonly features: Pick<FeatureGate, 'require'>;
   readonly passwords: Passwords;
@@ -198,14 +201,14 @@ export class NodeAuthService implements AuthService {
       gate.checkCall(options?.identity, 'auth.user');
     const found = gate.auth.user(name);
     if (found === undefined) throw new KvError('USER_NOT_FOUND', 'user not found');
-    return { name, roles: found.roles };
+    return { name, roles: await this.#listNames(options, () => found.roles) };
   }
 
   async users(options?: CallOptions): Promise<string[]> {
     const { gate, barrier } = this.#options;
     await barrier(options);
     gate.checkCall(options?.identity, 'auth.users');
-    return gate.auth.userNames();
+    return this.#listNames(options, () => gate.auth.userNames());
   }
 
   async role(name: string, options?: CallOptions): Promise<RoleInfo> {
@@ -216,14 +219,31 @@ export class NodeAuthService implements AuthService {
     if (!hasRole) gate.checkCall(options?.identity, 'auth.role');
     const found = gate.auth.role(name);
     if (found === undefined) throw new KvError('ROLE_NOT_FOUND', 'role not found');
-    return { name, grants: found.grants };
+    const { grants } = found;
+    return buildListing(this.#options.replicator, options, (reserve) => {
+      reserve(
+        grants.reduce((sum, { key, end }) => sum + key.length + (end?.length ?? 0) + LISTED_ITEM_BYTES, 0),
+      );
+      return { name, grants };
+    });
   }
 
   async roles(options?: CallOptions): Promise<string[]> {
     const { gate, barrier } = this.#options;
     await barrier(options);
     gate.checkCall(options?.identity, 'auth.roles');
-    return gate.auth.roleNames();
+    return this.#listNames(options, () => gate.auth.roleNames());
+  }
+
+  #listNames<Names extends readonly string[]>(
+    options: CallOptions | undefined,
+    list: () => Names,
+  ): Promise<Names> {
+    return buildListing(this.#options.replicator, options, (reserve) => {
+      const names = list();
+      reserve(names.reduce((sum, name) => sum + name.length + LISTED_ITEM_BYTES, 0));
+      return names;
+    });
   }
 
   async #toAuthChange(request: AuthRequest): Promise<AuthChange> {

@@ -151,6 +151,7 @@ export class KvService implements LocalService {
     if (jwt !== undefined) jwt.onKeysChanged = gate.auth.onChange;
     this.leases = new NodeLeaseService(replicator, { forwarding, gate, barrier });
     this.quotas = new NodeQuotaService({
+      replicator,
       stateMachine,
       gate,
       barrier,
@@ -165,6 +166,7 @@ export class KvService implements LocalService {
       },
     };
     this.auth = new NodeAuthService({
+      replicator,
       clock: ports.clock,
       random: ports.random,
       gate,

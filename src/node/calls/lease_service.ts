@@ -8,6 +8,7 @@ import { KvError, refusalError } from '../../foundation/errors.ts';
 import type { Clock, Timers } from '../../foundation/ports.ts';
 import { keyAfter } from '../../foundation/record.ts';
 import { type KeyPermission, leaseDenial } from '../../kv/auth/denial.ts';
+import type { Lease } from '../../kv/lease_table.ts';
 import { keyOfLeaseRow, leaseRowKey, leaseRows } from '../../kv/model/lease_rows.ts';
 import type { CallOptions, LeaseService } from '../../service/service.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
@@ -21,8 +22,10 @@ import type { Uses } from '../replication/replicator.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 import { readLatest } from './reads/latest_read.ts';
+import { buildListing, LISTED_ITEM_BYTES } from './reads/read_memory.ts';
 
 const PAGE_KEYS = 1_000;
+const SAMPLE_KEYS = 8;
 const PAGE_BYTES = 1024 * 1024;
 /** Most leases have so few keys that one such page holds them all. */
 const CHECK_PAGE_KEYS = 4;
@@ -86,7 +89,10 @@ export class NodeLeaseService implements LeaseService {
     const { gate, barrier } = this.#options;
     await barrier(options);
     if (gate.auth.enabled) gate.userOf(options?.identity);
-    const response = { revision: stateMachine.revision, leases: stateMachine.leases.ids() };
+    const response = await buildListing(this.#replicator, options, (reserve) => {
+      reserve(stateMachine.leases.size * LISTED_ITEM_BYTES);
+      return { revision: stateMachine.revision, leases: stateMachine.leases.ids() };
+    });
     if (options?.needsLeaseKeys === true && gate.auth.enabled && !gate.isRoot(options.identity))
       for (const id of response.leases) await this.#checkKeys(options, 'read', id);
     return response;
@@ -135,12 +141,19 @@ export class NodeLeaseService implements LeaseService {
     const { gate, barrier } = this.#options;
     await barrier(options);
     if (gate.auth.enabled) gate.userOf(options?.identity);
-    const response = await readLatest(this.#replicator, (revision) => this.#describe(id, withKeys, revision));
+    const response = await buildListing(this.#replicator, options, (reserve) =>
+      readLatest(this.#replicator, (revision) => this.#describe(id, withKeys, revision, reserve)),
+    );
     if (response.remainingMs >= 0) gate.checkLeaseKeys(options?.identity, id, response.keys);
     return response;
   }
 
-  async #describe(id: bigint, withKeys: boolean, revision: number): Promise<LeaseTimeToLiveResponse> {
+  async #describe(
+    id: bigint,
+    withKeys: boolean,
+    revision: number,
+    reserve: (bytes: number) => void,
+  ): Promise<LeaseTimeToLiveResponse> {
     const { stateMachine, storeClock } = this.#replicator;
     const lease = stateMachine.leases.get(id);
     if (lease === undefined) return { revision, lease: id, ttlMs: 0, remainingMs: -1, keys: [] };
@@ -148,11 +161,15 @@ export class NodeLeaseService implements LeaseService {
     // A follower's clock estimate may lag, so cap the remaining time at the TTL.
     const leftMs = Math.min(Math.max(0, lease.expiresAtMs - storeClock.estimateMs()), ttlMs);
     const remainingMs = stateMachine.imports.state === undefined ? leftMs : ttlMs;
-    const keys = withKeys && lease.keys > 0 ? await this.#keysOf(id, revision) : [];
+    const keys = withKeys && lease.keys > 0 ? await this.#keysOf(lease, revision, reserve) : [];
     return { revision, lease: id, ttlMs, remainingMs, keys };
   }
 
-  async #keysOf(id: bigint, revision: number): Promise<Uint8Array[]> {
+  async #keysOf(
+    { id, keys: count }: Lease,
+    revision: number,
+    reserve: (bytes: number) => void,
+  ): Promise<Uint8Array[]> {
     const { engine, config } = this.#replicator;
     const maxResponseBytes = config.limits.maxCommandBytes;
     const { start, end } = leaseRows(id);
@@ -164,7 +181,8 @@ export class NodeLeaseService implements LeaseService {
         end,
         revision,
         reverse: false,
-        limit: PAGE_KEYS,
+        // The first keys show how much memory all will need.
+        limit: keys.length === 0 ? SAMPLE_KEYS : PAGE_KEYS,
         maxBytes: PAGE_BYTES,
         keysOnly: true,
       });
@@ -182,6 +200,10 @@ export class NodeLeaseService implements LeaseService {
         );
       }
       if (!page.more) return keys;
+      reserve(
+        Math.min(maxResponseBytes, Math.ceil((count * bytes) / Math.max(1, keys.length))) +
+          count * LISTED_ITEM_BYTES,
+      );
     }
   }
 

@@ -18,11 +18,14 @@ import type { Engine } from '../../storage/engine/engine_port.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import type { QuotasResponse } from '../../wire/messages/maintenance_messages.ts';
 import type { PinnedRevisions } from '../replication/pinned_revisions.ts';
+import type { Uses } from '../replication/replicator.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
+import { buildListing, LISTED_ITEM_BYTES } from './reads/read_memory.ts';
 
 interface QuotaServiceOptions {
   readonly stateMachine: StateMachine;
+  readonly replicator: Uses<never>;
   readonly gate: AuthGate;
   /** Read barrier: resolves when this node has applied everything committed before the call. */
   readonly barrier: (options: CallOptions | undefined) => Promise<void>;
@@ -49,9 +52,19 @@ export class NodeQuotaService implements QuotaService {
   }
 
   async list(options?: CallOptions): Promise<QuotasResponse> {
-    const { stateMachine, gate, barrier } = this.#options;
+    const { replicator, stateMachine, gate, barrier } = this.#options;
     await barrier(options);
     gate.checkCall(options?.identity, 'quotas.list');
+    return buildListing(replicator, options, (reserve) => {
+      reserve(
+        stateMachine.quotas.list.reduce((sum, { prefix }) => sum + prefix.length + LISTED_ITEM_BYTES, 0),
+      );
+      return this.#listing();
+    });
+  }
+
+  #listing(): QuotasResponse {
+    const { stateMachine } = this.#options;
     const quotas = stateMachine.quotas.list.map(({ countingFrom, bytes, keys, ...quota }) => {
       const { prefix, maxBytes, maxKeys, maxRequestsPerSecond } = quota;
       const counted = countingFrom === 0;

@@ -16,6 +16,7 @@ import {
   REPLICA_READER,
 } from '../../../wire/client/log_page_codec.ts';
 import type { Uses } from '../../replication/replicator.ts';
+import { buildListing } from './read_memory.ts';
 
 /** Page size limit. A single larger entry may exceed it. */
 const MAX_PAGE_BYTES = 1024 * 1024;
@@ -56,9 +57,13 @@ export class LogPages {
     // The read barrier below distinguishes a lagging node from a cluster that has no new entries.
     const timeMs = reader === REPLICA_READER ? storeClock.estimateMs() : storeClock.promiseMs();
     if (applier.appliedIndex < from) await barrier(options);
-    await pendingInstall();
-    checkOpen();
-    return this.#read(request, timeMs);
+    return buildListing(this.#replicator, options, async (reserve) => {
+      await pendingInstall();
+      checkOpen();
+      const page = this.#read(request, timeMs);
+      reserve(page.entries.reduce((sum, { data }) => sum + data.length, 0));
+      return page;
+    });
   }
 
   async #awaitNextEntry({ from, waitMs }: LogPageRequest, timeoutMs = MAX_WAIT_MS): Promise<void> {

@@ -69,3 +69,31 @@ export class ReadMemory implements ReadMeter {
       .finally(() => this.release());
   }
 }
+
+/** A listing up to this size needs no reservation. */
+const FREE_LISTING_BYTES = 64 * 1024;
+/** What an item of a listing takes beside its own bytes: its objects, and its text in JSON. */
+export const LISTED_ITEM_BYTES = 128;
+
+/**
+ * Builds a listing, such as all leases, within the response budget. One read barrier releases many calls at
+ * once, and each would otherwise build its own copy.
+ * @param build Calls `reserve` with the listing's size before it builds it. It may run twice.
+ * @throws KvError OVERLOADED if the call times out while it waits for memory
+ */
+export async function buildListing<T>(
+  replicator: Host,
+  options: CallOptions | undefined,
+  build: (reserve: (bytes: number) => void) => MaybePromise<T>,
+): Promise<T> {
+  const unmetered = (): MaybePromise<T> => build(() => undefined);
+  if (options?.responseMemory === undefined) return unmetered();
+  const memory = new ReadMemory(replicator, options, FREE_LISTING_BYTES);
+  try {
+    const listing = await build((bytes) => memory.charge(0, bytes));
+    memory.finish(0);
+    return listing;
+  } catch (error) {
+    return memory.restart(error, unmetered);
+  }
+}
