@@ -32,10 +32,14 @@ export interface EtcdTransport {
   close(): Promise<void>;
 }
 
-/** @param token The token from Authenticate. Required if authentication is enabled. */
-export function grpcTransport(address: string, token?: string): EtcdTransport {
+/**
+ * @param token The token from Authenticate. Required if authentication is enabled.
+ * @param signal Breaks the connection.
+ */
+export function grpcTransport(address: string, token?: string, signal?: AbortSignal): EtcdTransport {
   // The streams of a broken session report its error.
   const session = connect(`http://${address}`).on('error', () => undefined);
+  signal?.addEventListener('abort', () => session.destroy());
   return {
     name: 'grpc',
     async *call(method, request) {

@@ -17,9 +17,10 @@ const CALL_BY_ROUTE = new Map([...ROUTE_BY_CALL].map(([name, route]) => [route, 
 
 export function natsFetch(connection: NatsConnection, timeout = 10_000): Fetch {
   const { call } = subjectsOf('main');
-  const json = headers();
-  json.set('Content-Type', 'application/json');
-  return async (url, { method, body }) => {
+  return async (url, { method, body, headers: { authorization } }) => {
+    const json = headers();
+    json.set('Content-Type', 'application/json');
+    if (authorization !== undefined) json.set('Authorization', authorization);
     const { pathname, searchParams } = new URL(url);
     const query = Object.fromEntries(searchParams);
     if (pathname === '/v1/watch') {

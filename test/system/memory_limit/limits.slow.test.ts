@@ -1,29 +1,29 @@
-/** Tests that `kvorum serve` stays within a container's memory. limit_run.ts runs other combinations. */
+/** Tests that the budget fits containers of other sizes than that of loads.slow.test.ts. */
+// needs: nats-server
 // last: it keeps two cores busy
 import * as assert from 'uvu/assert';
-import { skip, skipUnlessLinux } from '../../support/skip.ts';
 import { test } from '../../support/suite.ts';
-import { describeCell, KINDS, runCell } from './limit_cell.ts';
-import { canShowLimit } from './limited_node.ts';
+import { clusterOptions, LimitedCluster } from './limited_cluster.ts';
+import type { Load } from './load.ts';
+import { runRound } from './round.ts';
 
-const LOAD = {
-  binary: process.execPath,
-  seconds: 15,
-  callers: 256,
-  kinds: KINDS,
-  clients: 16,
-  members: 1,
-  rest: false,
-};
+const NAMES = ['write:write:put', 'get', 'scan:pages', 'watch:events'];
 
-for (const limitMib of [384, 512, 2048]) {
-  for (const valueBytes of [8e6, 1e5, 100]) {
-    test(`stays below ${limitMib} MiB when 256 callers use values of ${valueBytes} bytes`, async () => {
-      if (skipUnlessLinux('control groups')) return;
-      if (!canShowLimit()) return skip('needs the right to create a mount namespace: run as root');
-      const cell = { ...LOAD, limitMib, valueBytes };
-      const result = await runCell(cell);
-      assert.equal(result.problems, [], describeCell(cell, result));
+for (const limitMib of [384, 2048]) {
+  for (const bytes of [8e6, 1e5, 100]) {
+    test(`stays below ${limitMib} MiB when 256 callers use values of ${bytes} bytes`, async () => {
+      const options = clusterOptions(1, limitMib);
+      if (options === undefined) return;
+      const cluster = new LimitedCluster(options);
+      const loads = NAMES.map(
+        (name): Load => ({ name, api: 'binary', bytes, connections: 16, callers: 4, stalls: false }),
+      );
+      try {
+        await cluster.start();
+        assert.equal((await runRound(cluster, { loads, isSecured: false }, 15)).problems, []);
+      } finally {
+        await cluster.stop();
+      }
     });
   }
 }

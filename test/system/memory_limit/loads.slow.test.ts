@@ -1,0 +1,43 @@
+/** Tests that no load ends a node with 512 MiB and 1,024 files. `npm run loads` draws more of them. */
+// needs: nats-server
+// last: it keeps two cores busy
+import * as assert from 'uvu/assert';
+import { firstSeed, scaledBudget } from '../../support/budget.ts';
+import { test } from '../../support/suite.ts';
+import { clusterOptions } from './limited_cluster.ts';
+import type { Load } from './load.ts';
+import { type Draw, runRounds } from './rounds.ts';
+
+const SECONDS = 1;
+
+/** Each of these has ended a node, or taken it beyond its limit. */
+const FOUND: readonly Omit<Load, 'stalls'>[] = [
+  { name: 'watch:events', api: 'rest', bytes: 1e6, connections: 1_200, callers: 1 },
+  { name: 'write:write:touch', api: 'binary', bytes: 8e6, connections: 64, callers: 1 },
+  { name: 'snapshot', api: 'grpc', bytes: 8e6, connections: 2, callers: 32 },
+];
+
+async function check(members: number, draws: readonly Draw[]): Promise<void> {
+  const options = clusterOptions(members);
+  if (options === undefined) return;
+  const failures = await runRounds(options, draws);
+  assert.is(failures.length, 0, failures.join('\n'));
+}
+
+const drawn = (from: number, count: number): Draw[] =>
+  Array.from({ length: scaledBudget(count) }, (_, at) => ({
+    seed: firstSeed() + from + at,
+    seconds: SECONDS,
+  }));
+
+test('keeps a node within its limits under the loads that once exceeded them', () =>
+  check(
+    1,
+    FOUND.map((load) => ({ seed: 2, given: { ...load, stalls: false }, seconds: SECONDS })),
+  ));
+
+test('keeps a node within its limits under drawn loads', () => check(1, drawn(0, 15)));
+
+test('keeps three nodes within their limits under drawn loads', () => check(3, drawn(100, 9)));
+
+test.run();
