@@ -27,7 +27,7 @@ import {
   storedOf,
   TTL_MS,
 } from './command_loads.ts';
-import { type Caller, inBatches, OWN_PREFIX, QUEUE, type Recipe, ROOT, storedPrefix } from './load.ts';
+import { APIS, type Caller, inBatches, OWN_PREFIX, QUEUE, type Recipe, ROOT, storedPrefix } from './load.ts';
 
 const LOOKUP = 'left out: no client can call it; listeners do, for the calls of other rows';
 const MEMBERSHIP = 'left out: it changes the members or the leader, after which other calls may rightly fail';
@@ -101,8 +101,9 @@ function claiming(waitMs: number, more: Recipe = {}): Recipe {
   };
 }
 
-/** Still fits a URL. */
-const longKey = ({ id, text }: Caller): string => `${OWN_PREFIX}${id}/${text.slice(0, 4_000)}`;
+/** As long as the load's values, or as a key or a URL allows. */
+const longKey = ({ id, text, load }: Caller): string =>
+  `${OWN_PREFIX}${id}/${text.slice(0, APIS[load.api] === 'rest' ? 4_000 : 65_000)}`;
 let names = 0;
 const newName = (): string => `load${names++}`;
 

@@ -14,8 +14,8 @@ export interface Round {
 const CONNECTIONS = [2, 32, 300, 2_000];
 const CALLERS = [1, 8, 64, 1_000];
 /** These two spare the test's own process, which holds every call and every upload. */
-const MAX_CALLERS = 16_000;
-const MAX_UPLOAD_BYTES = 1e9;
+const MAX_CALLERS = 8_000;
+const MAX_UPLOAD_BYTES = 640e6;
 
 export function apisOf(name: string): Api[] {
   const recipe = RECIPES.get(name);
@@ -43,9 +43,12 @@ function drawLoad(random: SeededRandom, given: Partial<Load>): Load {
   const { values } = RECIPES.get(name)!;
   const bytes = given.bytes ?? (values ? random.pick([...STORED_COUNTS.keys()]) : 10);
   if (!STORED_COUNTS.has(bytes)) throw new Error(`bytes is ${bytes}, allowed: ${[...STORED_COUNTS.keys()]}`);
-  // An upload may be a transaction of many values.
-  const uploadBytes = name.startsWith('write:write:put') ? bytes : Math.min(10e6, 2_000 * (bytes + 200));
-  const maxCallers = Math.min(MAX_CALLERS, values === 'sends' ? MAX_UPLOAD_BYTES / uploadBytes : MAX_CALLERS);
+  const isPut = name.startsWith('write:write:put');
+  // Any other upload is a transaction of many values, and JSON takes several times its size to write.
+  const uploadBytes = isPut ? bytes : Math.min(10e6, STORED_COUNTS.get(bytes)! * (bytes + 200));
+  const isJson = api === 'gateway' || api === 'natsJson' || (api === 'rest' && !isPut);
+  const uploads = MAX_UPLOAD_BYTES / (isJson ? 4 * uploadBytes : uploadBytes);
+  const maxCallers = Math.min(MAX_CALLERS, values === 'sends' ? uploads : MAX_CALLERS);
   const connections = given.connections ?? Math.min(random.pick(CONNECTIONS), Math.floor(maxCallers));
   // HTTP/1.1 has one call at a time on a connection.
   const most = api === 'rest' || api === 'gateway' ? 1 : Math.max(1, Math.floor(maxCallers / connections));
