@@ -15,7 +15,6 @@ export type Row = Readonly<Record<string, Recipe>> | `left out: ${string}`;
 export const TTL_MS = 600_000;
 /** Fits a transaction and its result. */
 const MAX_TOTAL_BYTES = 10e6;
-const MAX_OPERATIONS = 2_000;
 
 export const ownKey = ({ id }: Caller): string => `${OWN_PREFIX}${id % 4_096}`;
 export const storedKeyOf = (bytes: number, index: number): string =>
@@ -23,7 +22,7 @@ export const storedKeyOf = (bytes: number, index: number): string =>
 export const storedOf = ({ id, load }: Caller): string => storedKeyOf(load.bytes, id);
 /** How many values fit one large request or result. */
 export const manyOf = ({ load }: Caller): number =>
-  Math.min(MAX_OPERATIONS, STORED_COUNTS.get(load.bytes)!, Math.floor(MAX_TOTAL_BYTES / load.bytes));
+  Math.min(STORED_COUNTS.get(load.bytes)!, Math.floor(MAX_TOTAL_BYTES / load.bytes));
 /** The fields of etcd's messages that select a prefix that ends with a slash. */
 export const etcdPrefix = (prefix: string) => ({
   key: Buffer.from(prefix),

@@ -4,9 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { TcpChannel } from '../../../src/client/cluster/tcp_channel.ts';
-import { internalsOf } from '../../../src/client/internals.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
-import { connect } from '../../../src/index.ts';
 import { throwIfFailed } from '../../../src/service/service.ts';
 import { encodeCommand } from '../../../src/wire/commands/command_codec.ts';
 import { Scrape } from '../../server/scrape.ts';
@@ -18,7 +16,7 @@ import { eventually } from '../../support/waiting.ts';
 import { openStore, TIMEOUT_MS } from './clients.ts';
 import { storedKeyOf } from './command_loads.ts';
 import { canShowLimit, type LimitedNode, showLimit, startLimitedNode } from './limited_node.ts';
-import { inBatches, OWN_PREFIX, QUEUE, ROOT, STORED_COUNTS } from './load.ts';
+import { inBatches, OWN_PREFIX, QUEUE, ROOT, STORED_COUNTS, type StoreClient } from './load.ts';
 
 export interface ClusterOptions {
   readonly members: number;
@@ -65,6 +63,8 @@ export class LimitedCluster {
   readonly nodes: LimitedNode[] = [];
   readonly endpoints: string[] = [];
   readonly nats: NatsServer;
+  /** The write sessions of all clients, which outlive them until `cleanUp`. */
+  readonly sessions = new Set<number>();
   readonly #directory = mkdtempSync(join(tmpdir(), 'kvorum-limit-'));
   readonly #storedSizes = new Set<number>();
 
@@ -91,14 +91,12 @@ export class LimitedCluster {
       this.nodes.push(node);
       await node.listening;
     }
-    await this.asRoot(async (root) => {
+    await this.asRoot(async (root, { call }) => {
       await root.auth.addUser(ROOT.user, ROOT.password);
       await root.auth.addRole('root');
       await root.auth.grantRole(ROOT.user, 'root');
       const voters = async () =>
-        (await internalsOf(root).core.channel.call!('members', [], {})).members.filter(
-          ({ role }) => role === 'voter',
-        );
+        (await call('members', [], {})).members.filter(({ role }) => role === 'voter');
       await eventually('all members vote', async () => (await voters()).length === members || undefined);
     });
   }
@@ -108,12 +106,20 @@ export class LimitedCluster {
     rmSync(this.#directory, { recursive: true, force: true });
   }
 
-  async asRoot<T>(work: (root: Store) => Promise<T>, token?: string): Promise<T> {
-    const root = await connect({ endpoints: this.endpoints, timeoutMs: TIMEOUT_MS, token });
+  async asRoot<T>(work: (root: Store, client: StoreClient) => Promise<T>, token?: string): Promise<T> {
+    const end = new AbortController();
     try {
-      return await work(root);
+      const { sessions, endpoints, nats } = this;
+      const client = await openStore({
+        endpoint: endpoints[0]!,
+        nats: nats.address,
+        token,
+        sessions,
+        signal: end.signal,
+      });
+      return await work(client.store, client);
     } finally {
-      await root.close();
+      end.abort();
     }
   }
 
@@ -137,17 +143,10 @@ export class LimitedCluster {
   }
 
   /** Removes what a round has left in the replicated state. That must work however full the nodes are. */
-  async cleanUp(sessions: ReadonlySet<number>, token: string | undefined): Promise<void> {
+  async cleanUp(token?: string): Promise<void> {
     if (token !== undefined) await this.asRoot((root) => root.auth.disable(), token);
-    const end = new AbortController();
-    const target = { endpoint: this.endpoints[0]!, nats: '', token: undefined, signal: end.signal };
-    try {
-      const { store, cluster } = await openStore({ ...target, sessions: new Set() });
-      const channel = new TcpChannel(cluster, 'leader');
+    await this.asRoot(async (store, { cluster }) => {
       const isOurs = (name: string): boolean => name !== 'root';
-      await inBatches([...sessions], async (session) =>
-        throwIfFailed(await channel.write(encodeCommand({ type: 'closeSession', session }), {})),
-      );
       await inBatches(await store.leases.list(), (id) =>
         // It may have expired since.
         store.leases.revoke(id).catch(async (error: unknown) => {
@@ -159,10 +158,13 @@ export class LimitedCluster {
       await inBatches((await store.auth.roles()).filter(isOurs), (role) => store.auth.deleteRole(role));
       await store.deleteRange({ prefix: OWN_PREFIX });
       await store.deleteRange({ prefix: ['queue', QUEUE] });
-      await store.close();
-    } finally {
-      end.abort();
-    }
+      const channel = new TcpChannel(cluster, 'leader');
+      const sessions = [...this.sessions];
+      this.sessions.clear();
+      await inBatches(sessions, async (session) =>
+        throwIfFailed(await channel.write(encodeCommand({ type: 'closeSession', session }), {})),
+      );
+    });
   }
 
   /** What clients make each node hold now, by account. */

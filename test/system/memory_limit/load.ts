@@ -78,7 +78,7 @@ export const ROOT = { user: 'root', password: 'a password' };
 /** The stored values: how many there are of each size. */
 export const STORED_COUNTS: ReadonlyMap<number, number> = new Map([
   [10, 2],
-  [100, 10_000],
+  [100, 2_000],
   [100_000, 150],
   [1_000_000, 15],
   [8_000_000, 8],

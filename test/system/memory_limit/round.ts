@@ -27,6 +27,7 @@ export interface Outcome {
 }
 
 const POLL_MS = 25;
+const GROWTH_MIB = 8;
 const RETRY_MS = 200;
 /** A node that is short of descriptors, or whose answers are not read, closes connections. */
 const BROKEN = /^(ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_STREAM_PREMATURE_CLOSE):/;
@@ -47,7 +48,6 @@ interface Running {
 class RoundRun {
   readonly problems = new Set<string>();
   readonly refusals = new Map<string, number>();
-  readonly sessions = new Set<number>();
   readonly running: Running[];
   token: string | undefined;
   peakMib = 0;
@@ -104,8 +104,15 @@ class RoundRun {
         });
       return count;
     });
-    const endMs = performance.now() + 1_000 * seconds;
-    while (performance.now() < endMs && !this.hasFailed()) await sleep(POLL_MS);
+    // A slow machine takes longer to fill a node, so the loads go on while its memory grows.
+    for (
+      let beforeMib = Number.NEGATIVE_INFINITY;
+      !this.hasFailed() && this.peakMib >= beforeMib + GROWTH_MIB;
+    ) {
+      beforeMib = this.peakMib;
+      const endMs = performance.now() + 1_000 * seconds;
+      while (performance.now() < endMs && !this.hasFailed()) await sleep(POLL_MS);
+    }
     // A call that was on its way does not count, so each probe must finish twice more.
     const wanted = probed.map((count) => count + 2);
     await this.#until('a small call succeeds beside the load', () =>
@@ -154,8 +161,8 @@ class RoundRun {
   }
 
   #target(node: number): Target {
-    const { endpoints, nats } = this.#cluster;
-    const { token, sessions } = this;
+    const { endpoints, nats, sessions } = this.#cluster;
+    const { token } = this;
     return {
       endpoint: endpoints[node % endpoints.length]!,
       nats: nats.address,
@@ -223,7 +230,7 @@ class RoundRun {
       try {
         const answer = await call(caller);
         const session = (answer as { session?: unknown } | undefined)?.session;
-        if (session !== undefined) this.sessions.add(Number(session));
+        if (session !== undefined) this.#cluster.sessions.add(Number(session));
         count(1);
       } catch (error) {
         count(0);
@@ -251,7 +258,7 @@ class RoundRun {
   }
 }
 
-/** @param seconds How long the loads run once they have started. */
+/** @param seconds How long the loads run at least, once they have started. */
 export async function runRound(cluster: LimitedCluster, round: Round, seconds: number): Promise<Outcome> {
   const idle = await cluster.accounts();
   for (const node of cluster.nodes) node.resetPeak();
@@ -282,7 +289,7 @@ async function settle(
   let { token } = run;
   for (let polls = 0; !run.hasFailed(); polls++) {
     // A call that was on its way may leave a lease behind a clean-up.
-    if (polls % 10 === 0) await cluster.cleanUp(run.sessions, token);
+    if (polls % 10 === 0) await cluster.cleanUp(token);
     token = undefined;
     const held = [...(await cluster.accounts())].filter(([name, value]) => value > (idle.get(name) ?? 0));
     if (held.length === 0) return;
