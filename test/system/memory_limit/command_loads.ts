@@ -34,6 +34,17 @@ const manyKeys = (caller: Caller): string[] =>
 const manyStored = (caller: Caller): string[] =>
   Array.from({ length: manyOf(caller) }, (_, at) => storedKeyOf(caller.load.bytes, caller.id + at));
 const txnBody = (then: readonly object[]) => ({ body: JSON.stringify({ then }) });
+const putBodies = new WeakMap<Caller, { body: Buffer }>();
+/** A caller sends the same body each time, because writing it costs more than a node's refusal. */
+function putsBody(caller: Caller, ttlMs?: number): { body: Buffer } {
+  if (!putBodies.has(caller)) {
+    const { body } = txnBody(
+      manyKeys(caller).map((key) => ({ type: 'put', key, value: caller.text, ttlMs })),
+    );
+    putBodies.set(caller, { body: Buffer.from(body) });
+  }
+  return putBodies.get(caller)!;
+}
 const grant = async (store: Store, ttlMs = TTL_MS): Promise<bigint> =>
   (await store.leases.grant({ ttlMs })).id;
 
@@ -103,8 +114,7 @@ export const COMMAND_LOADS: Readonly<Record<keyof typeof COMMAND_CALLS, Row>> = 
             request_put: { key: Buffer.from(key), value: caller.value },
           })),
         }),
-      rest: (call, caller) =>
-        call('txn', txnBody(manyKeys(caller).map((key) => ({ type: 'put', key, value: caller.text })))),
+      rest: (call, caller) => call('txn', putsBody(caller)),
     },
     reads: {
       values: 'stored',
@@ -205,11 +215,7 @@ export const COMMAND_LOADS: Readonly<Record<keyof typeof COMMAND_CALLS, Row>> = 
       values: 'sends',
       store: ({ store }, caller) =>
         store.batch(manyKeys(caller).map((key) => ({ type: 'put', key, value: caller.value, ttlMs: 50 }))),
-      rest: (call, caller) =>
-        call(
-          'txn',
-          txnBody(manyKeys(caller).map((key) => ({ type: 'put', key, value: caller.text, ttlMs: 50 }))),
-        ),
+      rest: (call, caller) => call('txn', putsBody(caller, 50)),
     },
   },
   leaseExpire: {

@@ -159,11 +159,10 @@ export class LimitedCluster {
       await store.deleteRange({ prefix: OWN_PREFIX });
       await store.deleteRange({ prefix: ['queue', QUEUE] });
       const channel = new TcpChannel(cluster, 'leader');
-      const sessions = [...this.sessions];
-      this.sessions.clear();
-      await inBatches(sessions, async (session) =>
+      await inBatches([...this.sessions], async (session) =>
         throwIfFailed(await channel.write(encodeCommand({ type: 'closeSession', session }), {})),
       );
+      this.sessions.clear();
     });
   }
 

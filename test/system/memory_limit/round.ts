@@ -31,6 +31,8 @@ const GROWTH_MIB = 8;
 const RETRY_MS = 200;
 /** A node that is short of descriptors, or whose answers are not read, closes connections. */
 const BROKEN = /^(ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_STREAM_PREMATURE_CLOSE):/;
+/** Kvorum's client gives up a node that is silent for two seconds, as on a busy machine. */
+const SILENT = /no data received from the node/;
 /** Fewer leave a node enough descriptors. */
 const MANY_CONNECTIONS = 300;
 
@@ -89,8 +91,8 @@ class RoundRun {
     const staying = this.running.filter(({ load }) => RECIPES.get(load.name)!.staysOpen);
     // Kvorum's client retries a refused watch in silence, so this also ends when no more are accepted.
     for (let before = -1, now = 0; now !== before && staying.some((one) => one.unanswered > 0); ) {
-      for (let ms = 0; ms < 2_000 && staying.some((one) => one.unanswered > 0); ms += POLL_MS)
-        await sleep(POLL_MS);
+      const endMs = performance.now() + 2_000;
+      while (performance.now() < endMs && staying.some((one) => one.unanswered > 0)) await sleep(POLL_MS);
       [before, now] = [now, staying.reduce((total, one) => total + one.unanswered, 0)];
     }
     trace('the loads have started');
@@ -247,8 +249,7 @@ class RoundRun {
     if (this.#hasEnded) return;
     const text = describeError(error);
     const isExplained =
-      // The history is limited too, and so is the time that a client waits for a node on a busy machine.
-      /no data received from the node/.test(text) ||
+      SILENT.test(text) ||
       /^(OVERLOADED|COMPACTED):/.test(text) ||
       RECIPES.get(name)!.refusals?.test(text) ||
       (this.#mayBreak && BROKEN.test(text));
@@ -289,8 +290,13 @@ async function settle(
   let { token } = run;
   for (let polls = 0; !run.hasFailed(); polls++) {
     // A call that was on its way may leave a lease behind a clean-up.
-    if (polls % 10 === 0) await cluster.cleanUp(token);
-    token = undefined;
+    try {
+      if (polls % 10 === 0) await cluster.cleanUp(token);
+      token = undefined;
+    } catch (error) {
+      if (!SILENT.test(describeError(error)) || performance.now() > endMs) throw error;
+      continue;
+    }
     const held = [...(await cluster.accounts())].filter(([name, value]) => value > (idle.get(name) ?? 0));
     if (held.length === 0) return;
     if (polls % 10 === 0) trace(`still held: ${held.join('; ')}`);
