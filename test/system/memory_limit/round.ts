@@ -6,6 +6,7 @@
  * - all accounts return to their idle values once the clients have vanished
  */
 import { setMaxListeners } from 'node:events';
+import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { RECIPES } from './call_loads.ts';
@@ -28,6 +29,7 @@ export interface Outcome {
 
 const POLL_MS = 25;
 const GROWTH_MIB = 8;
+const LONG_PAUSE_NS = 2e9;
 const RETRY_MS = 200;
 /** A node that is short of descriptors, or whose answers are not read, closes connections. */
 const BROKEN = /^(ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_STREAM_PREMATURE_CLOSE):/;
@@ -57,6 +59,7 @@ class RoundRun {
   readonly #mayBreak: boolean;
   readonly #ends: AbortController[] = [];
   #hasEnded = false;
+  readonly #delays = monitorEventLoopDelay();
 
   constructor(cluster: LimitedCluster, { loads }: Round) {
     this.#cluster = cluster;
@@ -67,6 +70,7 @@ class RoundRun {
 
   async run(isSecured: boolean, seconds: number): Promise<void> {
     const cluster = this.#cluster;
+    this.#delays.enable();
     await cluster.asRoot(async (root) => {
       for (const { load } of this.running) {
         const { values, prepare } = RECIPES.get(load.name)!;
@@ -130,6 +134,7 @@ class RoundRun {
   /** Breaks all connections at once, in the middle of their calls. */
   end(): void {
     this.#hasEnded = true;
+    this.#delays.disable();
     for (const end of this.#ends) end.abort();
   }
 
@@ -152,6 +157,11 @@ class RoundRun {
       if (performance.now() > endMs) this.problems.add(`not within ${TIMEOUT_MS} ms: ${what}`);
       await sleep(POLL_MS);
     }
+  }
+
+  /** On a busy machine this process may pause for so long that a node takes its clients for stalled. */
+  get #wasPaused(): boolean {
+    return this.#delays.max > LONG_PAUSE_NS;
   }
 
   #newSignal(): AbortSignal {
@@ -210,6 +220,8 @@ class RoundRun {
       );
       // A burst would only overflow the kernel's queue of connections.
       if (connection % 100 === 99 || load.callers >= 1_000) await sleep(POLL_MS);
+      // Encoding all uploads in one turn would leave the first connections silent for too long.
+      else if (RECIPES.get(load.name)!.values === 'sends' && load.bytes > 100_000) await sleep(0);
     }
   }
 
@@ -252,7 +264,7 @@ class RoundRun {
       SILENT.test(text) ||
       /^(OVERLOADED|COMPACTED):/.test(text) ||
       RECIPES.get(name)!.refusals?.test(text) ||
-      (this.#mayBreak && BROKEN.test(text));
+      ((this.#mayBreak || this.#wasPaused) && BROKEN.test(text));
     const kind = text.replace(/\d+/g, 'N').slice(0, 200);
     if (isExplained) this.refusals.set(kind, (this.refusals.get(kind) ?? 0) + 1);
     else this.problems.add(`${name} over ${api} failed with ${kind}`);
