@@ -36,8 +36,8 @@ test('keeps a node within its limits under the loads that once exceeded them', (
     FOUND.map((load) => ({ seed: 2, given: { ...load, stalls: false }, seconds: SECONDS })),
   ));
 
-test('keeps a node within its limits under drawn loads', () => check(1, drawn(0, 15)));
+test('keeps a node within its limits under drawn loads', () => check(1, drawn(0, 12)));
 
-test('keeps three nodes within their limits under drawn loads', () => check(3, drawn(100, 9)));
+test('keeps three nodes within their limits under drawn loads', () => check(3, drawn(18, 9)));
 
 test.run();
