@@ -38,6 +38,6 @@ test('keeps a node within its limits under the loads that once exceeded them', (
 
 test('keeps a node within its limits under drawn loads', () => check(1, drawn(0, 12)));
 
-test('keeps three nodes within their limits under drawn loads', () => check(3, drawn(18, 9)));
+test('keeps three nodes within their limits under drawn loads', () => check(3, drawn(19, 9)));
 
 test.run();
