@@ -21,7 +21,6 @@
  *   whose bytes leave the kernel's buffer is not stalled.
  */
 
-import { Socket } from 'node:net';
 import { addressLimitKey } from '../foundation/address.ts';
 import { ChurnMap } from '../foundation/churn_map.ts';
 import { KvError } from '../foundation/errors.ts';
@@ -30,6 +29,7 @@ import { LinkedMap } from '../foundation/linked_map.ts';
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
 import { unsentBytesByPorts } from '../foundation/process_usage.ts';
 import type { ByteStream } from '../foundation/streams/byte_stream.ts';
+import { isSocket } from '../foundation/streams/net_streams.ts';
 import type { ResponseMemory, ResponseReservation } from '../service/service.ts';
 import { clientGoneError } from './lazy_signal.ts';
 
@@ -368,7 +368,7 @@ export class ConnectionBudget implements ResponseMemory {
    */
   lookForProgress(unsent: () => ReadonlyMap<string, number>, nowMs: number): void {
     const { stream } = this;
-    if (!(stream instanceof Socket)) return;
+    if (!isSocket(stream)) return;
     const unsentBytes = unsent().get(`${stream.localPort}:${stream.remotePort}`);
     if (unsentBytes === undefined) return;
     const before = this.#lastLook;

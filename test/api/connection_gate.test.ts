@@ -1,4 +1,6 @@
-/** Tests the bounds on connections: per address, by descriptors and by heap, and what a refused client hears. */
+/**
+ * Tests the bounds on connections: per address, by descriptors and by heap, and what a refused client hears.
+ */
 // alone: changes the limit of the process's heap account
 
 import { once } from 'node:events';

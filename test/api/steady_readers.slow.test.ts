@@ -25,7 +25,9 @@ const HELLO = { minVersion: 1, maxVersion: 1, maxFrameBytes: 64 * MIB, name: '' 
 const [STEP_BYTES, STEP_MS] = [20_000, 100];
 const READ_BYTES = 1_400_000;
 
-/** Asks for a large value while another read waits for memory. Returns whether the node has closed the client. */
+/**
+ * Asks for a large value while another read waits for memory. Returns whether the node has closed the client.
+ */
 async function isClosedWhileReading(protocol: 'binary' | 'HTTP', stepBytes: number): Promise<boolean> {
   const { server: config, limits } = parseConfig({ server: { clientListen: '127.0.0.1:0' } });
   const [ports, service] = [realPorts(), new FakeService()];

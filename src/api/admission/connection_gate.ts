@@ -2,21 +2,22 @@
  * Bounds the connections of one listener: their number, their number per address, and the descriptors and the
  * heap that the connections of the whole process hold.
  *
- * A connection may pass two gates. The first counts it while it is silent, which means until its TLS handshake
- * or its first bytes. The second is that of its protocol, in which it can be told of a refusal.
+ * A connection may pass two gates. The first counts it while it is silent, which means until its TLS
+ * handshake or its first bytes. The second is that of its protocol, in which it can be told of a refusal.
  *
  * Invariants:
  * - A listener may always have `ASSURED_CONNECTIONS`, so that a flood on one port leaves the others usable.
  * - Refused connections are bounded too, and close within `REFUSED_TIMEOUT_MS`.
  * - A connection returns all that it holds when it closes.
  */
-import { Socket } from 'node:net';
+
 import { addressLimitKey } from '../../foundation/address.ts';
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { ListenerConfig } from '../../foundation/settings/config.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+import { isSocket } from '../../foundation/streams/net_streams.ts';
 import { clientHeap } from '../../storage/process_memory.ts';
 import { type Descriptors, processDescriptors } from './descriptors.ts';
 import { type RefusalEncoder, sendRefusal } from './refusal.ts';
@@ -152,7 +153,7 @@ export class ConnectionGate {
     if (this.#open.size <= ASSURED_CONNECTIONS) return;
     const lackingCount = -this.#spareDescriptors();
     if (lackingCount < this.#descriptors.reserve / 2) return;
-    const sockets = [...this.#open.keys()].filter((stream) => stream instanceof Socket);
+    const sockets = [...this.#open.keys()].filter(isSocket);
     for (const socket of sockets.slice(ASSURED_CONNECTIONS).slice(-lackingCount)) {
       this.#options.rejections.record('descriptors', this.#descriptorMessage, socket.remoteAddress);
       socket.destroy();
@@ -184,7 +185,7 @@ export class ConnectionGate {
     if (this.#open.size < ASSURED_CONNECTIONS) return undefined;
     // The first gate lets a few more pass, so that the second can tell them why.
     const graceCount = isSilent ? this.#graceCount : 0;
-    if (stream instanceof Socket && this.#spareDescriptors() + graceCount < 0)
+    if (isSocket(stream) && this.#spareDescriptors() + graceCount < 0)
       return ['descriptors', this.#descriptorMessage];
     if (clientHeap.heldBytes + CONNECTION_BYTES * (1 - graceCount) > clientHeap.limitBytes)
       return ['memory', `too many connections: ${heapMessage()}`];
@@ -213,7 +214,7 @@ export class ConnectionGate {
 
   #refuse(stream: ByteStream, error: KvError): void {
     const { ports, config, isSilent, encodeRefusal } = this.#options;
-    const lacksDescriptors = stream instanceof Socket && this.#spareDescriptors() + this.#graceCount < 0;
+    const lacksDescriptors = isSocket(stream) && this.#spareDescriptors() + this.#graceCount < 0;
     if (isSilent || lacksDescriptors || this.#refused.size >= Math.min(MAX_REFUSED, config.maxConnections)) {
       stream.destroy();
       return;

@@ -6,9 +6,10 @@
  *
  * Only Linux tells the limit. Windows has none, and elsewhere clients are not bounded by it.
  */
-import { Socket } from 'node:net';
+
 import { countOpenFiles, openFileLimit } from '../../foundation/process_usage.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+import { isSocket } from '../../foundation/streams/net_streams.ts';
 
 const RESERVE_DIVISOR = 10;
 const MIN_RESERVE = 64;
@@ -40,7 +41,7 @@ export class Descriptors {
 
   /** Counts a client's socket until it closes. A TLS socket has the descriptor of the one that it wraps. */
   track(stream: ByteStream): void {
-    if (stream.encrypted === true || !(stream instanceof Socket) || this.#sockets.has(stream)) return;
+    if (stream.encrypted === true || !isSocket(stream) || this.#sockets.has(stream)) return;
     this.#sockets.add(stream);
     stream.once('close', () => this.#sockets.delete(stream));
   }

@@ -1,4 +1,6 @@
-/** Tells a client why its connection is refused, in the protocol that it speaks, and closes the connection. */
+/**
+ * Tells a client why its connection is refused, in the protocol that it speaks, and closes the connection.
+ */
 import type { KvError } from '../../foundation/errors.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { peek } from '../../foundation/streams/net_streams.ts';

@@ -196,7 +196,10 @@ export class RequestBudget {
   }
 }
 
-/** `inProgress` is counted by the budget's claims. In a pool, `reserved` holds its size and others their bytes. */
+/**
+ * `inProgress` is counted by the budget's claims. In a pool, `reserved` holds its size and others their
+ * bytes.
+ */
 type State = 'small' | 'waiting' | 'inProgress' | 'reserved' | 'shrunk' | 'refused';
 
 /** One request's share of the budget, from its first bytes until its response. */

@@ -66,7 +66,9 @@ export const HEAP_SHARES = {
   waitingWorkers: 1 / 3,
   parsedValues: 3 / 8,
   parsedValuesOfUser: 1 / 4,
-  /** Watches and connections, which stay for as long as their clients like. Watches leave connections a part. */
+  /**
+   * Watches and connections, which stay for as long as their clients like. Watches leave connections a part.
+   */
   clients: 3 / 4,
   watches: 11 / 16,
   /** These two only cap one response, which is held for a moment. */

@@ -11,6 +11,9 @@ import { listenIfFree } from './free_port.ts';
  */
 export const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 30_000 } as const;
 
+/** Whether a stream has a descriptor and ports, unlike one over NATS or in the simulator. */
+export const isSocket = (stream: ByteStream | undefined): stream is Socket => stream instanceof Socket;
+
 export function dialTcp(address: string): Socket {
   const { host, port } = splitHostPort(address);
   return connect({ host, port, ...SOCKET_OPTIONS });

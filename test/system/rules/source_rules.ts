@@ -76,6 +76,7 @@ const NOT_SIMULATED = [
   'src/embedded/threads/',
   'src/foundation/nats/nats_bus.ts',
   'src/foundation/nats/nats_connection.ts',
+  'src/foundation/process_usage.ts',
   'src/foundation/streams/free_port.ts',
   'src/foundation/streams/held_ports.ts',
   'src/foundation/streams/net_streams.ts',

@@ -38,8 +38,8 @@ const MAX_PENDING = 2 * MAX_WATCHES;
 const NO_WATCH = -1;
 /** The heap of a `WatchSession`, with its entry in the stream. */
 const SESSION_BYTES = 300;
-/** The heap of a stream, which its first watch reserves. */
-const STREAM_BYTES = 2_100;
+/** The heap of a stream beyond that of any call. Its first watch reserves it. */
+const STREAM_BYTES = 600;
 const EMPTY_RANGE = 'mvcc: watcher range is empty';
 const DUPLICATE_ID = 'mvcc: duplicate watch ID provided on the WatchStream';
 const TOO_MANY_REQUESTS = 'etcdserver: too many requests';

@@ -9,8 +9,8 @@
  * Invariants:
  * - Zeroing never overlaps an append. Zeros go past `allocatedEnd`, and appends go there only while that
  *   segment is not being zeroed.
- * - Some preallocated space follows the last entry, even where appends extend the file. A log whose disk fills
- *   without warning can thus still save a vote, and record the cut that frees its old segments.
+ * - Some preallocated space follows the last entry, even where appends extend the file. A log whose disk
+ *   fills without warning can thus still save a vote, and record the cut that frees its old segments.
  * - A spare segment's directory entry is durable before the segment is used.
  * - A full disk is retried every second. Any other error fails the log, as does a sync that fails with
  *   NO_SPACE.
