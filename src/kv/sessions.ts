@@ -67,7 +67,7 @@ type Slot =
       readonly result: KeptResult;
       readonly cachedBytes: number;
       readonly fingerprint: number | undefined;
-      /** Set if the result was too large to be kept. It is not captured, so nothing replicated may read it. */
+      /** Set if the result was not kept. It is not captured, so nothing replicated may read it. */
       readonly wroteNothing?: boolean;
     };
 

@@ -47,7 +47,7 @@ export class SessionEviction {
     if (sessions.size >= config.limits.maxSessions) this.#freeSessionFor(command.user);
   }
 
-  /** A write beyond its session's window is refused, and takes no sequence, but its acknowledgement counts. */
+  /** A write beyond its session's window is refused and takes no sequence, but its acknowledgement counts. */
   #acknowledge(bytes: number): void {
     const replicator = this.#replicator;
     const { stateMachine, readyLoop, logger } = replicator;
