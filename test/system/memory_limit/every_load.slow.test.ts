@@ -1,4 +1,4 @@
-/** Tests that every load of the tables works through every API that offers it, so that none is drawn in vain. */
+/** Tests that every load works through every API that offers it, so that none is drawn in vain. */
 // needs: nats-server
 import * as assert from 'uvu/assert';
 import { CALLS, COMMAND_CALLS } from '../../../src/service/calls.ts';

@@ -1,5 +1,5 @@
 /**
- * Starts `kvorum serve` with few files, and a memory limit that is shown but not enforced, to measure any excess.
+ * Starts `kvorum serve` with few files, and a memory limit that is only shown, to measure any excess.
  * The process gets mock files of a control group in a mount namespace of its own. Node.js sizes its heap from
  * them, and Kvorum its budget.
  */
@@ -22,7 +22,7 @@ export interface LimitedNode {
   readonly listening: Promise<void>;
   /** How the process has ended, with its last words. Undefined while it runs. */
   ending(): string | undefined;
-  /** The peak of the memory that the kernel cannot reclaim, since `resetPeak`. NaN once the process has ended. */
+  /** The peak of the memory that the kernel cannot reclaim, since `resetPeak`. NaN after an exit. */
   peakMib(): number;
   resetPeak(): void;
   /** What each open descriptor refers to. */

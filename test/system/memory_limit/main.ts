@@ -1,6 +1,6 @@
 /**
- * `npm run loads -- [--seed N] [--count 20] [--members 1] [--seconds 3] [--limit 512] [--node PATH]` runs drawn
- * loads against nodes with little memory (docs/internals/testing.md).
+ * `npm run loads -- [--seed N] [--count 20] [--members 1] [--seconds 3] [--limit 512] [--node PATH]` runs
+ * drawn loads against nodes with little memory (docs/internals/testing.md).
  * `--name`, `--api`, `--bytes`, `--connections`, `--callers` and `--stalls` replace what is drawn.
  */
 import { parseArgs } from 'node:util';
