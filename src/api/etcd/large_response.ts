@@ -6,11 +6,14 @@
  * again.
  *
  * Invariants:
- * - At most one page is buffered for the client.
+ * - At most one page is buffered for the client, and no other copy of it outlives its turn. So pages go to a
+ *   callback: a suspended loop would keep its last page while it waits for the memory of the next.
  * - Reading stops when the client disconnects.
  * - A response that cannot be finished is aborted, so it never looks complete.
  */
+
 import { KvError } from '../../foundation/errors.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { BackpressureGate } from '../backpressure_gate.ts';
 import type { HttpBodyStream } from '../http/exchange.ts';
 import { ByteOutput } from '../http2/byte_output.ts';
@@ -29,8 +32,8 @@ export interface LargeResponseOptions {
   readonly list: string;
   /** The encoded size of all list entries. */
   readonly listBytes: number;
-  /** Yields messages that contain only list entries. */
-  pages(): AsyncIterable<object>;
+  /** Passes messages that contain only list entries to `send`, for as long as that returns true. */
+  eachPage(send: (page: object) => MaybePromise<boolean>): Promise<void>;
 }
 
 export class LargeResponse {
@@ -62,17 +65,18 @@ export async function sendLargeMessage(
   stream.out.bytes(head.view());
   stream.endData(start);
   try {
-    for await (const page of options.pages()) {
-      if (stream.isClosed) return bytes;
+    await options.eachPage((page) => {
+      if (stream.isClosed) return false;
       const begin = stream.beginData();
       const before = stream.out.length;
       type.encodeGeneric(stream.out, page);
       left -= stream.out.length - before;
       if (left < 0) stream.out.truncate(begin);
       else stream.endData(begin);
-      if (left < 0) break;
-      await turnstile.until(() => stream.isClosed || stream.hasSpace);
-    }
+      return (
+        left >= 0 && turnstile.until(() => stream.isClosed || stream.hasSpace).then(() => !stream.isClosed)
+      );
+    });
     if (stream.isClosed) return bytes;
     if (left !== 0) throw new KvError('INTERNAL', 'large response does not match its computed length');
   } catch (error) {
@@ -96,14 +100,14 @@ export async function sendLargeJson(
   parts.chunk(beginning);
   let before = `${beginning === '{' ? '' : ','}"${list}":[`;
   try {
-    for await (const page of options.pages()) {
-      if (isClosed()) return;
+    await options.eachPage((page) => {
+      if (isClosed()) return false;
       const entries = JSON.stringify(asGeneric(toJson(type, page))[list] ?? []).slice(1, -1);
-      if (entries === '') continue;
+      if (entries === '') return true;
       parts.chunk(before + entries);
       before = ',';
-      await turnstile.until(() => isClosed() || parts.hasSpace);
-    }
+      return turnstile.until(() => isClosed() || parts.hasSpace).then(() => !isClosed());
+    });
   } catch (error) {
     parts.abort();
     throw error;

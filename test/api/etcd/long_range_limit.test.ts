@@ -28,7 +28,10 @@ test('computes the exact size of a paged range response for every limit', async 
     const range = new LongRange(service, realPorts(), request, {});
     const { options } = await range.toResponse((revision) => ResponseHeader.create({ revision }));
     const sent = new ByteOutput();
-    for await (const page of options.pages()) RangeResponse.encode(sent, page as RangeResponse);
+    await options.eachPage((page) => {
+      RangeResponse.encode(sent, page as RangeResponse);
+      return true;
+    });
     assert.is(options.listBytes, sent.length, `limit ${limit}`);
   }
 });

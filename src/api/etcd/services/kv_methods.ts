@@ -297,20 +297,19 @@ export class LongRange {
   async toResponse(header: (revision: number) => ResponseHeader, prior?: PriorRead): Promise<LargeResponse> {
     const { revision, limit } = this.#request;
     const maxRecords = limit === 0 ? Number.POSITIVE_INFINITY : limit;
-    const scratch = new ByteOutput(SCRATCH_BYTES);
     let readAt = 0;
     let seen = 0;
     let matched = 0;
     let listBytes = 0;
-    for await (const page of this.#pages(prior?.revision)) {
+    await this.#eachPage(prior?.revision, (page) => {
       readAt = page.revision;
       seen += page.seen;
-      scratch.reset();
+      const scratch = new ByteOutput(SCRATCH_BYTES);
       RangeResponse.encode(scratch, pageToMessage(page, Math.max(0, maxRecords - matched)));
       listBytes += scratch.length;
       matched += page.records.length;
-      if (matched > maxRecords && prior !== undefined) break;
-    }
+      return matched <= maxRecords || prior === undefined;
+    });
     if (listBytes > MAX_MESSAGE_BYTES - SCRATCH_BYTES) throw etcdError('RequestTooLarge');
     const headerRevision =
       prior?.headerRevision ?? (revision === 0 ? readAt : this.#service.summary().revision);
@@ -322,32 +321,44 @@ export class LongRange {
       }),
       list: 'kvs',
       listBytes,
-      pages: () => this.#messages(readAt, maxRecords),
+      eachPage: (send) => this.#eachMessage(readAt, maxRecords, send),
     });
   }
 
-  async *#messages(revision: number, maxRecords: number): AsyncGenerator<RangeResponse, void, void> {
+  #eachMessage(
+    revision: number,
+    maxRecords: number,
+    send: (message: RangeResponse) => MaybePromise<boolean>,
+  ): Promise<void> {
     let left = maxRecords;
-    for await (const page of this.#pages(revision)) {
-      yield pageToMessage(page, left);
+    return this.#eachPage(revision, (page) => {
+      const sent = send(pageToMessage(page, left));
       left -= page.records.length;
-      if (left <= 0) return;
-    }
+      return left > 0 && sent;
+    });
   }
 
-  /** Yields the range's pages. `revision`, if set, is one at which this node has already read the range. */
-  async *#pages(revision: number | undefined): AsyncGenerator<RangePageResponse, void, void> {
+  /** `revision`, if set, is one at which this node has already read the range. */
+  async #eachPage(revision: number | undefined, use: PageUser): Promise<void> {
     const readAt = { level: 'eventual', minRevision: 0, atTimeMs: undefined } as const;
     let request = { ...this.#request, limit: 0, ...(revision !== undefined && { ...readAt, revision }) };
     for (;;) {
-      const page = await this.#service.rangePage(request, this.#options);
-      yield page;
-      if (page.rest === undefined) return;
-      request = { ...request, ...readAt, ...page.rest, revision: page.revision };
+      const used = await this.#usePage(request, use);
+      if (!(await used.goesOn) || used.rest === undefined) return;
+      request = { ...request, ...readAt, ...used.rest, revision: used.revision };
       await nextTurn(this.#ports.timers);
     }
   }
+
+  /** The page lives only in this call, which ends before the client is awaited. */
+  async #usePage(request: RangePageRequest, use: PageUser) {
+    const page = await this.#service.rangePage(request, this.#options);
+    return { goesOn: use(page), rest: page.rest, revision: page.revision };
+  }
 }
+
+/** Returns whether the next page is wanted. */
+type PageUser = (page: RangePageResponse) => MaybePromise<boolean>;
 
 function pageToMessage({ records }: RangePageResponse, maxRecords: number): RangeResponse {
   return RangeResponse.create({ kvs: records.slice(0, maxRecords).map((record) => keyValueOf(record)) });
