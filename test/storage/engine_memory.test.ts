@@ -73,14 +73,15 @@ test('does not prefault memtable memory when writes are slow', async () => {
 });
 
 test('frees the flushed memtable and the flush thread after 30 idle seconds, losing no data', async () => {
-  const { engine, seen, write, wait } = await createFixture(MIB);
+  const { engine, pool, seen, write, wait } = await createFixture(MIB);
   for (let burst = 0; burst < 3; burst++) {
     await write(1, 10);
     await wait(IDLE_MS - 2000);
   }
   assert.equal([seen.discarded, seen.stops], [0, 0]);
+  const spareCount = 1 + pool.pooled;
   await wait(5000);
-  assert.is(seen.discarded, 1);
+  assert.is(seen.discarded, spareCount, 'the retained memtable, and those in the pool');
   assert.ok(seen.stops > 0);
   await write(2, 10);
   for (let n = 1; n <= 80; n++) assert.is(Buffer.compare(engine.latest(keyOf(n))!.value, VALUE), 0);

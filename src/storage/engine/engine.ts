@@ -498,7 +498,8 @@ export class StorageEngine implements Engine {
   /** Updates the write throttle from the flush and compaction backlog. */
   #updateThrottle(): void {
     const nowMs = this.#clock.monotonicMs();
-    this.#prefault.written(this.#active, this.#bytesSinceUpdate, nowMs);
+    // A store that has just freed its memtables for others must not map a whole new one.
+    if (this.#pool.keepsIdle) this.#prefault.written(this.#active, this.#bytesSinceUpdate, nowMs);
     this.#bytesSinceUpdate = 0;
     const { usedBytes, sizeBytes } = this.#active;
     if (usedBytes > sizeBytes * RETAIN_UNTIL_FILL) this.#layers.prepareFreeze();
