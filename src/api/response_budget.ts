@@ -257,7 +257,8 @@ export class ResponseBudget {
       for (const hold of inOrder) {
         const { share } = hold.connection;
         hold.tryAdmit(share.admitted === undefined && !visited.has(share));
-        visited.add(share);
+        // A read behind its own connection's unread output cannot go first, and keeps no other from it.
+        if (hold.waiter === undefined || hold.connection.heldBytes <= MIN_ALLOWANCE_BYTES) visited.add(share);
       }
     });
   }

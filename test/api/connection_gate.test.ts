@@ -32,7 +32,7 @@ const { limitBytes } = clientHeap;
 test.after.each(async () => {
   clientHeap.limitBytes = limitBytes;
   for (const socket of sockets.splice(0)) socket.destroy();
-  await turns(2);
+  await until(() => clientHeap.heldBytes === 0, 'every connection has returned its heap');
 });
 
 function resolvers(): { promise: Promise<void>; resolve(): void } {
@@ -55,7 +55,8 @@ function gateLab(maxConnectionsPerAddress = 10_000) {
   const descriptors = new Descriptors({ limit: () => 1_000, open: () => state.files + openCount() });
   const rejections = new RejectionLog(ports, undefined);
   const config = { maxConnections: 10_000, maxConnectionsPerAddress };
-  const newGate = () => new ConnectionGate({ ports, config, rejections, descriptors });
+  const newGate = (isSilent = false) =>
+    new ConnectionGate({ ports, config, rejections, descriptors, isSilent });
   const admitted = (gate: ConnectionGate, count: number): number =>
     Array.from({ length: count }, () => gate.admit(socketFrom())).filter(Boolean).length;
   return { time, state, rejections, newGate, admitted, openCount };
@@ -83,6 +84,13 @@ test('leaves a tenth of the descriptors free, and a few connections to every lis
   assert.ok(openCount() <= 825, 'those that are told why hold few descriptors');
   time.advance(1_000);
   assert.is(admitted(newGate(), 20), 8);
+});
+
+test('closes the oldest silent connection for a new one when descriptors are short', async () => {
+  const { newGate, admitted, openCount } = gateLab();
+  assert.is(admitted(newGate(true), 900), 900);
+  assert.is(openCount(), 825);
+  assert.equal([sockets[74]!.destroyed, sockets[75]!.destroyed], [true, false]);
 });
 
 test('closes the newest connections when storage needs its reserve', async () => {
@@ -117,6 +125,8 @@ test('refuses connections and further calls by name when the heap of clients is 
     assert.ok(clientHeap.heldBytes < clientHeap.limitBytes + 10_000);
     clients[1]!.send(OPCODE.GET, 1, getFields('k'));
     assert.is((await clients[1]!.next(1)).opcode, OPCODE.RESULT);
+    // The frames that waited to be read were charged too, and are gone now.
+    clientHeap.limitBytes = clientHeap.heldBytes;
     assert.match(decodeError((await dial().next()).reader).message, 'heap_clients');
     finished.resolve();
     for (const { socket } of clients) socket.destroy();

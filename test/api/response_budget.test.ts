@@ -226,4 +226,21 @@ test('releases response memory and cancels pending waits when a connection close
   assert.equal([budget.heldBytes, budget.waitingReads, time.timers], [0, 0, 0]);
 });
 
+test("admits a read beside one that waits behind its own connection's unread output", async () => {
+  const { time, connect } = setup();
+  const pipelining = connect('10.0.0.1');
+  pipelining.setOutput(3 * MIB);
+  const blocked = pipelining.begin().grow(20 * MIB, DEADLINE_MS);
+  blocked?.catch(() => undefined);
+  assert.instance(blocked, Promise);
+  let isAdmitted = false;
+  const other = connect('10.0.0.1')
+    .begin()
+    .grow(4 * MIB, DEADLINE_MS);
+  void Promise.resolve(other).then(() => (isAdmitted = true));
+  time.advance(1);
+  await settled();
+  assert.ok(isAdmitted);
+});
+
 test.run();

@@ -1,5 +1,7 @@
 /** Tests that the large requests of a lease's holder wait their turn, and that its renewals do not. */
+
 import * as assert from 'uvu/assert';
+import { RejectionLog } from '../../src/api/admission/rejection_log.ts';
 import { RequestBudget } from '../../src/api/admission/request_budget.ts';
 import { RenewalLine } from '../../src/client/cluster/renewal_line.ts';
 import { connectWith } from '../../src/client/connect_with.ts';
@@ -44,6 +46,40 @@ test("renews a lease while its holder's uploads wait for the node's memory", () 
     },
     {},
     { requests },
+  );
+});
+
+test('reads on to the renewal behind a waiting upload when the second connection is refused', () => {
+  const time = new TestTime();
+  const limits = { limitBytes: 16 * MIB, inProgressBytes: 3 * MIB };
+  const requests = new RequestBudget(limits, { ...time.ports().timers, soon: queueMicrotask });
+  const rejections = new RejectionLog(testPorts, undefined);
+  return withListener(
+    async (listener, service) => {
+      const store = await connectWith({ endpoints: [listener.address], timeoutMs: 60_000 }, testPorts);
+      service.leaseTtlsMs.set(7n, 60_000);
+      const renew = async () => (await store.leases.keepAlive(7n)).close();
+      let finish = (): void => undefined;
+      try {
+        await Promise.all([renew(), store.put('opens', 'a session')]);
+        const held = new Promise<void>((resolve) => (finish = resolve));
+        service.before = (name) => (name === 'write' ? held : undefined);
+        const puts = ['a', 'b', 'c'].map((key) => store.put(key, new Uint8Array(2 * MIB)));
+        await until(() => requests.waitingCount === 1, 'an upload waits');
+        let isRenewed = false;
+        void renew().then(() => (isRenewed = true));
+        await until(() => rejections.counts.connections > 0, 'the second connection is refused');
+        time.advance(250);
+        await until(() => isRenewed, 'the renewal');
+        finish();
+        await Promise.all(puts);
+      } finally {
+        finish();
+        await store.close();
+      }
+    },
+    { maxConnections: 1 },
+    { requests, rejections },
   );
 });
 

@@ -60,6 +60,7 @@ export interface AdmittedClient {
   readonly heap: ClientHeap;
   readonly requests: RequestBudget;
   readonly answers: ConnectionBudget;
+  readonly rejections: RejectionLog;
   /** Called if the client reads nothing while others wait for its memory. Default: close the connection. */
   onStalled: (reason: string) => void;
 }
@@ -94,6 +95,7 @@ export class Admission {
       heap,
       answers,
       requests: this.#requests,
+      rejections: this.rejections,
       onStalled: () => void stream.destroy(),
     };
     stream.on('close', () => answers.close());

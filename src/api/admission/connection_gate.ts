@@ -126,8 +126,11 @@ export class ConnectionGate {
     const [limit, reason] = this.#exceededLimit(stream, address) ?? [];
     if (limit !== undefined && reason !== undefined) {
       rejections.record(limit, reason, remoteAddress);
-      this.#refuse(stream, new KvError('OVERLOADED', reason));
-      return undefined;
+      // Silent connections must not keep out one that may speak, so the oldest of them makes room.
+      const [oldest] = isSilent && limit !== 'silent_connections' ? this.#open.keys() : [];
+      if (oldest === undefined) return void this.#refuse(stream, new KvError('OVERLOADED', reason));
+      this.leave(oldest);
+      oldest.destroy();
     }
     const heap = new ClientHeap();
     heap.add(CONNECTION_BYTES);
@@ -176,10 +179,10 @@ export class ConnectionGate {
     ) {
       if (isSilent) return ['silent_connections', 'too many open connections have not sent any data yet'];
       return isFull
-        ? ['connections', `too many connections: the limit is ${maxConnections}`]
+        ? ['connections', `too many connections: the limit is ${maxConnections} (server.maxConnections)`]
         : [
             'connections_per_address',
-            `too many connections from one address: the limit is ${maxConnectionsPerAddress}`,
+            `too many connections from one address: the limit is ${maxConnectionsPerAddress} (server.maxConnectionsPerAddress)`,
           ];
     }
     if (this.#open.size < ASSURED_CONNECTIONS) return undefined;

@@ -7,6 +7,8 @@
 import type { Ports } from '../../foundation/ports.ts';
 
 const LOG_INTERVAL_MS = 60_000;
+/** Longer than a client's pause between two attempts to connect. */
+const RECENT_MS = 5_000;
 
 /** The client limits, named as in the metric labels. */
 export type ClientLimit =
@@ -29,6 +31,7 @@ export class RejectionLog {
   readonly #ports: Ports;
   readonly #log: LogRejection | undefined;
   readonly #lastLogged = new Map<string, { sinceMs: number; untold: number }>();
+  #rejectedAtMs = Number.NEGATIVE_INFINITY;
   /** Total rejections since startup, by limit. */
   readonly counts: Record<ClientLimit, number> = {
     connections: 0,
@@ -45,6 +48,11 @@ export class RejectionLog {
     this.#log = log;
   }
 
+  /** Whether a client that tries to connect may be failing to. */
+  get isRejecting(): boolean {
+    return this.#ports.clock.monotonicMs() - this.#rejectedAtMs < RECENT_MS;
+  }
+
   /**
    * Records a rejection. `reason` adds detail to the log line.
    * REQUIRES: `summary` comes from a small fixed set, because it is used as a map key.
@@ -52,6 +60,7 @@ export class RejectionLog {
   record(limit: ClientLimit, summary: string, address: string | undefined, reason?: string): void {
     this.counts[limit]++;
     const now = this.#ports.clock.monotonicMs();
+    this.#rejectedAtMs = now;
     const previous = this.#lastLogged.get(summary);
     if (previous !== undefined && now - previous.sinceMs < LOG_INTERVAL_MS) {
       previous.untold++;

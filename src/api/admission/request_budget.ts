@@ -172,7 +172,10 @@ export class RequestBudget {
       if (++upload.checks > (isSlow && upload.isArriving ? 1 : CLAIM_CHECKS)) upload.shrink();
     this.#overtakeSlowUploads();
     const waiting = [...this.#uploads].filter(({ isWaiting }) => isWaiting);
-    for (const { source } of waiting) source?.extendTimeout(CHECK_MS);
+    for (const upload of waiting) {
+      if (upload.source?.holdsUp === 'renewals') upload.stopWaiting();
+      else upload.source?.extendTimeout(CHECK_MS);
+    }
     // One at a time, so that a short stall does not let the whole queue in.
     if (this.#isStalled) waiting.find(({ source }) => source?.holdsUp !== undefined)?.stopWaiting();
   }

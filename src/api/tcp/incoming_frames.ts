@@ -3,13 +3,14 @@
  * refused. A refused frame is read to its end and dropped, so that the connection's other requests go on.
  *
  * A frame that waits delays the requests after it. So it never waits on a connection that renews leases,
- * unless the client has said that it renews them on another one too.
+ * unless the client has said that it renews them on another one too, and the node is not refusing those.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
 import type { FrameReader } from '../../wire/client/client_frames.ts';
+import type { AdmittedClient } from '../admission/admission.ts';
 import {
-  type RequestBudget,
   type RequestSource,
   type Reservation,
   requireLogin,
@@ -35,18 +36,23 @@ interface ChargedFrame {
 
 export class IncomingFrames implements RequestSource {
   renewsElsewhere = false;
-  holdsUp: 'calls' | 'renewals' = 'calls';
   readonly #frames: FrameReader;
   readonly #service: Service;
-  readonly #budget: RequestBudget;
+  readonly #client: AdmittedClient;
   readonly #reader: Reader;
   #current: ChargedFrame | undefined;
+  #usesLeases = false;
 
-  constructor(frames: FrameReader, service: Service, budget: RequestBudget, reader: Reader) {
+  constructor(frames: FrameReader, service: Service, client: AdmittedClient, reader: Reader) {
     this.#frames = frames;
     this.#service = service;
-    this.#budget = budget;
+    this.#client = client;
     this.#reader = reader;
+  }
+
+  get holdsUp(): 'calls' | 'renewals' {
+    const needsThisOne = !this.renewsElsewhere || this.#client.rejections.isRejecting;
+    return this.#usesLeases && needsThisOne ? 'renewals' : 'calls';
   }
 
   get isSignedIn(): boolean {
@@ -66,9 +72,7 @@ export class IncomingFrames implements RequestSource {
 
   /** Call it when the connection is granted a lease or renews one. */
   noteLease(): void {
-    if (this.renewsElsewhere) return;
-    this.holdsUp = 'renewals';
-    this.#current?.reservation.stopWaiting();
+    this.#usesLeases = true;
   }
 
   /** Call it when a frame lacks bytes. Returns false if they must not be read yet. */
@@ -97,7 +101,7 @@ export class IncomingFrames implements RequestSource {
   }
 
   #charge(receivedBytes: number, sizeBytes: number): ChargedFrame {
-    this.#current ??= { reservation: this.#budget.begin(this), refusal: undefined, isLarge: false };
+    this.#current ??= { reservation: this.#client.requests.begin(this), refusal: undefined, isLarge: false };
     const frame = this.#current;
     // The login is checked when a frame turns out large and when it is complete, not for each chunk.
     if (receivedBytes > SMALL_REQUEST_BYTES && (!frame.isLarge || receivedBytes === sizeBytes)) {
