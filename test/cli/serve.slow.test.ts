@@ -169,7 +169,8 @@ test('kvorum check passes an intact directory and finds a flipped bit in log, ma
   const log = readdirSync(`${data}/log`).sort()[0]!;
   const table = join(data, 'tree/tables', tables()[0]!);
   for (const file of [join(data, 'log', log), join(data, 'tree/MANIFEST'), table]) {
-    const offset = Math.floor(statSync(file).size / 3);
+    // A log ends with zeros, which hold no data.
+    const offset = Math.floor(readFileSync(file).findLastIndex((byte) => byte !== 0) / 3);
     flipBit(file, offset);
     const damaged = await kvorum(['check', data]);
     assert.is(damaged.status, 1, damaged.stdout);
