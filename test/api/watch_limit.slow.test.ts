@@ -1,10 +1,12 @@
 // alone: it measures the heap, and fills the process's account of watches
 /** Tests that the watches of every API are counted at no less than their heap, and refused past the bound. */
+
 import { connect as connectHttp2 } from 'node:http2';
 import { connect as connectTcp } from 'node:net';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
+import { CONNECTION_BYTES } from '../../src/api/admission/connection_gate.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
 import { clientHeap, heapLimitBytes, heapShareBytes } from '../../src/storage/process_memory.ts';
@@ -73,7 +75,8 @@ const CLIENTS: Record<string, (keys: string[], isRange: boolean) => () => void> 
 for (const [name, open] of Object.entries(CLIENTS))
   for (const isRange of [false, true])
     test(`counts the heap of ${name} watches of ${isRange ? 'ranges' : 'keys'}, and releases it`, async () => {
-      const idleBytes = clientHeap.heldBytes;
+      // The requests for metrics keep up to two connections open.
+      const idleBytes = clientHeap.heldBytes + 2 * CONNECTION_BYTES;
       const keys = Array.from({ length: WATCHES }, (_, n) => `devices/${n}`);
       // The first connection pays for the code.
       const closes = [open(keys, isRange)];
