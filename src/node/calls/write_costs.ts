@@ -34,6 +34,8 @@ const FREE_READ_BYTES = 1024;
 /** What the objects of a record take on the heap. It also stands for the tombstones of a leased key. */
 const RECORD_HEAP_BYTES = 640;
 const PAGE = { keys: 1024, bytes: 1024 * 1024 };
+/** Preflight reads a costly command again, so an estimate stops early, and gives it an entry of its own. */
+const ESTIMATE_LIMITS = { maxVisitedKeys: 4_096, maxDeleteRangeKeys: 0 };
 /** A range with a limit is measured this much further, because earlier writes may delete its first keys. */
 const LOOKAHEAD_KEYS = 16;
 /** An estimate waits for this much of another node's entries, whose puts are not tracked, for this long. */
@@ -163,7 +165,7 @@ export class WriteCosts {
   #measure(uses: readonly DataUse[]): MaybePromise<WriteCost> {
     const { config, applier, pendingInstall } = this.#host;
     const cost = { heldBytes: 0, resultBytes: 0 };
-    const budget = new CommandBudget(config.limits, false);
+    const budget = new CommandBudget({ ...config.limits, ...ESTIMATE_LIMITS }, false);
     const { expectedBytes } = this;
     this.#forgetApplied();
     // Before the lookups, during which such a put may be applied and forgotten.
