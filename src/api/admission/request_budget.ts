@@ -167,6 +167,7 @@ export class RequestBudget {
   #check(): void {
     if (this.waitingCount > 0) this.checksSinceAnswer++;
     const isSlow = this.arrivedBytes < SLOW_BYTES_PER_CHECK;
+    const hasArrivals = this.arrivedBytes > 0;
     this.arrivedBytes = 0;
     for (const upload of [...this.#uploads].filter(({ isWaiting }) => !isWaiting))
       if (++upload.checks > (isSlow && upload.isArriving ? 1 : CLAIM_CHECKS)) upload.shrink();
@@ -177,7 +178,11 @@ export class RequestBudget {
       else upload.source?.extendTimeout(CHECK_MS);
     }
     // One at a time, so that a short stall does not let the whole queue in.
-    if (this.#isStalled) waiting.find(({ source }) => source?.holdsUp !== undefined)?.stopWaiting();
+    if (!this.#isStalled) return;
+    // An upload that has stopped, and finds no room to step aside, may keep its place for many minutes.
+    const isBlocked =
+      !hasArrivals && [...this.#uploads].some((one) => !one.isWaiting && one.isArriving && one.checks > 1);
+    waiting.find(({ source }) => isBlocked || source?.holdsUp !== undefined)?.stopWaiting();
   }
 
   /** Lends out the memory that is reserved but not filled yet, or a put would wait for every slow upload. */

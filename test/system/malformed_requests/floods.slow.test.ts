@@ -207,8 +207,9 @@ if (binaries !== undefined) {
     );
     const third = begin(head, Buffer.alloc(3 * MIB));
     await until(() => third.answer.startsWith('HTTP/1.1 429'), 'the refusal');
-    assert.is(await overTcp(binaryTxn(1_000_000), true), 'OVERLOADED');
-    assert.match(await overGrpc(filled([0x12, 0], 3 * MIB), true), 'too many requests');
+    assert.is(await overTcp(binaryTxn(5_000_000), true), 'OVERLOADED');
+    assert.match(await overGrpc(filled([0x12, 0], 16 * MIB), true), 'too many requests');
+    assert.is(await overTcp(binaryTxn(1_000_000), true), 'TOO_MANY_OPERATIONS', 'one that still fits');
     assert.is(await post('/v1/txn', '{"then": 1}', true), 'INVALID_ARGUMENT');
     for (const { socket } of [...uploads, third]) socket.destroy();
     await eventually('the memory to be released', async () => ((await heldBytes()) === 0 ? true : undefined));
