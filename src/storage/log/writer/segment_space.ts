@@ -34,6 +34,7 @@ export const ZEROS = new Uint8Array(MAX_STEP_BYTES);
 const RESERVE_BYTES = 64 * 1024;
 /** The part of the reserve that an append which extends the file writes itself: 42 hard states or cuts. */
 const TAIL_BYTES = 2 * 1024;
+const SPARE_SLACK_BYTES = 4096;
 const MIN_AHEAD_BYTES = 2 * RESERVE_BYTES;
 /** The zeros ahead take at most the free space divided by this. */
 const SPACE_DIVISOR = 4;
@@ -431,7 +432,9 @@ export class SegmentSpace {
     if (this.#wantsSmallSpare && wanted === 0) {
       if (spare === undefined) return 'createSpare';
       const bytes = Math.min(aheadBytes, segmentSizeBytes) - spare.allocatedEnd;
-      return bytes === 0 ? undefined : { segment: spare, bytes: Math.min(bytes, this.#stepBytes) };
+      // The target follows the free space, which each step changes, so an exact fit may never be reached.
+      if (bytes <= 0 && bytes > -SPARE_SLACK_BYTES) return undefined;
+      return { segment: spare, bytes: Math.min(bytes, this.#stepBytes) };
     }
     const fitsCurrent = current.end + wanted <= segmentSizeBytes;
     const available = current.availableBytes;
