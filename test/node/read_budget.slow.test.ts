@@ -48,7 +48,7 @@ function flush({ parts }: KvorumNode): Promise<void> {
 
 /** The election timeout is long, so that costly work causes no election. Node 1 campaigns at once. */
 async function startCluster(config: typeof SEPARATING = CONFIG): Promise<ClusterLab> {
-  const lab = ClusterLab.create(3, { ...config, raft: { electionTicks: 100 } }, 1);
+  const lab = ClusterLab.create(3, { ...config, raft: { electionTicks: 1_000 } }, 1);
   const nodes = await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
   await until(() => nodes.every(({ node }) => node.parts.checks.start.passed), 'the start checks');
   lab.node(1).node.parts.replication.raft.campaign();
