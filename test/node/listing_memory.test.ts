@@ -39,7 +39,15 @@ test('answers a long listing only once it has response memory, and then releases
     (key: string) => store.auth.grant('0', 'read', { key }),
   ])
     await Promise.all(names.map<unknown>(make));
+  const { log } = node.parts.replication;
+  const entries = log.entries.bind(log);
+  let logReads = 0;
+  log.entries = (...span) => {
+    logReads++;
+    return entries(...span);
+  };
   for (const [name, list] of Object.entries(LISTINGS)) {
+    const logReadsBefore = logReads;
     let grant: (() => void) | undefined;
     let [isAnswered, isReleased] = [false, false];
     const responseMemory: ResponseMemory = {
@@ -54,6 +62,7 @@ test('answers a long listing only once it has response memory, and then releases
     const answer = list(service, { responseMemory }).finally(() => (isAnswered = true));
     await until(() => isAnswered || grant !== undefined);
     assert.not.ok(isAnswered, `${name}: answered without memory`);
+    assert.is(logReads, logReadsBefore, `${name}: read without memory`);
     grant?.();
     const got = await answer;
     assert.equal(got, await list(service, {}), name);

@@ -147,6 +147,18 @@ export class SegmentedLog implements RaftLog {
     return index === this.#start.index ? this.#start.term : undefined;
   }
 
+  /** Returns the size of the data that `entries` would return, without reading it. */
+  sizeOfEntries(from: number, to: number, maxBytes: number): number {
+    let bytes = 0;
+    for (let index = from; index < to; index++) {
+      const isCached = index >= this.#cache.first;
+      const length = isCached ? this.#cache.get(index)!.data.length : this.#state.positions.length(index);
+      if (index > from && bytes + length > maxBytes) break;
+      bytes += length;
+    }
+    return bytes;
+  }
+
   /** Throws CORRUPT if an entry on disk is damaged, or STORAGE_FAILED if the read fails. */
   entries(from: number, to: number, maxBytes: number): Entry[] {
     if (from <= this.#start.index || from >= to || to > this.#lastIndex + 1) {

@@ -60,9 +60,7 @@ export class LogPages {
     return buildListing(this.#replicator, options, async (reserve) => {
       await pendingInstall();
       checkOpen();
-      const page = this.#read(request, timeMs);
-      reserve(page.entries.reduce((sum, { data }) => sum + data.length, 0));
-      return page;
+      return this.#read(request, timeMs, reserve);
     });
   }
 
@@ -82,16 +80,16 @@ export class LogPages {
   }
 
   /** Builds a page synchronously, so that no apply or log truncation can interleave. */
-  #read({ from, maxBytes }: LogPageRequest, timeMs: number): LogPage {
+  #read({ from, maxBytes }: LogPageRequest, timeMs: number, reserve: (bytes: number) => void): LogPage {
     const { log, raft, applier, stateMachine } = this.#replicator;
     const { lineage, identity } = this.#replicator.storage;
     const { clusterId } = identity;
     const { appliedIndex } = applier;
     const firstIndex = log.firstIndex();
     const hasEntries = from >= firstIndex && from <= appliedIndex;
-    const entries = hasEntries
-      ? log.entries(from, appliedIndex + 1, Math.max(1, Math.min(maxBytes, MAX_PAGE_BYTES)))
-      : [];
+    const span = [from, appliedIndex + 1, Math.max(1, Math.min(maxBytes, MAX_PAGE_BYTES))] as const;
+    if (hasEntries) reserve(log.sizeOfEntries(...span));
+    const entries = hasEntries ? log.entries(...span) : [];
     const last = entries.at(-1)?.index ?? from - 1;
     return {
       clusterId,
