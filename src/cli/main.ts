@@ -20,4 +20,10 @@ const name = words.find((word, i) => !GLOBAL_OPTION.test(word) && !VALUE_FOLLOWS
 const program = DATA_COMMANDS.includes(name ?? '')
   ? import('./data_program.ts')
   : import('./full_program.ts');
-await (await program).run();
+const loaded = await program.catch((error: unknown) => {
+  // Node.js opens the program's files all at once.
+  if ((error as NodeJS.ErrnoException).code !== 'EMFILE') throw error;
+  console.error('kvorum: the limit on open files is too low to start; raise it with `ulimit -n 1024`');
+  return process.exit(1);
+});
+await loaded.run();

@@ -6,7 +6,7 @@
 import { parseArgs } from 'node:util';
 import { findBinary } from '../../support/binaries.ts';
 import { firstSeed } from '../../support/budget.ts';
-import type { Api, Load } from './load.ts';
+import { APIS, type Api, type Load } from './load.ts';
 import { runRounds } from './rounds.ts';
 
 const TEXT = { type: 'string' } as const;
@@ -23,19 +23,27 @@ const { values } = parseArgs({
   },
 });
 
-function numberOf(name: keyof typeof values): number {
-  const value = Number(values[name]);
-  if (!(value >= 0)) throw new Error(`--${name} is ${values[name]}, allowed: a number`);
-  return value;
+function refuse(name: keyof typeof values, allowed: string): never {
+  console.error(`--${name} is "${values[name]}", allowed: ${allowed}`);
+  process.exit(2);
+}
+
+function numberOf(name: keyof typeof values, least = 1): number {
+  const value = /^\d+$/.test(values[name] ?? '') ? Number(values[name]) : -1;
+  return value >= least ? value : refuse(name, `a whole number of at least ${least}`);
+}
+
+function oneOf<Word extends string>(name: keyof typeof values, words: readonly Word[]): Word {
+  return words.find((word) => word === values[name]) ?? refuse(name, words.join(', '));
 }
 
 const given: Partial<Load> = {
   ...(values.name !== undefined && { name: values.name }),
-  ...(values.api !== undefined && { api: values.api as Api }),
+  ...(values.api !== undefined && { api: oneOf('api', Object.keys(APIS) as Api[]) }),
   ...(values.bytes !== undefined && { bytes: numberOf('bytes') }),
   ...(values.connections !== undefined && { connections: numberOf('connections') }),
   ...(values.callers !== undefined && { callers: numberOf('callers') }),
-  ...(values.stalls !== undefined && { stalls: values.stalls === 'true' }),
+  ...(values.stalls !== undefined && { stalls: oneOf('stalls', ['true', 'false']) === 'true' }),
 };
 const natsBinary = findBinary('nats-server');
 if (natsBinary === undefined) throw new Error('the loads need nats-server: apt-get install nats-server');
@@ -43,9 +51,9 @@ const count = numberOf('count');
 const failures = await runRounds(
   { members: numberOf('members'), limitMib: numberOf('limit'), nodeBinary: values.node, natsBinary },
   Array.from({ length: count }, (_, at) => ({
-    seed: numberOf('seed') + at,
+    seed: numberOf('seed', 0) + at,
     given,
-    seconds: numberOf('seconds'),
+    seconds: numberOf('seconds', 0),
   })),
   console.log,
 );
