@@ -28,3 +28,12 @@ export class LazySignal {
 export function clientGoneError(): KvError {
   return new KvError('CANCELLED', 'the client disconnected');
 }
+
+/** Returns the `onLeaving` of a call that ends when `signal` aborts. */
+export const leavingOn =
+  (signal: AbortSignal) =>
+  (listener: () => void): (() => void) => {
+    if (signal.aborted) listener();
+    else signal.addEventListener('abort', listener);
+    return () => signal.removeEventListener('abort', listener);
+  };

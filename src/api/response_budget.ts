@@ -2,7 +2,7 @@
  * Limits the memory of responses being built or not yet read, across all connections and listeners.
  *
  * A read reserves memory before its response grows (`ResponseMemory` in service.ts), and each connection
- * reports its unsent output. A read without memory waits, and fails with OVERLOADED at its deadline.
+ * reports its unsent output. A read without memory waits, and fails with OVERLOADED before its deadline.
  *
  * Limits:
  * - A connection holds at most as much as it leaves free, both of the total and of its address's share (half
@@ -22,6 +22,7 @@
  */
 
 import { addressLimitKey } from '../foundation/address.ts';
+import { longestWaitMs } from '../foundation/byte_semaphore.ts';
 import { ChurnMap } from '../foundation/churn_map.ts';
 import { KvError } from '../foundation/errors.ts';
 import { lazy } from '../foundation/lazy.ts';
@@ -77,6 +78,7 @@ export class ResponseBudget {
   /** Connections with a large backlog of unread output. */
   readonly #backlogged = new LinkedMap<ConnectionBudget, true>();
   #stallTimer: TimerHandle | undefined;
+  #checkedAtMs = 0;
   #admitting = false;
   #lastHadDeadline = false;
   /** The last connection that overdrew the limits. */
@@ -119,7 +121,7 @@ export class ResponseBudget {
     };
     share.connections++;
     if (address !== undefined) this.#shares.set(address, share);
-    return Object.assign(new ConnectionBudget(this, address, share, closeStalled), { stream });
+    return new ConnectionBudget(this, address, share, closeStalled, stream);
   }
 
   /** @internal */
@@ -146,7 +148,7 @@ export class ResponseBudget {
     return Math.max(MIN_ALLOWANCE_BYTES, (free + heldBytes) / 2);
   }
 
-  /** @internal Whether `bytes` leave at least as much free, both of the total and of the address's share. */
+  /** @internal Whether `bytes` are at most half of what is free, in the total and in the address's share. */
   hasRoomFor({ share }: ConnectionBudget, bytes: number): boolean {
     return 2 * bytes <= Math.min(freeBytes(this.#total), freeBytes(share));
   }
@@ -200,7 +202,7 @@ export class ResponseBudget {
           new KvError('OVERLOADED', 'response memory limit reached: too many unread responses; retry later'),
         );
       const timer = Number.isFinite(deadlineMs)
-        ? this.#ports.timers.after(Math.max(0, deadlineMs - this.nowMs()), expire)
+        ? this.#ports.timers.after(longestWaitMs(deadlineMs - this.nowMs()), expire)
         : undefined;
       const { share, isKnownToRead } = hold.connection;
       const kind = isKnownToRead ? 'known' : 'others';
@@ -225,6 +227,7 @@ export class ResponseBudget {
         },
       };
       if (this.#waiting.size === 0) {
+        this.#checkedAtMs = this.nowMs();
         this.#stallTimer = this.#ports.timers.every(STALL_TIMEOUT_MS / STALL_CHECKS, () =>
           this.#closeStalledClients(),
         );
@@ -267,7 +270,11 @@ export class ResponseBudget {
   #closeStalledClients(): void {
     const now = this.nowMs();
     const unsent = lazy(unsentBytesByPorts);
+    // While this process stands still it sends nothing, which is no client's fault.
+    const pausedMs = now - this.#checkedAtMs - 2 * SUSPECT_MS;
+    this.#checkedAtMs = now;
     for (const connection of this.#backlogged.keys()) {
+      if (pausedMs > 0) connection.excuse(pausedMs, now);
       if (now - connection.lastProgressMs < SUSPECT_MS || !this.#blocksOthers(connection)) continue;
       connection.lookForProgress(unsent, now);
       const stalledMs = now - connection.lastProgressMs;
@@ -304,9 +311,9 @@ export class ConnectionBudget implements ResponseMemory {
   writtenBytes = 0;
   /** When the client last read output. Valid only while it has a large backlog. */
   lastProgressMs = 0;
-  stream: ByteStream | undefined;
+  readonly #stream: ByteStream | undefined;
   /** What the kernel had yet to send at the last look, and the last progress that was known then. */
-  #lastLook: { readonly unsentBytes: number; readonly progressMs: number } | undefined;
+  #lastLook: { readonly unsentBytes: number; progressMs: number } | undefined;
   readonly #budget: ResponseBudget;
   readonly #holds = new Set<Reservation>();
   #outputBytes = 0;
@@ -317,8 +324,10 @@ export class ConnectionBudget implements ResponseMemory {
     address: string | undefined,
     share: AddressShare,
     closeStalled: (reason: string) => void,
+    stream: ByteStream | undefined,
   ) {
     this.#budget = budget;
+    this.#stream = stream;
     this.address = address;
     this.share = share;
     this.closeStalled = closeStalled;
@@ -368,7 +377,7 @@ export class ConnectionBudget implements ResponseMemory {
    * A client that reads 100 kB a second thus shows its progress only in the kernel's own figures.
    */
   lookForProgress(unsent: () => ReadonlyMap<string, number>, nowMs: number): void {
-    const { stream } = this;
+    const stream = this.#stream;
     if (!isSocket(stream)) return;
     const unsentBytes = unsent().get(`${stream.localPort}:${stream.remotePort}`);
     if (unsentBytes === undefined) return;
@@ -378,6 +387,13 @@ export class ConnectionBudget implements ResponseMemory {
       this.lastProgressMs = Math.max(this.lastProgressMs, nowMs - SUSPECT_MS);
     else if (before.unsentBytes !== unsentBytes) this.lastProgressMs = nowMs;
     this.#lastLook = { unsentBytes, progressMs: this.lastProgressMs };
+  }
+
+  /** @internal Takes `ms` off the time for which the client has read nothing. */
+  excuse(ms: number, nowMs: number): void {
+    const progressMs = Math.min(nowMs, this.lastProgressMs + ms);
+    if (this.#lastLook?.progressMs === this.lastProgressMs) this.#lastLook.progressMs = progressMs;
+    this.lastProgressMs = progressMs;
   }
 
   begin(mayOverdraw = false): ResponseReservation {

@@ -3,6 +3,7 @@
  *
  * Invariant: tasks start in order. One of any size starts if no other runs.
  */
+import type { TimerHandle, Timers } from './ports.ts';
 
 export interface Claim {
   sizeBytes: number;
@@ -72,5 +73,61 @@ export class ByteSemaphore {
     this.#heldBytes += claim.sizeBytes;
     this.#held.add(claim);
     return true;
+  }
+}
+
+const REPLY_MS = 250;
+
+/** How long a call with `leftMs` to go may wait for memory, so that its refusal arrives before its timeout. */
+export const longestWaitMs = (leftMs: number): number => Math.max(0, leftMs - Math.min(REPLY_MS, leftMs / 4));
+
+/** The time that a claim's call has left, and the error with which the claim fails shortly before. */
+export interface WaitLimit {
+  readonly timers: Timers;
+  readonly leftMs: number;
+  error(): Error;
+}
+
+/** A claim whose owner awaits it. */
+export class AwaitedClaim implements Claim {
+  sizeBytes: number;
+  readonly #semaphore: ByteSemaphore;
+  #resolve: (() => void) | undefined;
+  #timer: TimerHandle | undefined;
+
+  constructor(semaphore: ByteSemaphore, sizeBytes: number) {
+    this.#semaphore = semaphore;
+    this.sizeBytes = sizeBytes;
+  }
+
+  get isWaiting(): boolean {
+    return this.#resolve !== undefined;
+  }
+
+  /**
+   * Returns undefined if the claim is granted at once. Otherwise the promise resolves when it is granted or
+   * released. Call `release` before acquiring it again.
+   */
+  acquire(limitOf?: () => WaitLimit): Promise<void> | undefined {
+    if (this.#semaphore.acquire(this)) return undefined;
+    return new Promise((resolve, reject) => {
+      const limit = limitOf?.();
+      this.#resolve = resolve;
+      this.#timer = limit?.timers.after(longestWaitMs(limit.leftMs), () => {
+        reject(limit.error());
+        this.release();
+      });
+    });
+  }
+
+  granted(): void {
+    this.#timer?.cancel();
+    this.#resolve?.();
+    this.#resolve = undefined;
+  }
+
+  release(): void {
+    this.#semaphore.release(this);
+    this.granted();
   }
 }

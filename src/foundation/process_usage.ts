@@ -4,7 +4,7 @@
  */
 import { readdirSync, readFileSync } from 'node:fs';
 
-function unlessFailed<T>(measure: () => T): T | undefined {
+export function unlessFailed<T>(measure: () => T): T | undefined {
   try {
     return measure();
   } catch {

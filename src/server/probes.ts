@@ -167,9 +167,11 @@ async function openPort(
   const failed = (error: unknown): void => logger.warn('the probe listener failed', { error });
   const listener = await listenTcp(address, { accept, failed });
   logger.info('listening for probes', { address: listener.address });
+  const sweeper = admission.sweep();
   return {
     async close() {
       const closed = listener.close();
+      sweeper.cancel();
       http.destroy();
       admission.close();
       await closed;

@@ -72,8 +72,8 @@ export interface ResponseReservation {
   /**
    * Call before the response grows to a total of `bytes`. Returns undefined if the memory is granted.
    * Otherwise the caller must discard the partial response and rebuild it when the returned promise resolves.
-   * The promise rejects with OVERLOADED at `deadlineMs` (monotonic), or with CANCELLED if the client
-   * disconnects.
+   * The promise rejects with OVERLOADED shortly before `deadlineMs` (monotonic), or with CANCELLED if the
+   * client disconnects.
    */
   grow(bytes: number, deadlineMs: number): Promise<void> | undefined;
   /** Reserves a total of `bytes` at once, for a response that exists already and must be sent. */

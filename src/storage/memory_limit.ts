@@ -11,9 +11,11 @@
  *
  * Invariant: the files are read once, so a later call needs no file descriptor.
  */
+
 import { existsSync, readFileSync } from 'node:fs';
 import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
+import { unlessFailed } from '../foundation/process_usage.ts';
 
 const MIB = 1024 * 1024;
 const MOUNT = '/sys/fs/cgroup';
@@ -50,19 +52,11 @@ export function memoryLimit(): MemoryLimit {
     constrainedBytes: process.constrainedMemory(),
     heapBytes: getHeapStatistics().heap_size_limit,
     flags: `${process.execArgv.join(' ')} ${process.env['NODE_OPTIONS'] ?? ''}`,
-    exists: (path) => process.platform === 'linux' && orElse(() => existsSync(path), false),
-    read: (path) => orElse(() => readFileSync(path, 'latin1'), ''),
+    // A sandbox or Node's permission model may hide the files. The limit that Node reports then counts.
+    exists: (path) => process.platform === 'linux' && unlessFailed(() => existsSync(path)) === true,
+    read: (path) => unlessFailed(() => readFileSync(path, 'latin1')) ?? '',
   });
   return ofProcess;
-}
-
-function orElse<T>(read: () => T, fallback: T): T {
-  try {
-    return read();
-  } catch {
-    // A sandbox or Node's permission model may hide the files. The limit that Node reports then counts.
-    return fallback;
-  }
 }
 
 export function findLimit(machine: Machine): MemoryLimit {

@@ -8,14 +8,13 @@ import {
   RequestBudget,
   type RequestSource,
   type Reservation,
-  SMALL_REQUEST_BYTES,
 } from '../../src/api/admission/request_budget.ts';
 import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { restApi } from '../../src/api/rest/rest_api.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
-import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { OPCODE, SMALL_REQUEST_BYTES } from '../../src/wire/client/client_frames.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
 import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';

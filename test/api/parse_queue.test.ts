@@ -1,17 +1,19 @@
 /** Tests that large requests are parsed one at a time, whichever door they came through. */
+
 import { once } from 'node:events';
 import { connect, constants } from 'node:http2';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
 import { parseInTurn } from '../../src/api/admission/parse_queue.ts';
-import { RequestBudget, SMALL_REQUEST_BYTES } from '../../src/api/admission/request_budget.ts';
+import { RequestBudget } from '../../src/api/admission/request_budget.ts';
 import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
 import { PutRequest } from '../../src/api/etcd/messages/kv.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import { restApi } from '../../src/api/rest/rest_api.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { SMALL_REQUEST_BYTES } from '../../src/wire/client/client_frames.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { settled, TestTime } from '../support/test_time.ts';

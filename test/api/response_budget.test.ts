@@ -166,13 +166,13 @@ test('completes all concurrent large responses under the response memory budget'
   assert.ok(peak <= LIMIT, `${peak} bytes`);
 });
 
-test('returns OVERLOADED when a request times out waiting for response memory', async () => {
+test('refuses a waiting read early enough before its timeout for the caller to learn the cause', async () => {
   const { connect, time, budget } = setup();
   new SimulatedRead(connect('10.0.0.1'), 24 * MIB);
   const late = new SimulatedRead(connect('10.0.0.1'), 20 * MIB, 1_000);
-  await time.advance(900);
+  await time.advance(700);
   assert.is(late.outcome, 'waits');
-  await time.advance(200);
+  await time.advance(100);
   assert.is(late.outcome, 'OVERLOADED');
   assert.equal([budget.waitingReads, budget.heldBytes, time.timers], [0, 24 * MIB, 0]);
 });
@@ -241,6 +241,25 @@ test("admits a read beside one that waits behind its own connection's unread out
   time.advance(1);
   await settled();
   assert.ok(isAdmitted);
+});
+
+test('does not count the time in which the node itself stands still against a client', async () => {
+  const time = new TestTime();
+  const ports = time.ports();
+  let [pausedMs, isClosed] = [0, false];
+  const clock = { ...ports.clock, monotonicMs: () => ports.clock.monotonicMs() + pausedMs };
+  const budget = new ResponseBudget({ limitBytes: 4 * MIB, ports: { ...ports, clock } });
+  budget.connect('10.0.0.1', () => (isClosed = true)).setOutput(3 * MIB);
+  const other = budget.connect('10.0.0.1', () => undefined);
+  const waiting = other.begin().grow(3 * MIB, Number.POSITIVE_INFINITY);
+  await time.advance(1_000);
+  pausedMs = 10_000;
+  await time.advance(500);
+  assert.not(isClosed, 'after the pause');
+  await time.advance(3_000);
+  assert.ok(isClosed, 'after three more seconds');
+  other.close();
+  await Promise.allSettled([waiting]);
 });
 
 test.run();

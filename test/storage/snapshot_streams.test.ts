@@ -2,10 +2,11 @@
 
 import { buffer } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
+import { ByteSemaphore } from '../../src/foundation/byte_semaphore.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { IncomingSnapshot } from '../../src/storage/snapshot/incoming_snapshot.ts';
-import { ClaimMemory, OutgoingSnapshot } from '../../src/storage/snapshot/outgoing_snapshot.ts';
+import { OutgoingSnapshot } from '../../src/storage/snapshot/outgoing_snapshot.ts';
 import { readNewestSnapshotState, removeSnapshotFiles } from '../../src/storage/snapshot/snapshot_files.ts';
 import { SnapshotReader, verifyBlocks } from '../../src/storage/snapshot/snapshot_reader.ts';
 import type { TreeSnapshot } from '../../src/storage/tree.ts';
@@ -20,7 +21,7 @@ const RECORDS = Array.from({ length: 100 }, (_, i) =>
   plainRecord(`\u0001${100 + i}`, 1 + i, new Uint8Array(10_000).fill(i)),
 );
 
-async function pinned(reopens = true, memory = new ClaimMemory(Number.POSITIVE_INFINITY)) {
+async function pinned(reopens = true, memory = new ByteSemaphore(Number.POSITIVE_INFINITY)) {
   const tree = { views: new Set<TreeSnapshot>(), opened: 0, keepsDeleted: false, isDamaged: false };
   const errors: unknown[] = [];
   const open = (): TreeSnapshot => {
@@ -173,40 +174,41 @@ test('removes the files of older releases, and leaves those of a later release a
   assert.equal(await disk.list('/s'), [name(2)]);
 });
 
-test('serves any number of claims with at most 64 passes', async () => {
-  const { snapshot, tree } = await pinned();
-  const whole = await buffer(chunksOf(snapshot.claim()));
+test('opens no pass for a claim that is not read, or that is released while it waits', async () => {
+  const { snapshot, tree } = await pinned(true, new ByteSemaphore(1));
   for (let unread = 0; unread < 70; unread++) snapshot.claim();
-  const downloads = Array.from({ length: 70 }, async () => {
-    const claim = snapshot.claim();
-    assert.ok(whole.equals(await buffer(chunksOf(claim))));
-    assert.ok(tree.views.size <= 1 + 64);
-    claim.release();
-  });
-  await Promise.all(downloads);
+  const [first, last, ...leaving] = Array.from({ length: 70 }, () => snapshot.claim());
+  const expected = await first!.read(500, 10);
+  const openedBefore = tree.opened;
+  const reads = leaving.map((claim) => claim.read(500, 10));
+  const waiting = last!.read(500, 10);
+  for (const claim of [first!, ...leaving]) claim.release();
+  assert.equal([...new Set(await Promise.all(reads))], [undefined]);
+  assert.equal([await waiting, tree.opened - openedBefore], [expected, 1]);
 });
 
 test('lends the pass of an idle claim to a waiting one, and ends the wait when dropped', async () => {
-  const { snapshot, tree, sweep } = await pinned();
-  const claims = Array.from({ length: 65 }, () => snapshot.claim());
-  const reads = claims.map((claim) => claim.read(500, 10));
-  await Promise.all(reads.slice(0, -1));
+  const { snapshot, tree, sweep } = await pinned(true, new ByteSemaphore(1));
+  const [first, second] = [snapshot.claim(), snapshot.claim()];
+  const reads = [first.read(500, 10), second.read(500, 10)];
+  const chunk = await reads[0];
+  assert.is(chunk?.buffer.byteLength, 10, 'a chunk keeps no more of the pass alive');
   sweep(2);
   await turns(1);
   sweep(1);
-  assert.equal(await reads[64], await reads[0]);
-  const resumed = claims[0]!.read(500_000, 10);
-  sweep(1);
-  assert.equal(await resumed, await claims[64]!.read(500_000, 10));
-  assert.is((await resumed)?.length, 10);
-  const waiting = claims[1]!.read(510, 10);
+  assert.equal(await reads[1], chunk);
+  const resumed = first.read(500_000, 10);
+  const expected = await second.read(500_000, 10);
+  sweep(3);
+  assert.equal([await resumed, expected?.length], [expected, 10]);
+  const waiting = second.read(500_010, 10);
   snapshot.drop();
   assert.equal([await waiting, tree.views.size], [undefined, 0]);
 });
 
 test('serves the claims of all snapshots within their shared memory, or one at a time', async () => {
   for (const limitBytes of [1, 10e6]) {
-    const memory = new ClaimMemory(limitBytes);
+    const memory = new ByteSemaphore(limitBytes);
     const all = [await pinned(true, memory), await pinned(true, memory)];
     const whole = await buffer(chunksOf(all[0]!.snapshot));
     const viewsBefore = all[0]!.tree.views.size + all[1]!.tree.views.size;
@@ -225,7 +227,7 @@ test('serves the claims of all snapshots within their shared memory, or one at a
 });
 
 test('lends the pass of an idle claim to one that waits for another snapshot', async () => {
-  const memory = new ClaimMemory(1);
+  const memory = new ByteSemaphore(1);
   const [first, second] = [await pinned(true, memory), await pinned(true, memory)];
   const expected = await first.snapshot.claim().read(500, 10);
   const waiting = second.snapshot.claim().read(500, 10);

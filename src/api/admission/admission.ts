@@ -103,12 +103,12 @@ export class Admission {
   }
 
   /** Starts the one timer that checks all of a listener's connections, at least once a second. */
-  sweep(check: () => void): TimerHandle {
+  sweep(check?: () => void): TimerHandle {
     const { config, ports } = this.#options;
     const sweepMs = Math.min(MAX_SWEEP_MS, config.idleTimeoutMs / 4, this.handshakeTimeoutMs / 2);
     return ports.timers.every(Math.max(1, sweepMs), () => {
       this.#gate.shed();
-      check();
+      check?.();
     });
   }
 

@@ -14,14 +14,14 @@
  *   If the rest of it then finds no room, it waits again.
  * - While a request is slow to arrive, much smaller ones may overtake the queue.
  */
+
 import { ByteSemaphore, type Claim } from '../../foundation/byte_semaphore.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
+import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
 
 const MIB = 1024 * 1024;
-/** Enough for a login, and for a range between two keys of the greatest length. */
-export const SMALL_REQUEST_BYTES = 160 * 1024;
 /** Small requests get this much even if large ones hold the whole budget. */
 const ASSURED_SMALL_BYTES = 4 * MIB;
 /** What a request of unknown size reserves until it is complete: a value of the greatest default size. */
@@ -44,14 +44,18 @@ const SLOW_BYTES_PER_CHECK = 512 * 1024;
 /** The time that an upload has earned, beyond its timeout, with the bytes that have arrived. */
 export const earnedMs = (receivedBytes: number): number => receivedBytes / SLOWEST_BYTES_PER_MS;
 
+/** Whether the caller has logged in or need not. */
+export const isSignedIn = ({ auth }: Service, { identity }: CallOptions): boolean =>
+  identity !== undefined || !auth.isEnforced();
+
 /**
  * Returns undefined if the caller has logged in or need not. Otherwise returns the outcome of
  * `AuthService.admit`.
  */
-export function requireLogin({ auth }: Service, options: CallOptions): Promise<void> | undefined {
-  if (options.identity !== undefined || !auth.isEnforced()) return undefined;
+export function requireLogin(service: Service, options: CallOptions): Promise<void> | undefined {
+  if (isSignedIn(service, options)) return undefined;
   // Middleware may reject the call at once.
-  return (async () => auth.admit(options))();
+  return (async () => service.auth.admit(options))();
 }
 
 export const tooManyUploads = (): KvError =>
@@ -177,11 +181,11 @@ export class RequestBudget {
       if (upload.source?.holdsUp === 'renewals') upload.stopWaiting();
       else upload.source?.extendTimeout(CHECK_MS);
     }
-    // One at a time, so that a short stall does not let the whole queue in.
     if (!this.#isStalled) return;
     // An upload that has stopped, and finds no room to step aside, may keep its place for many minutes.
     const isBlocked =
       !hasArrivals && [...this.#uploads].some((one) => !one.isWaiting && one.isArriving && one.checks > 1);
+    // One at a time, so that a short stall does not let the whole queue in.
     waiting.find(({ source }) => isBlocked || source?.holdsUp !== undefined)?.stopWaiting();
   }
 

@@ -17,7 +17,7 @@ import { callerOf } from '../../service/caller.ts';
 import { maxRequestValues } from '../../wire/bytes/request_size.ts';
 import { Admission, type AdmittedClient, type ApiOptions } from '../admission/admission.ts';
 import type { Http1, Http1Options, HttpHandler } from '../http/exchange.ts';
-import { encodeRefusal } from '../http/http_refusal.ts';
+import { encodeRefusal, HTTP2_PREFIX, isHttp2 } from '../http/http_refusal.ts';
 import { beginExchange, refuseExchange } from '../http/http2.ts';
 import { withOriginGuard } from '../http/web_guard.ts';
 import { Http2Connection, type Http2Limits } from '../http2/connection.ts';
@@ -42,7 +42,6 @@ const OPERATION_OVERHEAD_BYTES = 32;
  * (watches, keep-alives, locks) are idle and cheap.
  */
 const STREAMS_PER_REQUEST = 16;
-const HTTP2_PREFIX = Buffer.from('PRI ', 'latin1');
 
 export interface EtcdApiOptions extends ApiOptions {
   /** Creates the HTTP/1.1 server. Without it, the listener serves only HTTP/2. */
@@ -163,7 +162,7 @@ export class EtcdApi {
     peek(stream, HTTP2_PREFIX.length, (head) => {
       timer.cancel();
       if (this.#closing !== undefined) stream.destroy();
-      else if (head.length === 0 || HTTP2_PREFIX.equals(head.subarray(0, HTTP2_PREFIX.length))) {
+      else if (head.length === 0 || isHttp2(head)) {
         this.#acceptHttp2(stream, client);
       } else if (this.#http1 !== undefined) this.#http1.accept(stream, client);
       else stream.destroy();

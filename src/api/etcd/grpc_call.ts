@@ -9,13 +9,9 @@ import { gunzipSync } from 'node:zlib';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { RequestContext, ResponseMemory } from '../../service/service.ts';
+import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
 import { parseInTurn } from '../admission/parse_queue.ts';
-import {
-  type RequestBudget,
-  type Reservation,
-  SMALL_REQUEST_BYTES,
-  tooManyUploads,
-} from '../admission/request_budget.ts';
+import { type RequestBudget, type Reservation, tooManyUploads } from '../admission/request_budget.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
 import { findHeader, type RequestHead } from '../http2/request_head.ts';
 import type { Http2Stream, StreamReceiver } from '../http2/stream.ts';

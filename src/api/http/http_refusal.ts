@@ -4,20 +4,24 @@ import { ByteOutput } from '../http2/byte_output.ts';
 import { REASON, writeGoAway, writeSettings } from '../http2/frames.ts';
 import { overloadedProblem, PROBLEM_TYPE } from './request_limits.ts';
 
-const HTTP2_PREFIX = 'PRI ';
+/** How a connection of HTTP/2 begins. */
+export const HTTP2_PREFIX = 'PRI ';
 const HTTP_METHOD_PATTERN = /^[A-Z]{3}/;
+
+const startOf = (head: Uint8Array): string =>
+  Buffer.from(head.subarray(0, HTTP2_PREFIX.length)).toString('latin1');
+export const isHttp2 = (head: Uint8Array): boolean => startOf(head) === HTTP2_PREFIX;
 
 /** An error other than OVERLOADED means that the connection is not secure enough. */
 export const encodeRefusal: RefusalEncoder = (error, head) => {
-  const text = Buffer.from(head.subarray(0, HTTP2_PREFIX.length)).toString('latin1');
   const isOverloaded = error.code === 'OVERLOADED';
-  if (text === HTTP2_PREFIX) {
+  if (isHttp2(head)) {
     const out = new ByteOutput();
     writeSettings(out, []);
     writeGoAway(out, 0, isOverloaded ? REASON.ENHANCE_YOUR_CALM : REASON.INADEQUATE_SECURITY, error.message);
     return out.view();
   }
-  if (!HTTP_METHOD_PATTERN.test(text)) return refusalFrame(error);
+  if (!HTTP_METHOD_PATTERN.test(startOf(head))) return refusalFrame(error);
   const [status, type, body] = isOverloaded
     ? ['429 Too Many Requests\r\nretry-after: 1', PROBLEM_TYPE, overloadedProblem(error)]
     : ['400 Bad Request', 'text/plain', `${error.message}\n`];

@@ -4,11 +4,11 @@
  */
 
 import { ByteWriter } from '../../wire/bytes/varint.ts';
+import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
 import {
   type RequestBudget,
   type RequestSource,
   type Reservation,
-  SMALL_REQUEST_BYTES,
   tooManyUploads,
 } from '../admission/request_budget.ts';
 import { MAX_FIELD_BYTES, MAX_HEAD_BYTES } from '../http2/request_head.ts';

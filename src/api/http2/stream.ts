@@ -12,9 +12,9 @@
  */
 
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
 import type { ClientHeap } from '../admission/connection_gate.ts';
 import type { RequestSource } from '../admission/request_budget.ts';
-import { SMALL_REQUEST_BYTES } from '../admission/request_budget.ts';
 import { ByteOutput } from './byte_output.ts';
 import {
   beginFrame,

@@ -14,8 +14,9 @@ import { isInbox, QUEUE_GROUP, type Subjects } from '../../foundation/nats/subje
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';
 import type { Service } from '../../service/service.ts';
+import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
 import { ClientHeap } from '../admission/connection_gate.ts';
-import { type RequestBudget, SMALL_REQUEST_BYTES, tooManyUploads } from '../admission/request_budget.ts';
+import { type RequestBudget, tooManyUploads } from '../admission/request_budget.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 import { maxRunning } from '../tcp/connection.ts';
 import type { Call, CallDependencies } from './call.ts';

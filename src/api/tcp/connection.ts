@@ -35,6 +35,7 @@ import {
   FrameReader,
   MAX_HELLO_BYTES,
   OPCODE,
+  SMALL_REQUEST_BYTES,
 } from '../../wire/client/client_frames.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
 import { asKvError, encodeError } from '../../wire/error_codec.ts';
@@ -42,7 +43,6 @@ import { termStarts } from '../../wire/messages/lineage.ts';
 import type { GetResponse } from '../../wire/messages/messages.ts';
 import type { AdmittedClient } from '../admission/admission.ts';
 import type { ClientHeap } from '../admission/connection_gate.ts';
-import { SMALL_REQUEST_BYTES } from '../admission/request_budget.ts';
 import { RequestPace } from '../admission/request_pace.ts';
 import { CLOSING } from '../reconnect_queue.ts';
 import { tracedRequest } from '../request_contexts.ts';

@@ -8,19 +8,20 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
+import { LENGTH_BYTES } from '../../wire/bytes/frame.ts';
 import type { FrameReader } from '../../wire/client/client_frames.ts';
+import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
 import type { AdmittedClient } from '../admission/admission.ts';
 import {
+  isSignedIn,
   type RequestSource,
   type Reservation,
   requireLogin,
-  SMALL_REQUEST_BYTES,
   tooManyUploads,
 } from '../admission/request_budget.ts';
 
 /** A connection's own charge covers an incomplete frame below this size. */
 const UNCHARGED_BYTES = 4 * 1024;
-const LENGTH_BYTES = 4;
 
 interface Reader extends CallOptions {
   resumeReading(): void;
@@ -56,7 +57,7 @@ export class IncomingFrames implements RequestSource {
   }
 
   get isSignedIn(): boolean {
-    return this.#reader.identity !== undefined || !this.#service.auth.isEnforced();
+    return isSignedIn(this.#service, this.#reader);
   }
 
   /** The connection pauses by the result of `onIncomplete`. */

@@ -21,6 +21,7 @@ import type {
   WatchRequest,
 } from '../../wire/messages/messages.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
+import { leavingOn } from '../lazy_signal.ts';
 import { callOptionsOf, checkUserEnd, checkUserKey } from './requests.ts';
 
 export interface StreamOutput {
@@ -434,10 +435,11 @@ function openSnapshot(output: StreamOutput, requestId: number, reader: ByteReade
 class SnapshotFlow extends ApiStream {
   private readonly call: CallOptions;
   private readonly gate = new BackpressureGate();
+  private readonly stop = new AbortController();
 
   constructor(output: StreamOutput, requestId: number, creditBytes: number, call: CallOptions) {
     super(output, requestId, creditBytes);
-    this.call = call;
+    this.call = { ...call, onLeaving: leavingOn(this.stop.signal) };
   }
 
   start(): void {
@@ -453,6 +455,7 @@ class SnapshotFlow extends ApiStream {
 
   override abandon(): void {
     super.abandon();
+    this.stop.abort();
     this.gate.open();
   }
 

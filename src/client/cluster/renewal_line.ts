@@ -5,10 +5,9 @@
  * after it wait too. So a client that sends large requests also renews on connections of a second client.
  * A repeated renewal is harmless, and the first answer counts.
  */
+import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 
-/** A node may make a larger request wait. */
-const LARGE_BYTES = 160 * 1024;
 /** A request that has timed out may still be in its socket, and more are likely to follow. */
 const LINGER_MS = 60_000;
 
@@ -24,7 +23,7 @@ export class RenewalLine<Client extends { close(): void }> {
 
   /** Call it for each request, with a promise for its end. */
   note(sizeBytes: number, ended: Promise<unknown>): void {
-    if (sizeBytes < LARGE_BYTES) return;
+    if (sizeBytes < SMALL_REQUEST_BYTES) return;
     this.#uploads++;
     this.#uploadedAtMs = Number.POSITIVE_INFINITY;
     const end = (): void => void this.#uploads--;

@@ -340,7 +340,7 @@ export class KvService implements LocalService {
 
   async snapshot(options?: CallOptions): Promise<SnapshotStream> {
     await this.#authorizeLocally(CALLS.snapshot.needs, options, 'replica');
-    return this.#options.maintenance.snapshot();
+    return this.#options.maintenance.snapshot(options);
   }
 
   async archiveLog(request: LogPageRequest, options?: CallOptions): Promise<LogPage> {

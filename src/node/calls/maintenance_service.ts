@@ -7,15 +7,11 @@
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
-import { nextTurn } from '../../foundation/turns.ts';
 import type { Alarm, AlarmCommand, CommandResult } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
-import { lacksSpace } from '../../service/condition.ts';
 import type { CallOptions, SnapshotStream } from '../../service/service.ts';
 import { throwIfFailed } from '../../service/service.ts';
-import type { SnapshotClaim } from '../../storage/snapshot/outgoing_snapshot.ts';
-import { sizeWithTrailer, withTrailer } from '../../storage/snapshot/portable_file.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import type {
   AlarmsResponse,
@@ -26,16 +22,15 @@ import type {
   MemberHash,
 } from '../../wire/messages/maintenance_messages.ts';
 import { encodeJson, PEER_HASH } from '../../wire/peer_codec.ts';
-import { decodeNodeState } from '../node_state.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
 import type { Uses } from '../replication/replicator.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
 import type { Forwarding } from './forwarding.ts';
 import { hashRange } from './reads/key_hash.ts';
+import { startDownload } from './reads/snapshot_download.ts';
 
 const MAX_HASHES = 4;
-const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 /** Long, because hashing reads the whole store. */
 const HASH_TIMEOUT_MS = 120_000;
 /** A comparison ends this long before its caller gives up, so that it can name a silent member. */
@@ -156,63 +151,9 @@ export class MaintenanceService {
     }
   }
 
-  /** @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT */
-  async snapshot(): Promise<SnapshotStream> {
-    this.#replicator.checkOpen();
-    const { claim, sizeBytes, state } = await this.#claimSnapshot();
-    const { revision } = decodeNodeState(state).kv;
-    const chunks = this.#chunks(claim, sizeBytes);
-    return {
-      revision,
-      sizeBytes,
-      chunks,
-      withTrailer: () => ({ sizeBytes: sizeWithTrailer(sizeBytes), chunks: withTrailer(chunks) }),
-    };
-  }
-
-  /** A snapshot begins with a flush, which may never end. The caller is then sent to another node. */
-  async #claimSnapshot(): ReturnType<Host['snapshots']['claim']> {
-    const { snapshots, raft, engine, health, waiters } = this.#replicator;
-    if (this.#replicator.isSingleNode()) return snapshots.claim();
-    const isStuck = (): boolean =>
-      (raft.standsAside && health.condition.pace === 'stalled') ||
-      (raft.role !== 'leader' && engine.noSpace && lacksSpace(health.condition));
-    const stuckError = (): KvError =>
-      new KvError('UNAVAILABLE', 'cannot create a snapshot on a full or stalled disk; use another node');
-    if (isStuck()) throw stuckError();
-    let isDone = false;
-    const claiming = snapshots.claim().finally(() => {
-      isDone = true;
-    });
-    try {
-      const waiting = waiters.until(() => isDone || isStuck(), Number.POSITIVE_INFINITY, stuckError);
-      await Promise.race([claiming, waiting]);
-      if (!isDone) throw stuckError();
-    } catch (error) {
-      void Promise.allSettled([claiming.then(({ claim }) => claim.release())]);
-      throw error;
-    }
-    return claiming;
-  }
-
-  async *#chunks(claim: SnapshotClaim, sizeBytes: number): AsyncGenerator<Uint8Array, void, void> {
-    const { timers, checkOpen } = this.#replicator;
-    try {
-      for (let at = 0; at < sizeBytes; ) {
-        checkOpen();
-        const chunk = await claim.read(at, SNAPSHOT_CHUNK_BYTES);
-        if (chunk === undefined || chunk.length === 0)
-          throw new KvError(
-            'UNAVAILABLE',
-            'the snapshot is no longer available: a newer one replaced it, the node needed its disk space, or it was not read for a minute; restart the download',
-          );
-        at += chunk.length;
-        yield chunk;
-        await nextTurn(timers);
-      }
-    } finally {
-      claim.release();
-    }
+  /** @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT, OVERLOADED */
+  snapshot(options?: CallOptions): Promise<SnapshotStream> {
+    return startDownload(this.#replicator, options);
   }
 
   /**

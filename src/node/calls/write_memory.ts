@@ -11,15 +11,14 @@
  * - A write that holds a share of a pool waits for nothing here, so the waits cannot deadlock.
  * - An empty pool admits a write of any cost.
  */
+import { AwaitedClaim, ByteSemaphore, type WaitLimit } from '../../foundation/byte_semaphore.ts';
 import { KvError } from '../../foundation/errors.ts';
-import type { Timers } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Command, CommandResult, WriteId } from '../../kv/model/command.ts';
 import { MAX_CACHED_RESULT_BYTES } from '../../kv/sessions.ts';
 import { writeIdOf } from '../../kv/write_effects.ts';
 import type { CallOptions, ResponseReservation } from '../../service/service.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
-import { SPACE_REPLY_MS } from '../replication/log_room.ts';
 import type { Admission, Line } from './admission.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { LARGE_PUT_BYTES, type WriteCost, WriteCosts } from './write_costs.ts';
@@ -60,7 +59,7 @@ export class WriteMemory<W extends CostedWrite> {
   readonly #admission: Admission;
   readonly #gate: Pick<AuthGate, 'mayAccess'>;
   readonly #costs: WriteCosts;
-  readonly #pools: Readonly<Record<'small' | 'large' | 'peer', Pool>>;
+  readonly #pools: Readonly<Record<'small' | 'large' | 'peer', ByteSemaphore>>;
   /** Only lines in which a write waits. */
   readonly #lines = new Map<object | Source, SenderLine>();
 
@@ -69,7 +68,7 @@ export class WriteMemory<W extends CostedWrite> {
     this.#admission = admission;
     this.#gate = gate;
     this.#costs = new WriteCosts(host);
-    const pool = (): Pool => new Pool(host.config.node.maxPendingBytes, host.timers);
+    const pool = (): ByteSemaphore => new ByteSemaphore(host.config.node.maxPendingBytes * POOL_SHARE);
     this.#pools = { small: pool(), large: pool(), peer: pool() };
   }
 
@@ -104,11 +103,11 @@ export class WriteMemory<W extends CostedWrite> {
     const { small, large, peer } = this.#pools;
     const pool = cost.heldBytes <= SMALL_BYTES ? small : source === 'peer' ? peer : large;
     return hold.grow(cost, pool, () => {
-      const nowMs = this.#host.clock.monotonicMs();
+      const { clock, timers, config } = this.#host;
       write.deadlineMs ??= this.#host.deadline(write.call);
-      // The caller learns the cause only if the refusal arrives before its own timeout.
-      const leftMs = write.deadlineMs - nowMs;
-      return { nowMs, untilMs: write.deadlineMs - Math.min(SPACE_REPLY_MS, leftMs / 4) };
+      const { deadlineMs } = write;
+      const error = (): KvError => overloaded(config.node.maxPendingBytes);
+      return { timers, deadlineMs, leftMs: deadlineMs - clock.monotonicMs(), error };
     });
   }
 
@@ -206,31 +205,37 @@ function follows(later: WriteId, { session, sequence }: WriteId): boolean {
   return later.session === session && later.sequence > sequence;
 }
 
-interface Wait {
-  readonly nowMs: number;
-  readonly untilMs: number;
+interface Wait extends WaitLimit {
+  readonly deadlineMs: number;
 }
 
 /** The memory that one write has reserved. */
 class Hold {
-  /** Its share of `pool`. */
-  bytes = 0;
-  pool: Pool | undefined;
   readonly #call: CallOptions | undefined;
   #response: ResponseReservation | undefined;
+  #claim: AwaitedClaim | undefined;
 
   constructor(call: CallOptions | undefined) {
     this.#call = call;
+  }
+
+  /** Its share of a pool. */
+  get bytes(): number {
+    return this.#claim?.sizeBytes ?? 0;
   }
 
   get hasResponse(): boolean {
     return this.#response !== undefined;
   }
 
-  grow({ heldBytes, resultBytes }: WriteCost, pool: Pool, waitOf: () => Wait): Promise<void> | undefined {
+  grow(
+    { heldBytes, resultBytes }: WriteCost,
+    pool: ByteSemaphore,
+    waitOf: () => Wait,
+  ): Promise<void> | undefined {
     if (resultBytes > SMALL_BYTES) {
       this.#response ??= this.#call?.responseMemory?.begin();
-      const waiting = this.#response?.grow(resultBytes, waitOf().untilMs);
+      const waiting = this.#response?.grow(resultBytes, waitOf().deadlineMs);
       if (waiting !== undefined) {
         this.releasePool();
         return waiting;
@@ -238,66 +243,17 @@ class Hold {
     }
     if (heldBytes <= this.bytes) return undefined;
     this.releasePool();
-    this.pool = pool;
-    return pool.take(this, heldBytes, waitOf);
+    this.#claim = new AwaitedClaim(pool, heldBytes);
+    return this.#claim.acquire(waitOf);
   }
 
   releasePool(): void {
-    this.pool?.release(this);
-    this.pool = undefined;
+    this.#claim?.release();
+    this.#claim = undefined;
   }
 
   release(): void {
     this.releasePool();
     this.#response?.release();
-  }
-}
-
-/** Grants bytes in the order of the requests. */
-class Pool {
-  heldBytes = 0;
-  readonly #maxPendingBytes: number;
-  readonly #timers: Timers;
-  readonly #waiting = new Map<Hold, { readonly bytes: number; readonly end: () => void }>();
-
-  constructor(maxPendingBytes: number, timers: Timers) {
-    this.#maxPendingBytes = maxPendingBytes;
-    this.#timers = timers;
-  }
-
-  take(hold: Hold, bytes: number, waitOf: () => Wait): Promise<void> | undefined {
-    if (this.#waiting.size === 0 && this.#tryGrant(hold, bytes)) return undefined;
-    const { nowMs, untilMs } = waitOf();
-    return new Promise((resolve, reject) => {
-      const timer = this.#timers.after(Math.max(0, untilMs - nowMs), () => {
-        reject(overloaded(this.#maxPendingBytes));
-        this.release(hold);
-      });
-      const end = (): void => {
-        this.#waiting.delete(hold);
-        timer.cancel();
-        resolve();
-      };
-      this.#waiting.set(hold, { bytes, end });
-    });
-  }
-
-  /** Also ends the hold's wait. */
-  release(hold: Hold): void {
-    this.heldBytes -= hold.bytes;
-    hold.bytes = 0;
-    if (this.#waiting.size === 0) return;
-    this.#waiting.get(hold)?.end();
-    for (const [next, { bytes, end }] of this.#waiting) {
-      if (!this.#tryGrant(next, bytes)) return;
-      end();
-    }
-  }
-
-  #tryGrant(hold: Hold, bytes: number): boolean {
-    if (this.heldBytes > 0 && this.heldBytes + bytes > this.#maxPendingBytes * POOL_SHARE) return false;
-    this.heldBytes += bytes;
-    hold.bytes = bytes;
-    return true;
   }
 }

@@ -6,26 +6,26 @@
  * - A snapshot keeps no deleted table while disk space is low.
  */
 
+import { ByteSemaphore } from '../../foundation/byte_semaphore.ts';
 import { hasCode, isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { SnapshotMeta, SnapshotSource } from '../../raft/types.ts';
-import {
-  ClaimMemory,
-  OutgoingSnapshot,
-  type SnapshotClaim,
-} from '../../storage/snapshot/outgoing_snapshot.ts';
+import { OutgoingSnapshot, type SnapshotClaim } from '../../storage/snapshot/outgoing_snapshot.ts';
 import { decodeNodeState } from '../node_state.ts';
 import type { SnapshotHost } from './snapshot_host.ts';
 import { SnapshotInstaller } from './snapshot_installer.ts';
 
 /** Older snapshots stay, so that running transfers can finish. */
 const MAX_SNAPSHOTS = 3;
-/** The snapshots that clients download may take this share of the memory budget, on top of it. */
+/** Shares of the memory budget, on top of it: to encode snapshots for clients, and for their last chunks. */
 const CLAIMS_SHARE = 1 / 4;
+const CHUNKS_SHARE = 1 / 8;
 
 export class Snapshots implements SnapshotSource {
   readonly installer: SnapshotInstaller;
+  /** Bounds the downloads of clients, each of which holds one chunk for as long as its client likes. */
+  readonly chunkMemory: ByteSemaphore;
   readonly #host: SnapshotHost;
-  readonly #claimMemory: ClaimMemory;
+  readonly #claimMemory: ByteSemaphore;
   /** Oldest first. Only the last may be unmeasured. */
   #snapshots: OutgoingSnapshot[] = [];
   readonly #metas = new WeakMap<OutgoingSnapshot, SnapshotMeta>();
@@ -34,8 +34,11 @@ export class Snapshots implements SnapshotSource {
   constructor(host: SnapshotHost) {
     this.#host = host;
     const { memory } = host.storage;
-    this.#claimMemory = new ClaimMemory(Math.floor(memory.plan.memoryBytes * CLAIMS_SHARE));
-    memory.track('snapshots', this.#claimMemory.limitBytes, () => this.#claimMemory.heldBytes);
+    const { memoryBytes } = memory.plan;
+    this.#claimMemory = new ByteSemaphore(memoryBytes * CLAIMS_SHARE);
+    this.chunkMemory = new ByteSemaphore(memoryBytes * CHUNKS_SHARE);
+    const heldBytes = (): number => this.#claimMemory.heldBytes + this.chunkMemory.heldBytes;
+    memory.track('snapshots', Math.floor(memoryBytes * (CLAIMS_SHARE + CHUNKS_SHARE)), heldBytes);
     this.installer = new SnapshotInstaller(host, () => this.#dropAll());
   }
 

@@ -4,10 +4,11 @@
  *
  * Invariants:
  * - Every pass yields the same bytes.
- * - Beyond `MAX_PASSES` or the `ClaimMemory`, a claim waits for a pass. An idle claim then gives up its own,
- *   and resumes later.
+ * - A claim waits in line for the memory of its pass, which all snapshots of a node share. An idle claim then
+ *   gives up its own, and resumes later.
  * - The chunk at offset 0 is only an offer: it is tiny and starts no pass.
  */
+import { AwaitedClaim, type ByteSemaphore } from '../../foundation/byte_semaphore.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { AppliedState } from '../../foundation/record.ts';
 import { ChunkSize } from '../../raft/state/chunk_flow.ts';
@@ -20,7 +21,7 @@ const PAGE_BYTES = 256 * 1024;
 const READ_AHEAD_BYTES = 2 * 1024 * 1024;
 /** The part that is being read, the next one, and the page and the buffer from which that is encoded. */
 const PARTS_OF_A_PASS = 4;
-const MAX_PASSES = 64;
+const MAX_PEER_PASSES = 64;
 /** How long a pulled chunk may hold up the heartbeats and calls behind it. */
 const CHUNK_MS = 400;
 const UNREAD_MS = 3_000;
@@ -42,35 +43,10 @@ export interface SnapshotClaim {
   release(): void;
 }
 
-/** The memory for the passes of claims, which all snapshots of a node share. One pass always fits. */
-export class ClaimMemory {
-  readonly limitBytes: number;
-  heldBytes = 0;
-  /** Includes the claims that were woken and have not run yet. */
-  waitingClaims = 0;
-  readonly #wakers: (() => void)[] = [];
-
-  constructor(limitBytes: number) {
-    this.limitBytes = limitBytes;
-  }
-
-  fits(bytes: number): boolean {
-    return this.heldBytes === 0 || this.heldBytes + bytes <= this.limitBytes;
-  }
-
-  async wait(): Promise<void> {
-    this.waitingClaims++;
-    await new Promise<void>((wake) => this.#wakers.push(wake));
-    this.waitingClaims--;
-  }
-
-  wake(): void {
-    for (const wake of this.#wakers.splice(0)) wake();
-  }
-}
-
 interface Claim {
   pass: Pass | undefined;
+  /** Held with the pass. */
+  readonly memory: AwaitedClaim;
   /** Counts while it has no pass. */
   idleMs: number;
 }
@@ -87,9 +63,8 @@ export class OutgoingSnapshot {
   readonly #onError: (error: unknown) => void;
   #offer: Uint8Array | undefined;
   readonly #peerPasses = new Set<Pass>();
-  readonly #claimPasses = new Set<Pass>();
   readonly #claims = new Set<Claim>();
-  readonly #memory: ClaimMemory;
+  readonly #memory: ByteSemaphore;
   /** The most that a pass holds. Known after `measure`. */
   #passBytes = 0;
   #isForPeers = false;
@@ -102,7 +77,7 @@ export class OutgoingSnapshot {
     view: TreeSnapshot,
     spareViews: TreeSnapshot[],
     onError: (error: unknown) => void,
-    memory: ClaimMemory,
+    memory: ByteSemaphore,
   ) {
     this.#memory = memory;
     this.applied = view.applied;
@@ -115,7 +90,7 @@ export class OutgoingSnapshot {
   static async pin(
     tree: Pick<Tree, 'snapshot'>,
     onError: (error: unknown) => void,
-    memory: ClaimMemory,
+    memory: ByteSemaphore,
   ): Promise<OutgoingSnapshot> {
     const view = await tree.snapshot();
     if (view.reopen !== undefined) return new OutgoingSnapshot(view, [], onError, memory);
@@ -198,13 +173,17 @@ export class OutgoingSnapshot {
    * @throws KvError UNAVAILABLE
    */
   claim(): SnapshotClaim {
-    // A spare view is taken at once, because `acceptsReaders` counts them.
-    const pass = this.#view.reopen === undefined ? this.#openPass(this.#claimPasses) : undefined;
-    const claim: Claim = { pass, idleMs: 0 };
+    const memory = new AwaitedClaim(this.#memory, this.#passBytes);
+    // A spare view is taken at once, because `acceptsReaders` counts them. They are too few to need a line.
+    const pass = this.#view.reopen === undefined ? this.#openPass() : undefined;
+    const claim: Claim = { pass, memory, idleMs: 0 };
     this.#claims.add(claim);
+    let isReleased = false;
     return {
       read: (offset, maxBytes) => this.#readClaimed(claim, offset, maxBytes),
       release: () => {
+        if (isReleased) return;
+        isReleased = true;
         this.#endClaim(claim);
         if (!this.isClaimed && !this.#isForPeers) this.drop();
       },
@@ -242,22 +221,23 @@ export class OutgoingSnapshot {
   async #readClaimed(claim: Claim, offset: number, maxBytes: number): Promise<Uint8Array | undefined> {
     while (this.#claims.has(claim)) {
       claim.idleMs = 0;
-      if (this.#claimPasses.size < MAX_PASSES && this.#memory.fits(this.#passBytes))
-        claim.pass ??= this.#openPass(this.#claimPasses);
-      const { pass } = claim;
-      if (pass === undefined) {
-        await this.#memory.wait();
-        continue;
+      if (claim.pass === undefined) {
+        await claim.memory.acquire();
+        if (!this.#claims.has(claim)) break;
+        claim.pass = this.#openPass();
       }
+      const { pass } = claim;
       const bytes = await pass.read(offset, maxBytes);
-      if (claim.pass === pass) return bytes;
+      // A view would keep the whole part, which may hold a value of megabytes, after the pass is given up.
+      if (claim.pass === pass) return bytes && new Uint8Array(bytes);
     }
     return undefined;
   }
 
   #sweepClaims(elapsedMs: number): void {
-    let wantedPasses = this.#memory.waitingClaims;
+    let wantedPasses = this.#memory.waitingCount;
     for (const claim of this.#claims) {
+      if (claim.memory.isWaiting) continue;
       (claim.pass ?? claim).idleMs += elapsedMs;
       const { idleMs } = claim.pass ?? claim;
       if (idleMs > MAX_IDLE_MS) this.#endClaim(claim);
@@ -269,16 +249,15 @@ export class OutgoingSnapshot {
       ) {
         claim.pass.close();
         claim.pass = undefined;
+        claim.memory.release();
       }
     }
-    // This also keeps the waiting claims from expiring.
-    this.#memory.wake();
   }
 
   #endClaim(claim: Claim): void {
     this.#claims.delete(claim);
     claim.pass?.close();
-    this.#memory.wake();
+    claim.memory.release();
   }
 
   /** Requests do not name their reader, so each takes the pass that is nearest before its offset. */
@@ -288,27 +267,26 @@ export class OutgoingSnapshot {
     if (nearest?.position !== offset) this.#stalledMs = 0;
     this.sentBytes += offset - (nearest?.position ?? offset);
     if (nearest !== undefined) return nearest;
-    if (passes.length >= MAX_PASSES) passes[0]!.close();
+    if (passes.length >= MAX_PEER_PASSES) passes[0]!.close();
     try {
-      return this.#openPass(this.#peerPasses);
+      // Peers are few, and must not wait for the memory of clients.
+      const pass = this.#openPass();
+      this.#peerPasses.add(pass);
+      return pass;
     } catch (error) {
       this.#fail(error);
       return undefined;
     }
   }
 
-  #openPass(passes: Set<Pass>): Pass {
+  #openPass(): Pass {
     const view = this.isDropped ? undefined : (this.#view.reopen?.() ?? this.#spareViews.pop());
     if (view === undefined) throw new KvError('UNAVAILABLE', 'the snapshot takes no more readers; try again');
-    // Peers are few, and must not wait for clients.
-    const heldBytes = passes === this.#claimPasses ? this.#passBytes : 0;
-    this.#memory.heldBytes += heldBytes;
     const onClose = (): void => {
-      if (passes.delete(pass)) this.#memory.heldBytes -= heldBytes;
+      this.#peerPasses.delete(pass);
       view.release();
     };
     const pass = new Pass(partsOf(this.applied, view), onClose, (error) => this.#fail(error));
-    passes.add(pass);
     return pass;
   }
 

@@ -78,6 +78,11 @@ export const OPCODE = {
 export const FRAME_HEADER_BYTES = 9;
 /** Maximum frame size before the handshake completes. */
 export const MAX_HELLO_BYTES = 1024;
+/**
+ * A larger request needs a login, and may have to wait for the node's memory, on every API. This is enough
+ * for a login, and for a range between two keys of the greatest length.
+ */
+export const SMALL_REQUEST_BYTES = 160 * 1024;
 
 /** Writes a frame header and returns its position, to be passed to `endFrame`. */
 export function beginFrame(writer: ByteWriter, opcode: number, requestId: number): number {

@@ -14,7 +14,7 @@ const SECONDS = 1;
 const FOUND: readonly Omit<Load, 'stalls'>[] = [
   { name: 'watch:events', api: 'rest', bytes: 1e6, connections: 1_200, callers: 1 },
   { name: 'write:write:touch', api: 'binary', bytes: 8e6, connections: 64, callers: 1 },
-  { name: 'snapshot', api: 'grpc', bytes: 8e6, connections: 2, callers: 32 },
+  { name: 'snapshot', api: 'grpc', bytes: 8e6, connections: 300, callers: 16 },
   { name: 'rangePage:whole', api: 'gateway', bytes: 8e6, connections: 32, callers: 1 },
 ];
 

@@ -262,7 +262,8 @@ class RoundRun {
     const text = describeError(error);
     const isExplained =
       SILENT.test(text) ||
-      /^(OVERLOADED|COMPACTED):/.test(text) ||
+      // Kvorum's client repeats a refused call until its timeout.
+      /(^|the last attempt failed with )(OVERLOADED|COMPACTED):/.test(text) ||
       RECIPES.get(name)!.refusals?.test(text) ||
       ((this.#mayBreak || this.#wasPaused) && BROKEN.test(text));
     const kind = text.replace(/\d+/g, 'N').slice(0, 200);

@@ -1,4 +1,5 @@
 /** etcd's Maintenance service, for the operations that have a Kvorum equivalent. */
+
 import { hasCode } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { within } from '../../../foundation/sleep.ts';
@@ -6,6 +7,7 @@ import type { Alarm } from '../../../kv/model/command.ts';
 import type { Service } from '../../../service/service.ts';
 import { importNotes } from '../../../service/unfinished_import.ts';
 import type { KeyHash } from '../../../wire/messages/maintenance_messages.ts';
+import { leavingOn } from '../../lazy_signal.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {
   AlarmAction,
@@ -110,7 +112,7 @@ export function maintenanceService({ service, etcdVersion }: EtcdContext, ports:
         return { header: headers.header(changed.revision), alarms: changed.alarms.map(alarmOf) };
       }),
       streaming('Snapshot', SnapshotRequest, SnapshotResponse, false, (call) =>
-        sendAll(call, () => snapshotParts(service, call.context)),
+        sendAll(call, (_, signal) => snapshotParts(service, call.context, signal)),
       ),
     ],
   };
@@ -158,8 +160,10 @@ function shortHash({ hash }: KeyHash): number {
 async function* snapshotParts(
   service: Service,
   call: CallContext,
+  signal: AbortSignal,
 ): AsyncGenerator<ReturnType<typeof SnapshotResponse.create>> {
-  const snapshot = await service.snapshot(await resolveCallOptions(service, call));
+  const options = await resolveCallOptions(service, call);
+  const snapshot = await service.snapshot({ ...options, onLeaving: leavingOn(signal) });
   const { sizeBytes, chunks } = snapshot.withTrailer();
   const header = new ResponseHeaders(service).header(snapshot.revision);
   let left = sizeBytes;

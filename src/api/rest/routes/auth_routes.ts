@@ -3,14 +3,15 @@
  *
  * Invariant: no response quotes a body that may hold a password.
  */
+
 import * as z from 'zod';
 import { AuthAdmin } from '../../../client/auth_admin.ts';
 import type { GrantKeys } from '../../../client/types/auth_types.ts';
 import type { CallByName } from '../../../client/types/channel.ts';
 import { invalidArgument } from '../../../foundation/errors.ts';
 import { methodOf } from '../../../service/calls.ts';
+import { SMALL_REQUEST_BYTES } from '../../../wire/client/client_frames.ts';
 import { ACTIONS } from '../../../wire/commands/actions.ts';
-import { SMALL_REQUEST_BYTES } from '../../admission/request_budget.ts';
 import { component, count, encoding, KeyName, keyJson } from '../routing/components.ts';
 import { jsonBody } from '../routing/json_body.ts';
 import { bytesOf, KEY_IN_QUERY, nameInPath, RANGE_QUERY } from '../routing/parameters.ts';

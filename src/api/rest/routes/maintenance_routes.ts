@@ -1,8 +1,10 @@
 /** REST routes for operators: the node's status, compaction and snapshots. */
+
 import * as z from 'zod';
 import { shownHealthOf } from '../../../service/unfinished_import.ts';
 import { BackpressureGate } from '../../backpressure_gate.ts';
 import { fitStatus } from '../../fitted_status.ts';
+import { leavingOn } from '../../lazy_signal.ts';
 import { component, count, flag, revision, WriteResponse } from '../routing/components.ts';
 import { wholeNumber } from '../routing/parameters.ts';
 import { REVISION_HEADER } from '../routing/problem.ts';
@@ -84,13 +86,14 @@ export const SNAPSHOT_ROUTE: Route = route({
  */
 async function sendSnapshot({ api, answer, options }: Omit<RoutedRequest, 'path'>): Promise<void> {
   const turnstile = new BackpressureGate();
-  let aborted = false;
+  const stop = new AbortController();
+  const { signal } = stop;
   answer.onAborted(() => {
-    aborted = true;
+    stop.abort();
     turnstile.open();
   });
   answer.onDrain(() => turnstile.open());
-  const snapshot = await api.service.snapshot(options);
+  const snapshot = await api.service.snapshot({ ...options, onLeaving: leavingOn(signal) });
   const { sizeBytes, chunks } = snapshot.withTrailer();
   const body = answer.begin(200, BYTES_TYPE, {
     'content-length': String(sizeBytes),
@@ -99,9 +102,9 @@ async function sendSnapshot({ api, answer, options }: Omit<RoutedRequest, 'path'
   });
   try {
     for await (const chunk of chunks) {
-      await turnstile.until(() => aborted || body.hasSpace);
+      await turnstile.until(() => signal.aborted || body.hasSpace);
       // Leaving the loop closes the snapshot's file.
-      if (aborted) return;
+      if (signal.aborted) return;
       body.chunk(chunk);
     }
   } catch (error) {

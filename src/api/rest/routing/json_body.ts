@@ -13,8 +13,8 @@ import {
   measureJson,
   tooManyValues,
 } from '../../../wire/bytes/request_size.ts';
+import { SMALL_REQUEST_BYTES } from '../../../wire/client/client_frames.ts';
 import { parseInTurn } from '../../admission/parse_queue.ts';
-import { SMALL_REQUEST_BYTES } from '../../admission/request_budget.ts';
 import type { HttpResponse } from '../../http/exchange.ts';
 import { HttpProblem } from './problem.ts';
 

@@ -4,6 +4,7 @@
  * The same definition drives request validation and the OpenAPI document (openapi.ts), so they cannot
  * diverge.
  */
+
 import * as z from 'zod';
 import type { Counters } from '../../../client/increment.ts';
 import { KnownOptions } from '../../../client/requests/known_options.ts';
@@ -21,8 +22,8 @@ import type { ApiName } from '../../../service/caller.ts';
 import type { Identity } from '../../../service/identity.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import { writeIdOf } from '../../../service/write_key.ts';
+import { SMALL_REQUEST_BYTES } from '../../../wire/client/client_frames.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
-import { SMALL_REQUEST_BYTES } from '../../admission/request_budget.ts';
 import { sendBody } from '../../http/body_writer.ts';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';
 import { jsonText } from '../../http/packed_text.ts';

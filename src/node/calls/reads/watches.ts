@@ -361,7 +361,7 @@ export class Watches {
   }
 }
 
-/** Returns 0 for watchers that can share a read of history. */
+/** Orders watchers by range and `prevKv`. Equal ones need the same events, so one read serves them all. */
 const compareReads = (a: LaggingWatcher, b: LaggingWatcher): number =>
   compareKeys(a.start, b.start) ||
   compareKeys(a.end ?? EMPTY_BYTES, b.end ?? EMPTY_BYTES) ||

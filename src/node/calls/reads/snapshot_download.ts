@@ -1,0 +1,112 @@
+/**
+ * Streams a snapshot of this node's store to a client, as `kvorum snapshot` asks for it.
+ *
+ * Invariants:
+ * - A download over the network holds a share of `chunkMemory` until it ends or its client leaves. Further
+ *   downloads wait for a share until their timeout.
+ * - Between two reads it holds one chunk, however large the values are.
+ */
+import { AwaitedClaim, type WaitLimit } from '../../../foundation/byte_semaphore.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import { nextTurn } from '../../../foundation/turns.ts';
+import { lacksSpace } from '../../../service/condition.ts';
+import type { CallOptions, SnapshotStream } from '../../../service/service.ts';
+import type { SnapshotClaim } from '../../../storage/snapshot/outgoing_snapshot.ts';
+import { sizeWithTrailer, withTrailer } from '../../../storage/snapshot/portable_file.ts';
+import { decodeNodeState } from '../../node_state.ts';
+import type { Uses } from '../../replication/replicator.ts';
+
+const CHUNK_BYTES = 256 * 1024;
+
+type Host = Uses<'engine' | 'health' | 'isSingleNode' | 'raft' | 'snapshots' | 'waiters'>;
+
+/** @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT, OVERLOADED; CANCELLED if the client leaves */
+export async function startDownload(host: Host, options: CallOptions | undefined): Promise<SnapshotStream> {
+  host.checkOpen();
+  const share = new AwaitedClaim(host.snapshots.chunkMemory, CHUNK_BYTES);
+  // A caller in this process may drop its stream without a word, and would then keep its share for ever.
+  const waiting = options?.onLeaving && share.acquire(() => waitLimit(host, options));
+  let claimed: SnapshotClaim | undefined;
+  let hasEnded = false;
+  const end = (): void => {
+    hasEnded = true;
+    share.release();
+    claimed?.release();
+  };
+  const checkWanted = (): void => {
+    if (hasEnded) throw new KvError('CANCELLED', 'the client disconnected');
+  };
+  options?.onLeaving?.(end);
+  try {
+    await waiting;
+    checkWanted();
+    const { claim, sizeBytes, state } = await claimSnapshot(host);
+    claimed = claim;
+    checkWanted();
+    const chunks = chunksOf(host, claim, sizeBytes, end);
+    return {
+      revision: decodeNodeState(state).kv.revision,
+      sizeBytes,
+      chunks,
+      withTrailer: () => ({ sizeBytes: sizeWithTrailer(sizeBytes), chunks: withTrailer(chunks) }),
+    };
+  } catch (error) {
+    end();
+    throw error;
+  }
+}
+
+function waitLimit({ timers, clock, deadline }: Host, options: CallOptions): WaitLimit {
+  const leftMs = deadline(options) - clock.monotonicMs();
+  const message = "too many snapshots are being downloaded (the memory budget's part snapshots); retry later";
+  return { timers, leftMs, error: () => new KvError('OVERLOADED', message) };
+}
+
+/** A snapshot begins with a flush, which may never end. The caller is then sent to another node. */
+async function claimSnapshot(host: Host): ReturnType<Host['snapshots']['claim']> {
+  const { snapshots, raft, engine, health, waiters } = host;
+  if (host.isSingleNode()) return snapshots.claim();
+  const isStuck = (): boolean =>
+    (raft.standsAside && health.condition.pace === 'stalled') ||
+    (raft.role !== 'leader' && engine.noSpace && lacksSpace(health.condition));
+  const stuckError = (): KvError =>
+    new KvError('UNAVAILABLE', 'cannot create a snapshot on a full or stalled disk; use another node');
+  if (isStuck()) throw stuckError();
+  let isDone = false;
+  const claiming = snapshots.claim().finally(() => {
+    isDone = true;
+  });
+  try {
+    const waiting = waiters.until(() => isDone || isStuck(), Number.POSITIVE_INFINITY, stuckError);
+    await Promise.race([claiming, waiting]);
+    if (!isDone) throw stuckError();
+  } catch (error) {
+    void Promise.allSettled([claiming.then(({ claim }) => claim.release())]);
+    throw error;
+  }
+  return claiming;
+}
+
+async function* chunksOf(
+  { timers, checkOpen }: Host,
+  claim: SnapshotClaim,
+  sizeBytes: number,
+  end: () => void,
+): AsyncGenerator<Uint8Array, void, void> {
+  try {
+    for (let at = 0; at < sizeBytes; ) {
+      checkOpen();
+      const chunk = await claim.read(at, CHUNK_BYTES);
+      if (chunk === undefined || chunk.length === 0)
+        throw new KvError(
+          'UNAVAILABLE',
+          'the snapshot is no longer available: a newer one replaced it, the node needed its disk space, or it was not read for a minute; restart the download',
+        );
+      at += chunk.length;
+      yield chunk;
+      await nextTurn(timers);
+    }
+  } finally {
+    end();
+  }
+}
