@@ -15,7 +15,12 @@
  *
  * Invariants:
  * - Closing a connection releases all its memory.
- * - Addresses are served round-robin, each in FIFO order. A waiting read never blocks one that fits.
+ * - Addresses are served round-robin, each in FIFO order. A read that waits for unread output never blocks one
+ *   that fits.
+ * - One read that has outgrown its memory goes first until it ends. Otherwise large reads from many addresses
+ *   would take turns at growing, and start again for ever.
+ * - A read that has waited half of its time goes behind the others. Otherwise a long queue would admit only
+ *   reads that have too little time left, and none would succeed.
  * - Reads and watches take turns. Watches wait without a deadline, so reads would time out behind them.
  * - A connection stalled for `STALL_TIMEOUT_MS` is closed if other reads are waiting for its memory. One
  *   whose bytes leave the kernel's buffer is not stalled.
@@ -64,7 +69,7 @@ interface AddressShare extends MemoryUsage {
   readonly waiting: { known: number; others: number };
   /** The response admitted from the queue and now being built. Other large responses wait for it. */
   admitted: Reservation | undefined;
-  /** Sequence number of the last grant to this address, for round-robin order. */
+  /** Sequence number of the last response to this address, for round-robin order. */
   lastTurn: number;
 }
 
@@ -75,6 +80,10 @@ export class ResponseBudget {
   readonly #shares = new ChurnMap<string, AddressShare>();
   readonly #waiting = new Set<Reservation>();
   #turns = 0;
+  /** @internal The part of the total that responses hold while they are built. The rest is unread output. */
+  reservedBytes = 0;
+  /** @internal The read that goes first. */
+  foremost: Reservation | undefined;
   /** Connections with a large backlog of unread output. */
   readonly #backlogged = new LinkedMap<ConnectionBudget, true>();
   #stallTimer: TimerHandle | undefined;
@@ -176,6 +185,7 @@ export class ResponseBudget {
     const { share } = connection;
     const otherBytes = (all: { readonly heldBytes: number }): number => all.heldBytes - hold.bytes;
     const smallBytes = share.limitBytes * SMALL_FRACTION;
+    if (bytes > smallBytes && this.#isInTheWay(hold, bytes, smallBytes)) return false;
     // Keep a response small while others are queued ahead: it would only discard more work later.
     const mayBeLarge = isFirst || otherBytes(share) <= smallBytes;
     if ((mayBeLarge || bytes <= smallBytes) && otherBytes(connection) + bytes <= this.allowanceOf(connection))
@@ -185,6 +195,23 @@ export class ResponseBudget {
       otherBytes(all) <= all.limitBytes * SMALL_FRACTION || otherBytes(all) + bytes <= limitBytes;
     const capBytes = connection.isKnownToRead ? share.limitBytes : share.limitBytes * UNPROVEN_FRACTION;
     return fits(share, capBytes) && fits(this.#total, this.#total.limitBytes);
+  }
+
+  /** Whether `bytes` would take the room that the foremost read needs next, and could otherwise have. */
+  #isInTheWay(hold: Reservation, bytes: number, smallBytes: number): boolean {
+    const { foremost } = this;
+    if (foremost === undefined || foremost === hold) return false;
+    const waitsForOutput =
+      this.#total.heldBytes - this.reservedBytes > smallBytes ||
+      foremost.connection.heldBytes - foremost.bytes > MIN_ALLOWANCE_BYTES;
+    const nextBytes = foremost.waiter?.bytes ?? foremost.bytes;
+    return !waitsForOutput && bytes - hold.bytes + nextBytes > freeBytes(this.#total);
+  }
+
+  /** @internal Others may have waited for it, even if it holds nothing. */
+  endForemost(): void {
+    this.foremost = undefined;
+    this.#admitSoon();
   }
 
   /** @internal Grants the overdraft if this connection and the last one to have it hold next to nothing. */
@@ -216,6 +243,7 @@ export class ResponseBudget {
         bytes,
         isKnownToRead,
         hasDeadline: timer !== undefined,
+        halfTimeMs: (this.nowMs() + deadlineMs) / 2,
         admit: () => {
           this.#lastHadDeadline = timer !== undefined;
           dequeue();
@@ -234,6 +262,7 @@ export class ResponseBudget {
       }
       // A response that has to wait again keeps its queue position.
       if (hold.ticket === 0) hold.ticket = this.nextTurn();
+      else this.foremost ??= hold;
       this.#waiting.add(hold);
       share.waiting[kind]++;
       // The memory that this response just released may be enough to admit a waiter.
@@ -249,11 +278,15 @@ export class ResponseBudget {
       this.#admitting = false;
       const hadTurn = ({ waiter }: Reservation): number =>
         Number(waiter?.hasDeadline === this.#lastHadDeadline);
+      const nowMs = this.nowMs();
+      const isLate = ({ waiter }: Reservation): number => Number(nowMs > (waiter?.halfTimeMs ?? nowMs));
       const inOrder = [...this.#waiting].toSorted(
         (a, b) =>
+          Number(b === this.foremost) - Number(a === this.foremost) ||
           Number(b.waiter?.isKnownToRead) - Number(a.waiter?.isKnownToRead) ||
           a.connection.share.lastTurn - b.connection.share.lastTurn ||
           hadTurn(a) - hadTurn(b) ||
+          isLate(a) - isLate(b) ||
           a.ticket - b.ticket,
       );
       const visited = new Set<AddressShare>();
@@ -434,6 +467,7 @@ class Reservation implements ResponseReservation {
         readonly bytes: number;
         readonly isKnownToRead: boolean;
         readonly hasDeadline: boolean;
+        readonly halfTimeMs: number;
         admit(): void;
         refuse(error: KvError): void;
       }
@@ -470,6 +504,8 @@ class Reservation implements ResponseReservation {
   release(): void {
     if (this.waiter !== undefined) return this.abort(clientGoneError());
     this.connection.removeHold(this);
+    if (this.bytes > 0) this.connection.share.lastTurn = this.#budget.nextTurn();
+    if (this.#budget.foremost === this) this.#budget.endForemost();
     this.#releaseBytes();
   }
 
@@ -501,7 +537,7 @@ class Reservation implements ResponseReservation {
 
   #set(bytes: number): void {
     if (bytes === this.bytes) return;
-    if (bytes > this.bytes) this.connection.share.lastTurn = this.#budget.nextTurn();
+    this.#budget.reservedBytes += bytes - this.bytes;
     this.#budget.add(this.connection, bytes - this.bytes);
     this.bytes = bytes;
   }

@@ -262,4 +262,59 @@ test('does not count the time in which the node itself stands still against a cl
   await Promise.allSettled([waiting]);
 });
 
+test('serves a read that has most of its time left before one that has little', async () => {
+  const { connect, time } = setup();
+  const first = new SimulatedRead(connect('10.0.0.1'), 24 * MIB);
+  const late = new SimulatedRead(connect('10.0.0.1'), 20 * MIB, 2_000);
+  await time.advance(1_200);
+  const fresh = new SimulatedRead(connect('10.0.0.1'), 20 * MIB, 3_200);
+  first.read();
+  await time.advance(100);
+  assert.equal([late.outcome, fresh.outcome], ['waits', 'made']);
+  fresh.read();
+  await time.advance(100);
+  assert.is(late.outcome, 'made');
+});
+
+test('finishes large reads from many addresses one by one, instead of starting all again and again', async () => {
+  for (const [addresses, sizeBytes] of [
+    [100, LIMIT],
+    [30, LIMIT / 2],
+    [300, LIMIT / 4],
+  ] as const) {
+    const { connect, time, budget } = setup();
+    const { clock, timers } = time.ports();
+    let [pages, answers, isOver] = [0, 0, false];
+    const read = async (connection: ConnectionBudget): Promise<void> => {
+      const hold = connection.begin();
+      const deadlineMs = clock.monotonicMs() + 2_000;
+      try {
+        for (let bytes = MIB; bytes <= sizeBytes; bytes += MIB) {
+          if (isOver) return;
+          const waiting = hold.grow(bytes, deadlineMs);
+          if (waiting === undefined) pages++;
+          else bytes = 0;
+          await (waiting ?? new Promise<void>((resolve) => timers.after(1, resolve)));
+        }
+        answers++;
+      } catch (error) {
+        assert.is((error as KvError).code, 'OVERLOADED');
+      } finally {
+        hold.release();
+      }
+    };
+    const clients = Array.from({ length: addresses }, async (_, at) => {
+      const connection = connect(`10.0.${at >> 8}.${at & 255}`);
+      while (!isOver && answers < 50) await read(connection);
+    });
+    while (answers < 50 && clock.monotonicMs() < 10_000) await time.advance(1);
+    const usefulShare = (answers * sizeBytes) / MIB / pages;
+    assert.ok(usefulShare > 0.2, `${addresses} addresses: ${answers} answers for ${pages} pages`);
+    isOver = true;
+    await time.advance(3_000);
+    await Promise.all(clients);
+    assert.equal([budget.heldBytes, budget.reservedBytes, budget.foremost], [0, 0, undefined]);
+  }
+});
+
 test.run();
