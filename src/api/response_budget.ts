@@ -15,8 +15,8 @@
  *
  * Invariants:
  * - Closing a connection releases all its memory.
- * - Addresses are served round-robin, each in FIFO order. A read that waits for unread output never blocks one
- *   that fits.
+ * - Addresses are served round-robin, each in FIFO order. A read that waits for unread output never blocks
+ *   one that fits.
  * - One read that has outgrown its memory goes first until it ends. Otherwise large reads from many addresses
  *   would take turns at growing, and start again for ever.
  * - A read that has waited half of its time goes behind the others. Otherwise a long queue would admit only

@@ -165,7 +165,8 @@ for (const burstBytes of [0, 64_000])
 test('reports a follower whose link is so slow that it keeps losing its leader', () =>
   withCluster(async (lab, leader) => {
     const follower = lab.follower(leader);
-    // A follower that is still being probed gets all entries in one message, and never hears its leader again.
+    // A follower that is still being probed gets all entries in one message, and never hears its leader
+    // again.
     await writeFor(follower, 1_000);
     const transmit = lab.network.transmit.bind(lab.network);
     limitLinks(lab, [leader.id], 15_000, 0);
