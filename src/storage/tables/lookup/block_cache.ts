@@ -6,6 +6,9 @@
  * a block only if it also missed within the last N misses, where N is the frame count. This keeps one-off
  * reads from evicting hot blocks.
  *
+ * The kernel caches the files too, and reading a block from there costs about as much as touching new memory
+ * for it. So a point read offers a block of values only if `wantsValue` expects it to be read often.
+ *
  * Eviction: CLOCK over the frames in address order, with reference counts that readers increment up to three.
  * Such counts plus an admission filter perform as well as LRU (Yang et al., SOSP 2023, "FIFO queues are all
  * you need for cache eviction").
@@ -15,8 +18,8 @@
  * - A frame is fully written before its entry points to it.
  * - Eviction clears the entry's pointer before it retires the frame.
  * - An entry's recency word holds the reference count while the block is cached. Otherwise it holds the miss
- *   counter at the block's last miss (0: never). Reader threads may race on that value, which at worst causes
- *   a needless admission.
+ *   counter at the block's last miss (0: never), and in its lowest bit whether that miss was a repeated one.
+ *   Reader threads may race on that value, which at worst causes a needless admission.
  */
 import {
   BASE_CACHE_BYTES,
@@ -24,8 +27,10 @@ import {
   MIN_CACHE_BYTES,
 } from '../../../foundation/settings/memory_budget.ts';
 import type { MemoryTail } from '../../memtable/touch_pages.ts';
+import { TRAILER_BYTES } from '../format/block_layout.ts';
 import { type TableMemory, UNIT_BYTES } from './table_memory.ts';
 
+const LENGTH = 12;
 const RAW_LENGTH = 28;
 const FRAME = 32;
 const RECENCY = 36;
@@ -35,6 +40,15 @@ const MAX_CACHED_BLOCK_BYTES = 256 * 1024;
 /** Maximum reference counts that one eviction decrements before it evicts the next frame regardless. */
 const MAX_SECOND_CHANCES = 64;
 const MIN_WINDOW = 16;
+/** A block of values is hot at its third miss in a row, each within this many misses of the one before. */
+const HOT_WINDOW = 16_384;
+/**
+ * Hot blocks are cached while at least one miss in this many is theirs. Fewer are mostly chance, and would
+ * fill the cache within hours of uniform reads.
+ */
+const HOT_RATIO = 16;
+const MIN_HOT_CREDIT = 8 * HOT_RATIO;
+const MAX_HOT_CREDIT = 64 * HOT_RATIO;
 /** The eviction clock has one slot for every 2 KiB of memory. */
 const SLOT_SHIFT = 11;
 /**
@@ -64,8 +78,10 @@ export class BlockCache {
   /** Maps `slotOf` each frame to the index entry that owns the frame. 0 where no frame starts. */
   #owners = new Uint32Array(0);
   #clockHand = 0;
-  /** Logical clock: the number of misses seen by the admission filter. */
-  #missCount = 1;
+  /** Logical clock: twice the number of misses seen by the admission filter. */
+  #missTime = 0;
+  /** Each miss of a block of values takes one, and that of a hot block adds `HOT_RATIO`. */
+  #hotCredit = 0;
 
   readonly #mayGrow: ((moreBytes: number) => boolean) | undefined;
   /** Current capacity, and the maximum capacity that leaves space for filters and indexes. */
@@ -116,6 +132,23 @@ export class BlockCache {
     return this.#memory.u32[(entry + FRAME) >>> 2]!;
   }
 
+  /** Records a point read's miss of a block of values, and returns whether to offer that block to `admit`. */
+  wantsValue(entry: number): boolean {
+    const { u32 } = this.#memory;
+    const rawLength = u32[(entry + RAW_LENGTH) >>> 2]!;
+    // The kernel's copy of a compressed block would have to be unpacked for each read.
+    if (u32[(entry + LENGTH) >>> 2]! - TRAILER_BYTES < rawLength) return true;
+    // A small store is cached whole.
+    if (this.#capacityBytes < BASE_CACHE_BYTES) this.growIfFull();
+    if (this.usedBytes + frameBytes(rawLength) <= Math.min(BASE_CACHE_BYTES, this.#capacityBytes))
+      return true;
+    const word = (entry + RECENCY) >>> 2;
+    const wasRepeated = (u32[word]! & 1) === 1;
+    const isHot = this.#missedRecently(word, HOT_WINDOW) && wasRepeated;
+    this.#hotCredit = Math.max(0, Math.min(MAX_HOT_CREDIT, this.#hotCredit + (isHot ? HOT_RATIO : 0) - 1));
+    return isHot && this.#hotCredit >= MIN_HOT_CREDIT;
+  }
+
   /**
    * Allocates a frame for a block that was just read. Returns 0 if the block is not admitted. The caller
    * fills the frame and then calls `publish` or `cancel`.
@@ -127,7 +160,7 @@ export class BlockCache {
     if (bytes > MAX_CACHED_BLOCK_BYTES || bytes > this.#capacityBytes) return 0;
     if (this.#capacityBytes < BASE_CACHE_BYTES) this.growIfFull();
     if (this.usedBytes + bytes > this.#capacityBytes) {
-      if (!this.#missedRecently((entry + RECENCY) >>> 2)) return 0;
+      if (!this.#missedRecently((entry + RECENCY) >>> 2, Math.max(MIN_WINDOW, this.frames))) return 0;
       // Retired frames use memory until readers release them, so limit how many accumulate.
       if (this.#memory.retiredBytes > this.#capacityBytes >>> 3) return 0;
       while (this.usedBytes + bytes > this.#capacityBytes) this.#evict();
@@ -183,14 +216,15 @@ export class BlockCache {
     else this.#missesUntilGrowthRetry = GROWTH_RETRY_MISSES;
   }
 
-  #missedRecently(word: number): boolean {
+  /** Records a miss, and returns whether the block's last one was among the last `window` misses. */
+  #missedRecently(word: number, window: number): boolean {
     const { u32 } = this.#memory;
-    const time = (this.#missCount + 1) >>> 0 || 1;
-    this.#missCount = time;
-    const last = u32[word]!;
-    if (last !== 0 && (time - last) >>> 0 <= Math.max(MIN_WINDOW, this.frames)) return true;
-    u32[word] = time;
-    return false;
+    const time = (this.#missTime + 2) >>> 0 || 2;
+    this.#missTime = time;
+    const last = u32[word]! & ~1;
+    const isRepeated = last !== 0 && (time - last) >>> 1 <= window;
+    u32[word] = time + Number(isRepeated);
+    return isRepeated;
   }
 
   /** REQUIRES: the cache is not empty. */

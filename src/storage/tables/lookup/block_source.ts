@@ -64,8 +64,8 @@ export class BlockSource {
    * Reads an index entry's block synchronously and returns its payload address.
    * @throws KvError CORRUPT
    */
-  readSync(table: OpenTable, entry: number): number {
-    return this.payloadIn(this.readSpanSync(table, entry, entry), table, entry, true);
+  readSync(table: OpenTable, entry: number, caches: boolean): number {
+    return this.payloadIn(this.readSpanSync(table, entry, entry), table, entry, caches);
   }
 
   /** As `readSpanAsync`, for one block. Concurrent callers share one read. */

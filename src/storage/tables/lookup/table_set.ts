@@ -20,7 +20,7 @@ import {
 } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
-import type { TableInfo } from '../format/format.ts';
+import { isValueTable, type TableInfo } from '../format/format.ts';
 import { INDEX_ENTRY, type IndexView } from '../format/index_section.ts';
 import { runsOf } from '../format/levels.ts';
 import type { ReadableFile } from '../format/table_file.ts';
@@ -73,12 +73,23 @@ export interface TableSetStats {
 /** What a lookup returns of the record that it finds. */
 interface Wanted<T> {
   readonly wantsValue: boolean;
+  /** False for the lookups of writes, which supersede what they find. */
+  readonly growsCache: boolean;
   /** Returns undefined if the record is malformed. */
   take(scratch: LookupScratch, key: Uint8Array): T | undefined;
 }
 
-const WHOLE: Wanted<StoredRecord> = { wantsValue: true, take: (scratch, key) => scratch.record(key) };
-const HEADER: Wanted<BareHeader> = { wantsValue: false, take: (scratch, key) => scratch.header(key) };
+const WHOLE: Wanted<StoredRecord> = {
+  wantsValue: true,
+  growsCache: true,
+  take: (scratch, key) => scratch.record(key),
+};
+const WHOLE_FOR_WRITE: Wanted<StoredRecord> = { ...WHOLE, growsCache: false };
+const HEADER: Wanted<BareHeader> = {
+  wantsValue: false,
+  growsCache: false,
+  take: (scratch, key) => scratch.header(key),
+};
 
 export class TableSet {
   /** Called when a read or an open finds damage, before the error is thrown. */
@@ -229,13 +240,12 @@ export class TableSet {
   get(key: Uint8Array, revision: number, meter?: ReadMeter): MaybePromise<StoredRecord | undefined> {
     const status = this.#beginLookup(key, revision, true);
     if (status !== NEED_BLOCK) return this.#finishLookup(status, key, WHOLE);
-    this.#cache.growIfFull();
     return this.#continueLookup(key, WHOLE, meter);
   }
 
   /** Like `get`, but always synchronous, so it may block on the disk. */
   getNow(key: Uint8Array, revision: number, meter?: ReadMeter): StoredRecord | undefined {
-    return this.#lookUpNow(key, revision, WHOLE, meter);
+    return this.#lookUpNow(key, revision, WHOLE_FOR_WRITE, meter);
   }
 
   /** Like `get`, without the value. It reads no value table, and never grows the cache. */
@@ -265,7 +275,6 @@ export class TableSet {
    * @throws KvError CORRUPT, or what the meter throws
    */
   readValues(records: StoredRecord[], read: ValueRead): MaybePromise<void> {
-    if (read.caches) this.#cache.growIfFull();
     const reading = this.#values.read(records, read);
     return reading?.finally(this.#hold().release);
   }
@@ -273,16 +282,15 @@ export class TableSet {
   #loadForRange(isSync: boolean): number {
     if (!isSync && !this.budget.warm) return 0;
     this.#cache.growIfFull();
-    return this.#source.readSync(this.#lookupTable(), this.#scratch.entry);
+    return this.#source.readSync(this.#lookupTable(), this.#scratch.entry, true);
   }
 
   /** Caches a block that a reader thread missed. Does nothing if `entry` is invalid or reads are slow. */
   prefetchBlock(entry: number): void {
     const table = this.#closed || !this.budget.warm ? undefined : this.#tableOf(entry);
     if (table === undefined || this.#cache.frameOf(entry) !== 0) return;
-    this.#cache.growIfFull();
     try {
-      this.#source.readSync(table, entry);
+      if (this.#offers(table, entry, WHOLE)) this.#source.readSync(table, entry, true);
     } catch (error) {
       // Best effort: a read that needs this block gets the error itself.
       if (!(error instanceof KvError)) throw error;
@@ -407,7 +415,7 @@ export class TableSet {
 
   #lookUpNow<T>(key: Uint8Array, revision: number, wanted: Wanted<T>, meter?: ReadMeter): T | undefined {
     let status = this.#beginLookup(key, revision, wanted.wantsValue);
-    while (status === NEED_BLOCK) status = this.#readBlock(wanted.wantsValue, meter);
+    while (status === NEED_BLOCK) status = this.#readBlock(wanted, meter);
     return this.#finishLookup(status, key, wanted);
   }
 
@@ -429,10 +437,20 @@ export class TableSet {
   }
 
   /** Reads the block that the lookup needs and resumes the lookup. */
-  #readBlock(wantsValue: boolean, meter: ReadMeter | undefined): number {
+  #readBlock<T>(wanted: Wanted<T>, meter: ReadMeter | undefined): number {
     const scratch = this.#scratch;
     meter?.charge(0, this.#neededBytes());
-    return scratch.resume(this.#source.readSync(this.#lookupTable(), scratch.entry), wantsValue);
+    const table = this.#lookupTable();
+    const { entry } = scratch;
+    const payload = this.#source.readSync(table, entry, this.#offers(table, entry, wanted));
+    return scratch.resume(payload, wanted.wantsValue);
+  }
+
+  /** Records a lookup's miss. Returns whether to offer the block to the cache, and lets that grow for it. */
+  #offers<T>(table: OpenTable, entry: number, { growsCache }: Wanted<T>): boolean {
+    if (isValueTable(table.info) && !this.#cache.wantsValue(entry)) return false;
+    if (growsCache) this.#cache.growIfFull();
+    return true;
   }
 
   #neededBytes(): number {
@@ -443,7 +461,7 @@ export class TableSet {
     let status: number = NEED_BLOCK;
     while (status === NEED_BLOCK) {
       if (!this.budget.warm) return this.#continueAsync(new Uint8Array(key), wanted, meter);
-      status = this.#readBlock(wanted.wantsValue, meter);
+      status = this.#readBlock(wanted, meter);
     }
     return this.#finishLookup(status, key, wanted);
   }
@@ -462,7 +480,9 @@ export class TableSet {
         // Other lookups may have overwritten the scratch area during the await.
         scratch.stage(key);
         scratch.restore(saved);
-        status = scratch.resume(this.#source.payloadIn(place(), table, entry, true), wanted.wantsValue);
+        // Another lookup may have cached the block meanwhile.
+        const caches = this.#cache.frameOf(entry) === 0 && this.#offers(table, entry, wanted);
+        status = scratch.resume(this.#source.payloadIn(place(), table, entry, caches), wanted.wantsValue);
       }
       return this.#finishLookup(status, key, wanted);
     } finally {

@@ -32,7 +32,7 @@ const NO_VALUE = 'the value of a handle is missing';
 export interface ValueRead {
   /** Whether the call must return synchronously, and so may block on the disk. */
   readonly isSync: boolean;
-  /** Whether to offer the blocks to the cache. */
+  /** Whether the blocks may be offered to the cache. */
   readonly caches: boolean;
   readonly meter?: ReadMeter | undefined;
 }
@@ -99,9 +99,14 @@ export class ValueReader {
       if (frame === 0) misses.push(miss);
       else this.#take(miss, frame);
     }
+    const [first] = misses;
+    if (first === undefined) return undefined;
+    // A page of one value is a point read.
+    const offers = caches && (count > 1 || this.#cache.wantsValue(first.entry));
+    if (offers) this.#cache.growIfFull();
     // The entries of a table are consecutive in memory.
     misses.sort((a, b) => a.entry - b.entry);
-    return this.#readMisses({ isSync, caches, misses }, 0);
+    return this.#readMisses({ isSync, caches: offers, misses }, 0);
   }
 
   #tableOf(handle: Uint8Array): OpenTable {

@@ -1,0 +1,66 @@
+/** Tests by counts which reads of a large store make the block cache grow. */
+import * as assert from 'uvu/assert';
+import { BASE_CACHE_BYTES, CACHE_STEP_BYTES } from '../../../src/foundation/settings/memory_budget.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { seeded } from '../../support/seeded.ts';
+import { test } from '../../support/suite.ts';
+import { runOf } from '../record_model.ts';
+import { keyOf, NEWEST, openTestTree, records, stateAt } from './tree_lab.ts';
+
+const MIB = 1024 * 1024;
+/** Each value has a block of its own, which takes 2 KiB in the cache. */
+const [KEYS, VALUE_BYTES, FRAME_BYTES] = [160_000, 520, 2048];
+const HOT_KEYS = 3_000;
+const KEYS_OF_A_FLUSH = 20_000;
+
+test('grows for hot values and for ranges, but not for uniform gets or seeks', async () => {
+  const settings = { blockCacheBytes: 1024 * MIB, cacheMayGrow: () => true, tableSizeBytes: 16 * MIB };
+  const tree = await openTestTree({
+    disk: new MemoryDisk(),
+    settings: { ...settings, levelBaseBytes: 64 * MIB },
+  });
+  tree.separateValues();
+  for (let from = 0; from < KEYS; from += KEYS_OF_A_FLUSH) {
+    const to = from + KEYS_OF_A_FLUSH;
+    await tree.flush(runOf(records(from, to, from + 1, VALUE_BYTES)), stateAt(to));
+  }
+  await tree.settled();
+  const random = seeded(1);
+  const anyKey = (among = KEYS) => keyOf(Math.floor(random() * among) * Math.floor(KEYS / among));
+  const get = async (key: Uint8Array) => assert.is((await tree.get(key, NEWEST))?.value.length, VALUE_BYTES);
+  const range = (limit: number) =>
+    tree.scan({
+      ...{ start: anyKey(), end: undefined, revision: NEWEST, reverse: false, keysOnly: false },
+      ...{ limit, maxBytes: MIB },
+    });
+  /** Returns how much the cache grows, and how many blocks are read. */
+  const count = async (times: number, read: () => unknown) => {
+    const before = tree.cacheStats();
+    for (let done = 0; done < times; done++) await read();
+    const { cacheBytes, cacheMisses } = tree.cacheStats();
+    return { grownBytes: cacheBytes - before.cacheBytes, reads: cacheMisses - before.cacheMisses };
+  };
+
+  // This fills the base size, and loads all blocks of keys.
+  await count(2 * KEYS, () => get(anyKey()));
+  const { cacheBytes } = tree.cacheStats();
+  assert.ok(
+    cacheBytes > BASE_CACHE_BYTES - CACHE_STEP_BYTES && cacheBytes < 1.3 * BASE_CACHE_BYTES,
+    `${cacheBytes}`,
+  );
+  for (const read of [() => get(anyKey()), () => range(1)]) {
+    const { grownBytes, reads } = await count(KEYS, read);
+    assert.ok(grownBytes < 50 * FRAME_BYTES, `uniform reads added ${grownBytes} bytes`);
+    assert.ok(reads < KEYS, `${reads} reads: the keys stay cached`);
+  }
+
+  const mixed = await count(40 * HOT_KEYS, () => get(anyKey(random() < 0.5 ? HOT_KEYS : KEYS)));
+  assert.ok(mixed.grownBytes < 1.2 * HOT_KEYS * FRAME_BYTES, `${mixed.grownBytes} bytes`);
+  await count(20 * HOT_KEYS, () => get(anyKey(HOT_KEYS)));
+  assert.equal(await count(5 * HOT_KEYS, () => get(anyKey(HOT_KEYS))), { grownBytes: 0, reads: 0 });
+
+  assert.ok((await count(1_000, () => range(10))).grownBytes > 5_000 * FRAME_BYTES);
+  await tree.close();
+});
+
+test.run();
