@@ -57,6 +57,16 @@ test('blames its own lag when the leader has confirmed the read', async () => {
   assert.match(lab.ends.join(), /^read at 2000: .*this node is behind/);
 });
 
+test('fails each read of a round at its own timeout', async () => {
+  const lab = new Lab();
+  for (const timeoutMs of [700, 200, undefined, 200, 1_500]) lab.read(`${timeoutMs}`, timeoutMs);
+  await lab.runTo(1_500);
+  assert.equal(
+    lab.ends.map((end) => end.split(':')[0]),
+    ['200 at 200', '200 at 200', '700 at 700', 'undefined at 1000', '1500 at 1500'],
+  );
+});
+
 test('shares one promise among the reads of a turn', () => {
   const { reads } = new Lab();
   assert.is(reads.wait(), reads.wait());

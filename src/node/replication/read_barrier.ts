@@ -7,7 +7,8 @@
  * Invariants:
  * - A read only joins a round that has not started.
  * - At most `MAX_ROUNDS` rounds are in flight.
- * - A round has no deadline. Each read fails at its own, or up to a step and a sweep later.
+ * - A round has no deadline. Each read fails at its own, or up to a step and two sweeps later.
+ * - A read looks at no clock: its time counts from the next round or sweep.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { ReadState } from '../../raft/types.ts';
@@ -15,13 +16,15 @@ import { STOPPING } from '../stop_reason.ts';
 import { MAX_WAITERS, tooManyWaiters } from '../waiters.ts';
 
 const MAX_ROUNDS = 2;
-const DEADLINE_STEP_MS = 50;
+const TIMEOUT_STEP_MS = 50;
 
-/** The reads of a round whose deadlines lie within one step. They share a promise. */
+/** The reads of a round whose timeouts lie within one step. They share a promise. */
 interface Group {
   readonly promise: Promise<void>;
   readonly resolve: () => void;
   readonly reject: (error: KvError) => void;
+  readonly timeoutMs: number;
+  /** Infinite while new reads may join. */
   deadlineMs: number;
   /** How many of the reads have a longer timeout than the node's. */
   longReads: number;
@@ -46,11 +49,11 @@ interface ReadBarrierOptions {
 
 export class ReadBarrier {
   readonly #options: ReadBarrierOptions;
-  /** The groups of the next round, and those of them that new reads may join. */
+  /** The groups of the next round. */
   #waiting: Group[] = [];
-  readonly #byDeadline = new Map<number, Group>();
-  /** Takes the reads without a timeout until the next round or sweep, so that they read no clock. */
-  #usual: Group | undefined;
+  /** Those that new reads may join, by timeout. Most rounds have only the first, and so fill no map. */
+  #firstOpen: Group | undefined;
+  readonly #otherOpen = new Map<number, Group>();
   readonly #inFlight = new Map<number, Round>();
   #confirmed: Round[] = [];
   #lastContext = 0;
@@ -64,17 +67,11 @@ export class ReadBarrier {
    * Resolves when a read that starts now may be served from the applied state.
    * @param timeoutMs Defaults to the node's.
    */
-  wait(timeoutMs?: number): Promise<void> {
-    if (timeoutMs === undefined) {
-      this.#usual ??= this.#addGroup(Number.POSITIVE_INFINITY);
-      return this.#usual.promise;
-    }
+  wait(timeoutMs = this.#options.timeoutMs): Promise<void> {
     // A client could leave such reads behind, and disconnect.
     const isLong = timeoutMs > this.#options.timeoutMs;
     if (isLong && this.#longReads >= MAX_WAITERS) return Promise.reject(tooManyWaiters());
-    const deadlineMs = Math.ceil((this.#options.nowMs() + timeoutMs) / DEADLINE_STEP_MS) * DEADLINE_STEP_MS;
-    const group = this.#byDeadline.get(deadlineMs) ?? this.#addGroup(deadlineMs);
-    this.#byDeadline.set(deadlineMs, group);
+    const group = this.#openGroup(Math.ceil(timeoutMs / TIMEOUT_STEP_MS) * TIMEOUT_STEP_MS);
     group.longReads += Number(isLong);
     this.#longReads += Number(isLong);
     return group.promise;
@@ -154,13 +151,24 @@ export class ReadBarrier {
     }
   }
 
-  #closeGroups(nowMs: number): void {
-    if (this.#usual !== undefined) this.#usual.deadlineMs = nowMs + this.#options.timeoutMs;
-    this.#usual = undefined;
-    if (this.#byDeadline.size > 0) this.#byDeadline.clear();
+  #openGroup(timeoutMs: number): Group {
+    this.#firstOpen ??= this.#addGroup(timeoutMs);
+    if (this.#firstOpen.timeoutMs === timeoutMs) return this.#firstOpen;
+    const group = this.#otherOpen.get(timeoutMs) ?? this.#addGroup(timeoutMs);
+    this.#otherOpen.set(timeoutMs, group);
+    return group;
   }
 
-  #addGroup(deadlineMs: number): Group {
+  #closeGroups(nowMs: number): void {
+    if (this.#firstOpen === undefined) return;
+    this.#firstOpen.deadlineMs = nowMs + this.#firstOpen.timeoutMs;
+    this.#firstOpen = undefined;
+    if (this.#otherOpen.size === 0) return;
+    for (const group of this.#otherOpen.values()) group.deadlineMs = nowMs + group.timeoutMs;
+    this.#otherOpen.clear();
+  }
+
+  #addGroup(timeoutMs: number): Group {
     let resolve: () => void = () => undefined;
     let reject: (error: KvError) => void = () => undefined;
     const promise = new Promise<void>((ok, fail) => {
@@ -169,7 +177,7 @@ export class ReadBarrier {
     });
     // Waiters still see the rejection. This only prevents an unhandled rejection when none is left.
     promise.catch(() => undefined);
-    const group = { promise, resolve, reject, deadlineMs, longReads: 0 };
+    const group = { promise, resolve, reject, timeoutMs, deadlineMs: Number.POSITIVE_INFINITY, longReads: 0 };
     this.#waiting.push(group);
     return group;
   }
