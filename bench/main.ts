@@ -14,11 +14,13 @@ import { AGED_SECTIONS, AGED_SYSTEMS, run as aged } from './cases/aged/run.ts';
 import { APPLICATION_SECTIONS, run as applications } from './cases/applications/run.ts';
 import { run as cluster } from './cases/cluster.ts';
 import { run as webConsole } from './cases/console.ts';
+import { run as design } from './cases/design.ts';
 import { run as engine, SECTION_NAMES } from './cases/engine/run.ts';
 import { run as failover } from './cases/failover.ts';
 import { run as grpc } from './cases/grpc.ts';
 import { run as importFiles } from './cases/import.ts';
 import { LAYER_SECTIONS, run as layers } from './cases/layers/run.ts';
+import { run as leaderKills } from './cases/leader_kills.ts';
 import { run as memory } from './cases/memory.ts';
 import { MICRO_SECTIONS, run as micro } from './cases/micro/run.ts';
 import { run as nats } from './cases/nats.ts';
@@ -41,6 +43,7 @@ import { SERVER_WARM_UP_SECONDS, WARM_UP_VARIABLE } from './harness/warm_up.ts';
 import { TREE_VARIABLE } from './peers/engines/kvorum.ts';
 
 const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
+  design: [design],
   micro: [micro],
   engine: [engine],
   embedded: [(emit, options) => engine(emit, { ...options, peers: 'lmdb', sections: ['small', 'fsync'] })],
@@ -55,7 +58,7 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   rest: [rest],
   secure: [secure],
   operate: [operate],
-  failover: [failover],
+  failover: [failover, leaderKills],
   memory: [memory],
   start: [start],
   small: [small],
@@ -79,13 +82,13 @@ const SYSTEMS = [...new Set([...STEADY_SYSTEMS, ...AGED_SYSTEMS])];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import, console; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all. \`steady\` and \`aged\` run only when named, and need an idle machine.
+Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import, console; all of these when none is named. \`design\` prints the design's four rates, and compares with etcd and Redis, in under three minutes. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all. \`steady\` and \`aged\` run only when named, and need an idle machine.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
   --warm-up N              a server's shortest warm-up in seconds; 0 is one round (8, less for rounds under a second; 0 with --compare)
   --compare REV            this version and a git revision, in alternating rounds
-  --etcd                   cluster, grpc, applications: beside a three-node etcd, and cluster beside its floor
+  --etcd                   cluster, grpc, applications, failover: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
   --only SECTION           engine, applications, layers, steady, aged, micro: single sections (may be repeated): SECTIONS
   --keys N                 engine: keys of the small cases; applications, processes: records; console: records and jobs (100000)
@@ -99,12 +102,12 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --checkout DIR           steady, aged: measure the build of another checkout as kvorum
   --rate N                 steady: calls a second of fixed-rate (2000)
   --rocksdb-node PATH      engine, steady: the Node that runs RocksDB (the first that loads it)
-  --kills N                failover: how often the leader is killed (50)
+  --kills N                failover: how often the leader is killed (50; at most 9 beside etcd)
 
 Example: npm run bench -- cluster --etcd`;
 
 const DEFAULT_GROUPS = Object.keys(GROUPS).filter(
-  (group) => !['embedded', 'steady', 'aged', 'soak', 'overwrites'].includes(group),
+  (group) => !['design', 'embedded', 'steady', 'aged', 'soak', 'overwrites'].includes(group),
 );
 
 function parsePositive(name: string, text: string): number {

@@ -20,6 +20,8 @@ export const taskSchema = z.object({
   /** Base duration of every time-limited round. */
   seconds: z.number().positive(),
   rounds: z.int().min(1),
+  /** For `threads`: the cases to measure. Default: all. */
+  cases: z.array(z.string()).optional(),
 });
 export type Task = z.infer<typeof taskSchema>;
 

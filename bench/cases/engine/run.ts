@@ -39,17 +39,18 @@ const PEERS: Readonly<Record<SectionName, readonly PeerName[]>> = {
   threads: ['kvorum', 'lmdb', 'classic-level', 'floor'],
 };
 
-async function runSection(
+export async function runSection(
   section: SectionName,
   peers: readonly PeerName[],
   rocksDbNode: string | undefined,
   options: BenchOptions,
+  cases?: string[],
 ): ReturnType<typeof runInTurns> {
   const { seconds, rounds } = options;
   const keys = section === 'large' ? options.largeKeys : options.keys;
   const directoryOf = (peer: PeerName): string => join(options.directory, `${section}-${peer}`);
   const entrants = peers.map((peer): Entrant => {
-    const task: Task = { section, peer, directory: directoryOf(peer), keys, seconds, rounds };
+    const task: Task = { section, peer, directory: directoryOf(peer), keys, seconds, rounds, cases };
     mkdirSync(task.directory, { recursive: true });
     return { peer, program: PROGRAM, task, node: peer === 'level-rocksdb' ? rocksDbNode : undefined };
   });

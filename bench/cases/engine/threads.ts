@@ -60,7 +60,7 @@ export class ThreadsSection implements Section {
 
   constructor(task: Task) {
     const supported = Object.hasOwn(THREADED_PEERS, task.peer);
-    this.plan = supported ? ['load', ...repeated(task.rounds + 1, Object.keys(CASES))] : [];
+    this.plan = supported ? ['load', ...repeated(task.rounds + 1, task.cases ?? Object.keys(CASES))] : [];
     this.#task = task;
     this.#cases = new CaseRecorder(task.peer);
   }

@@ -37,7 +37,7 @@ function settledMemory(): NodeJS.MemoryUsage {
 }
 
 const { structure, side, size, seconds, wasmFile }: MicroTask = JSON.parse(process.argv[2]!);
-const subject = await SUBJECTS[structure](side, size, wasmFile);
+const subject = SUBJECTS[structure](side, size, wasmFile);
 const empty = settledMemory();
 Object.values(subject.operations)[0]!.run();
 const full = settledMemory();

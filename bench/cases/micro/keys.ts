@@ -7,7 +7,7 @@
 import { SeededRandom } from '../../../src/sim/core/seeded_random.ts';
 import type { Operation } from './subject.ts';
 
-const KEY_BYTES = 16;
+export const KEY_BYTES = 16;
 const KEY_WORDS = KEY_BYTES / 4;
 const READS_PER_SAMPLE = 10_000;
 
@@ -32,6 +32,11 @@ export class Keys {
     const bytes = Buffer.from(this.#words.buffer);
     for (const [i, rank] of ranks.entries())
       bytes.write(`key-${String(2 * rank - Number(use === 'missing')).padStart(12, '0')}`, i * KEY_BYTES);
+  }
+
+  /** All keys, one after the other. */
+  get bytes(): Uint8Array {
+    return new Uint8Array(this.#words.buffer);
   }
 
   /** Visits the next keys in a cycle, each with its position in sorted order, from 1. Reuses the buffer. */

@@ -1,10 +1,11 @@
 /**
- * The memtable beside the same design in JavaScript: a hash index for point reads, and a sorted structure for
- * scans. Both sides copy a value of 100 bytes in and out, the latter with the same allocator.
+ * The memtable beside a `Map` whose keys are sorted once, when it is full. That is all that a flush needs,
+ * but it could not serve scans between writes. Both sides copy a value of 100 bytes in and out, the latter
+ * with the same allocator.
  */
 import { Slab, VALUE_SLAB_BYTES } from '../../../src/foundation/slab.ts';
 import { Keys, textOf } from './keys.ts';
-import { emptyMemtable, newTree } from './skiplist.ts';
+import { emptyMemtable } from './skiplist.ts';
 import { expect, type Side, type Subject } from './subject.ts';
 
 const VALUE_BYTES = 100;
@@ -33,18 +34,16 @@ function inWasm(entries: number): Table {
 function inJavaScript(): Table {
   const slab = new Slab(VALUE_SLAB_BYTES);
   const index = new Map<string, Uint8Array>();
-  const order = newTree<Uint8Array>();
+  let sorted: string[] = [];
   return {
-    describe: () => 'Map and sorted-btree',
+    describe: () => `Map of ${sorted.length} keys, sorted once`,
     clear() {
       index.clear();
-      order.clear();
+      sorted = [];
     },
-    put(key, value) {
-      const text = textOf(key);
-      const copy = slab.copy(value);
-      index.set(text, copy);
-      order.set(text, copy);
+    put: (key, value) => index.set(textOf(key), slab.copy(value)),
+    finish() {
+      sorted = [...index.keys()].sort();
     },
     get(key) {
       const value = index.get(textOf(key));

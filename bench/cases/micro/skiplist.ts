@@ -19,7 +19,7 @@ const NO_VALUE = new Uint8Array(0);
 export const emptyMemtable = (entries: number): Memtable =>
   new Memtable({ sizeBytes: Math.max(MIN_MEMTABLE_BYTES, entries * BYTES_PER_ENTRY), defersOrder: true });
 
-export const newTree = <V>(): sortedBtree.default<string, V> =>
+const newTree = <V>(): sortedBtree.default<string, V> =>
   new sortedBtree.default<string, V>(undefined, (a, b) => (a < b ? -1 : a === b ? 0 : 1), TREE_NODE_KEYS);
 
 interface OrderedMap extends Omit<Subject, 'operations'> {

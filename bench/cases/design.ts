@@ -1,0 +1,117 @@
+/**
+ * The table from which Kvorum was designed, in a few minutes: four rates that another system claimed, beside
+ * Kvorum's and the floor's. Then Kvorum's servers beside etcd and Redis, if those are installed.
+ */
+import { randomBytes } from 'node:crypto';
+import { loadCount, loadRound, makeValues, type Operation, VALUE_BYTES } from '../harness/load.ts';
+import type { BenchOptions, BenchResult, Emit } from '../harness/result.ts';
+import { WARM_UP_VARIABLE } from '../harness/warm_up.ts';
+import { startEtcd } from '../peers/etcd_cluster.ts';
+import { startKvorum } from '../peers/kvorum_cluster.ts';
+import { startRedis } from '../peers/redis.ts';
+import { takeTurns } from './applications/turns.ts';
+import { runSection } from './engine/run.ts';
+
+type Claim = Pick<BenchResult, 'opsPerSecond' | 'p50Us' | 'p95Us' | 'p99Us'>;
+
+const MIXED = 'embedded mixed 8 threads';
+/** Each row's name, its case in the group `engine`, and the claim. */
+const ROWS: readonly (readonly [name: string, engineCase: string, claim: Claim])[] = [
+  [
+    'puts, one after another',
+    'embedded put os',
+    { opsPerSecond: 200e3, p50Us: 5.3, p95Us: 15.2, p99Us: 23.4 },
+  ],
+  ['gets, one after another', 'embedded get 100k', { opsPerSecond: 500e3, p50Us: 1.1, p95Us: 3, p99Us: 5.5 }],
+  ['eight threads, 80 % gets', MIXED, { opsPerSecond: 300e3, p95Us: 5 }],
+  ['puts in batches of ten', 'embedded batch10', { opsPerSecond: 120e3 }],
+];
+const NOTES: Readonly<Record<string, string>> = {
+  claimed: 'by another system, on an Apple M1',
+  kvorum: 'embedded, without fsync',
+  floor: 'only the system calls, copies and checksums',
+};
+
+const SERVER_KEYS = 10_000;
+const MANY_CALLERS = 64;
+
+interface Client {
+  put(key: string, value: Buffer): Promise<unknown>;
+  get(key: string): Promise<Uint8Array | null | undefined>;
+}
+
+export async function run(emit: Emit, options: BenchOptions): Promise<void> {
+  const warmUpSeconds = Number(process.env[WARM_UP_VARIABLE] ?? 0);
+  // The processes of the embedded cases read it. Their usual warm-up could take half of the three minutes.
+  process.env[WARM_UP_VARIABLE] = String(warmUpSeconds / 3);
+  await measureEmbedded(emit, options).finally(() => (process.env[WARM_UP_VARIABLE] = String(warmUpSeconds)));
+  const etcd = await startEtcd(options);
+  try {
+    const client: Client | undefined = etcd && {
+      put: (key, value) => etcd.client.put(Buffer.from(key), value),
+      get: (key) => etcd.client.get(Buffer.from(key)),
+    };
+    if (client !== undefined) await compare(emit, options, 3, 'etcd', client);
+  } finally {
+    await etcd?.stop();
+  }
+  const redis = await startRedis(options, 'fsync');
+  try {
+    if (redis !== undefined) await compare(emit, options, 1, 'redis', await redis.connect('tcp'));
+  } finally {
+    await redis?.stop();
+  }
+}
+
+async function measureEmbedded(emit: Emit, options: BenchOptions): Promise<void> {
+  const peers = ['kvorum', 'floor'] as const;
+  const sections = [
+    await runSection('small', peers, undefined, options),
+    await runSection('threads', peers, undefined, options, [MIXED]),
+  ];
+  const failures = sections.flatMap((section) => section.failures);
+  if (failures.length > 0) throw new Error(failures.join('\n'));
+  for (const [name, engineCase, claim] of ROWS) {
+    const measured = sections.flatMap(({ rows }) => rows.filter((row) => row.case === engineCase));
+    for (const row of [{ peer: 'claimed', ...claim }, ...measured])
+      emit({ ...row, case: name, note: NOTES[row.peer] });
+  }
+}
+
+async function compare(
+  emit: Emit,
+  options: BenchOptions,
+  count: 1 | 3,
+  peer: string,
+  client: Client,
+): Promise<void> {
+  const values = makeValues(randomBytes).map((value) => Buffer.from(value));
+  const keyOf = (n: number): string => `key/${(n * 7_919) % SERVER_KEYS}`;
+  const operationsOf = (one: Client): Record<'puts' | 'gets', Operation> => ({
+    puts: (n) => one.put(keyOf(n), values[n % values.length]!),
+    async gets(n) {
+      if ((await one.get(keyOf(n)))?.length !== VALUE_BYTES) throw new Error('a value is missing');
+    },
+  });
+  const kvorum = await startKvorum(options, { count });
+  try {
+    const sides = Object.entries({ kvorum: operationsOf(kvorum.store), [peer]: operationsOf(client) });
+    // One warm-up of a fixed length serves all cases, to keep the run short.
+    const warmUpSeconds = Number(process.env[WARM_UP_VARIABLE] ?? 0);
+    for (const [, { puts, gets }] of sides) {
+      await loadCount(MANY_CALLERS, SERVER_KEYS, puts);
+      if (warmUpSeconds > 0) await loadRound(MANY_CALLERS, warmUpSeconds, (n) => (n % 2 ? puts : gets)(n));
+    }
+    for (const call of ['puts', 'gets'] as const)
+      for (const callers of [1, MANY_CALLERS])
+        await takeTurns(
+          emit,
+          options.rounds,
+          `${count === 1 ? 'one node' : 'three nodes'}, ${call} by ${callers === 1 ? 'one caller' : `${callers} callers`}`,
+          call === 'puts' ? 'every write synced' : '',
+          sides.map(([name, calls]) => [name, () => loadRound(callers, options.seconds / 6, calls[call])]),
+        );
+  } finally {
+    await kvorum.stop();
+  }
+}
