@@ -63,6 +63,7 @@ export interface NodeParts {
   readonly gauge: SpaceGauge;
   readonly checks: MemberChecks;
   readonly queues: Pick<QueueService, 'activities'>;
+  readonly writes: Pick<CommandSubmitter, 'operationHeap'>;
 }
 
 export class KvorumNode {
@@ -287,6 +288,7 @@ export class KvorumNode {
       gauge: this.#background.gauge,
       checks: this.#checks,
       queues: this.#queues,
+      writes: this.#submitter,
     };
   }
 

@@ -88,6 +88,7 @@ type Part =
   | 'snapshots'
   | 'heap_sessions'
   | 'heap_calls'
+  | 'heap_writes'
   | 'heap_clients';
 
 export interface PartUsage {

@@ -1,4 +1,5 @@
 /** Tests that small writes which rewrite or return large values wait for memory, and share no entry. */
+
 import * as assert from 'uvu/assert';
 import { ResponseBudget } from '../../src/api/response_budget.ts';
 import { KvError } from '../../src/foundation/errors.ts';
@@ -11,6 +12,7 @@ import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { encodeResult } from '../../src/wire/commands/result_codec.ts';
 import { compare, increment, nested, put, range, remove, touch, txn, write } from '../kv/commands.ts';
+import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { until } from '../support/waiting.ts';
@@ -222,6 +224,23 @@ test('takes no more entries than its backlog holds when a follower cannot apply 
   } finally {
     await lab.stop();
   }
+});
+
+test('refuses remote transactions whose operations would outgrow the heap, but no small or local one', async () => {
+  const lab = await ClusterLab.start(3);
+  const leader = await lab.leader();
+  const batch = (count: number): Command => txn(times(count, (at) => put(`k${at}`, '')));
+  for (const { node } of [leader, lab.follower(leader)]) {
+    const heap = leader.node.parts.writes.operationHeap;
+    heap.limitBytes = 2_500 * KIB;
+    const local = times(node === leader.node ? 5 : 0, () => send(node, batch(1_000)));
+    const remote = times(5, () => codeOf(send(node, batch(1_000), connection())));
+    await Promise.all([...local, send(node, batch(16), connection())]);
+    assert.is((await Promise.all(remote)).filter((code) => code === 'OVERLOADED').length, 3);
+    await send(node, batch(5_000), connection());
+    assert.is(heap.heldBytes, 0);
+  }
+  await lab.stop();
 });
 
 test.run();

@@ -66,6 +66,8 @@ export const HEAP_SHARES = {
   waitingWorkers: 1 / 3,
   parsedValues: 3 / 8,
   parsedValuesOfUser: 1 / 4,
+  /** The decoded operations of a store's pending transactions. */
+  pendingOperations: 1 / 4,
   /**
    * Watches and connections, which stay for as long as their clients like. Watches leave connections a part.
    */

@@ -33,6 +33,7 @@ import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
+import { OperationHeap, UNCOUNTED_OPERATIONS } from './operation_heap.ts';
 import { Preflight } from './preflight.ts';
 import { SessionEviction } from './session_eviction.ts';
 import { LARGE_PUT_BYTES } from './write_costs.ts';
@@ -94,6 +95,7 @@ export class CommandSubmitter {
   readonly #eviction: SessionEviction;
   readonly admission: Admission;
   readonly memory: WriteMemory<Submission>;
+  readonly operationHeap = new OperationHeap();
 
   constructor(replicator: Host, options: CommandSubmitterOptions) {
     this.#replicator = replicator;
@@ -103,6 +105,8 @@ export class CommandSubmitter {
     this.#eviction = new SessionEviction(replicator);
     this.admission = new Admission(replicator.proposals);
     this.memory = new WriteMemory(replicator, this.admission, options.gate);
+    const heap = this.operationHeap;
+    replicator.storage.memory.track('heap_writes', heap.limitBytes, () => heap.heldBytes);
   }
 
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
@@ -116,11 +120,24 @@ export class CommandSubmitter {
       if (command.type === 'import') return this.#submitImport(submission, command);
       if (this.admission.counts.memory === 0 && isSmallPut(submission))
         return this.#submitAdmitted(submission);
-      const outcome = this.memory.admit(submission, 'caller', this.#submitAdmitted);
+      const outcome = this.#admit(submission, 'caller', this.#submitAdmitted);
       return trueOutcome(command, outcome, this.#replicator.stateMachine.sessions);
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  /** A caller in this process holds the operations itself, and would not repeat a refused call. */
+  #admit(
+    submission: Submission,
+    source: 'caller' | 'peer',
+    proceed: (write: Submission) => MaybePromise<CommandResult>,
+  ): MaybePromise<CommandResult> {
+    const { shape, call } = submission;
+    const operations = shape === undefined ? 0 : shape.keys + shape.ranges;
+    if (operations <= UNCOUNTED_OPERATIONS || (source === 'caller' && call?.caller === undefined))
+      return this.memory.admit(submission, source, proceed);
+    return this.operationHeap.hold(operations, () => this.memory.admit(submission, source, proceed));
   }
 
   readonly #submitAdmitted = (submission: Submission): MaybePromise<CommandResult> => {
@@ -253,7 +270,7 @@ export class CommandSubmitter {
     try {
       const submission = this.#submission(bytes, undefined, call);
       checkForwardedCommand(submission.decoded, this.#replicator.config.limits, bytes.length);
-      const outcome = this.memory.admit(submission, 'peer', (one) => this.#propose(one));
+      const outcome = this.#admit(submission, 'peer', (one) => this.#propose(one));
       return Promise.resolve(
         trueOutcome(submission.decoded, outcome, this.#replicator.stateMachine.sessions),
       );

@@ -1,0 +1,40 @@
+/**
+ * Bounds the heap that the pending transactions of remote clients take. A put of a short key has about twenty
+ * bytes in a request, but a waiting write holds it as several objects, and in up to three copies. So the
+ * limit on pending bytes would allow more operations than the heap can hold.
+ *
+ * Invariant: while nothing is held, a transaction of any size is admitted.
+ */
+import { KvError } from '../../foundation/errors.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
+import { heapShareBytes } from '../../storage/process_memory.ts';
+
+const OPERATION_BYTES = 1024;
+/** The charge of a running call covers this many, so that small transactions pass beside large ones. */
+export const UNCOUNTED_OPERATIONS = 16;
+
+export class OperationHeap {
+  limitBytes = heapShareBytes('pendingOperations');
+  heldBytes = 0;
+
+  /**
+   * Counts a transaction's operations until `submit` has its outcome.
+   * @throws KvError OVERLOADED
+   */
+  hold<T>(operations: number, submit: () => MaybePromise<T>): MaybePromise<T> {
+    const bytes = operations * OPERATION_BYTES;
+    if (this.heldBytes > 0 && this.heldBytes + bytes > this.limitBytes)
+      throw new KvError(
+        'OVERLOADED',
+        `too many operations in pending transactions (heap_writes, ${this.limitBytes} bytes); try again`,
+      );
+    const outcome = submit();
+    if (!(outcome instanceof Promise)) return outcome;
+    this.heldBytes += bytes;
+    const release = (): void => {
+      this.heldBytes -= bytes;
+    };
+    outcome.then(release, release);
+    return outcome;
+  }
+}
