@@ -179,6 +179,9 @@ export class BusStream extends StreamEvents {
           this.#remoteClosed = true;
           this.#remoteEnded = true;
           this.#endIfRead();
+          // This end may have paused until its output drains, which nobody will acknowledge now.
+          this.#sendWindowBytes = Number.POSITIVE_INFINITY;
+          this.#send();
         } else this.fail(new KvError('UNAVAILABLE', packet.reason), false);
     }
   }
