@@ -347,6 +347,8 @@ async function startNodeAndListeners(
   const traces = tracer !== undefined;
   const { memory, stateMachine } = node.parts.storage;
   memory.track('heap_sessions', heapShareBytes('sessions'), () => stateMachine.sessions.heapBytes);
+  const { operationHeap } = node.parts.writes;
+  memory.track('heap_writes', operationHeap.limitBytes, () => operationHeap.heldBytes);
   memory.track('heap_calls', callHeap.limitBytes, () => callHeap.heldBytes);
   const parts = {
     service,

@@ -37,7 +37,8 @@ const post = (path: string, body: string, signal?: AbortSignal) =>
 async function heapBytes(): Promise<number> {
   await turns(2);
   setFlagsFromString('--expose-gc');
-  runInNewContext('gc')();
+  // Another thread frees the buffers of a collection, and the next collection waits for it.
+  runInNewContext('gc(); gc()');
   const { heapUsed, arrayBuffers } = process.memoryUsage();
   return heapUsed + arrayBuffers;
 }

@@ -105,8 +105,6 @@ export class CommandSubmitter {
     this.#eviction = new SessionEviction(replicator);
     this.admission = new Admission(replicator.proposals);
     this.memory = new WriteMemory(replicator, this.admission, options.gate);
-    const heap = this.operationHeap;
-    replicator.storage.memory.track('heap_writes', heap.limitBytes, () => heap.heldBytes);
   }
 
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
