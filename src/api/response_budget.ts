@@ -52,6 +52,11 @@ const UNPROVEN_FRACTION = 3 / 4;
 /** Accepting this much proves that a client reads, because it exceeds the OS socket buffers. */
 const PROVEN_READER_BYTES = 8 * 1024 * 1024;
 
+/** Thousands of reads may time out in one turn, so they share the error and its stack. */
+const noMemoryError = lazy(
+  () => new KvError('OVERLOADED', 'response memory limit reached: too many unread responses; retry later'),
+);
+
 export interface ResponseBudgetOptions {
   readonly limitBytes: number;
   readonly ports: Ports;
@@ -224,10 +229,7 @@ export class ResponseBudget {
   /** @internal Resolves once `bytes` are reserved for the response. */
   wait(hold: Reservation, bytes: number, deadlineMs: number): Promise<void> {
     return new Promise((resolve, reject) => {
-      const expire = (): void =>
-        hold.abort(
-          new KvError('OVERLOADED', 'response memory limit reached: too many unread responses; retry later'),
-        );
+      const expire = (): void => hold.abort(noMemoryError());
       const timer = Number.isFinite(deadlineMs)
         ? this.#ports.timers.after(longestWaitMs(deadlineMs - this.nowMs()), expire)
         : undefined;

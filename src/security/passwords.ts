@@ -13,8 +13,10 @@
  * - Parameters read from a hash are range-checked before use.
  * - No message contains a password.
  */
+
 import { scrypt, scryptSync, timingSafeEqual } from 'node:crypto';
 import { KvError } from '../foundation/errors.ts';
+import { lazy } from '../foundation/lazy.ts';
 import { isBcryptHash, matchesBcrypt } from './bcrypt.ts';
 
 const VERSION = 1;
@@ -60,6 +62,11 @@ interface ScryptOptions {
   /** Hash synchronously on this thread. Simulations use this to stay deterministic. */
   readonly onThisThread?: boolean;
 }
+
+/** Made once, so that a flood of logins is cheap to refuse. */
+const tooManyChecks = lazy(
+  () => new KvError('OVERLOADED', `too many pending password checks (limit ${MAX_WAITING}); retry later`),
+);
 
 export class ScryptPasswords implements Passwords {
   readonly #cost: Cost;
@@ -128,11 +135,7 @@ export class ScryptPasswords implements Passwords {
 
   async #acquireSlot(): Promise<void> {
     if (this.#running >= MAX_RUNNING) {
-      if (this.#waiting.length >= MAX_WAITING)
-        throw new KvError(
-          'OVERLOADED',
-          `too many pending password checks (limit ${MAX_WAITING}); retry later`,
-        );
+      if (this.#waiting.length >= MAX_WAITING) throw tooManyChecks();
       await new Promise<void>((resolve) => this.#waiting.push(resolve));
     }
     this.#running++;

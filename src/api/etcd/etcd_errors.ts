@@ -77,9 +77,15 @@ export const ETCD_ERRORS = {
 
 export type EtcdErrorName = keyof typeof ETCD_ERRORS;
 
+/**
+ * Each is made once: it only travels as a status, and its stack would cost more than all else in a refusal.
+ */
+const madeErrors: Partial<Record<EtcdErrorName, GrpcError>> = {};
+
 export function etcdError(name: EtcdErrorName): GrpcError {
   const [code, text] = ETCD_ERRORS[name];
-  return new GrpcError(code, text);
+  madeErrors[name] ??= new GrpcError(code, text);
+  return madeErrors[name];
 }
 
 /** Kvorum errors that have an etcd equivalent. */
