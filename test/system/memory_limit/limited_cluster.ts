@@ -1,6 +1,6 @@
 /** Real nodes with little memory and few files, their NATS server, and the accounts that they keep. */
 import { randomBytes } from 'node:crypto';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { TcpChannel } from '../../../src/client/cluster/tcp_channel.ts';
@@ -67,6 +67,7 @@ export class LimitedCluster {
   readonly sessions = new Set<number>();
   readonly #directory = mkdtempSync(join(tmpdir(), 'kvorum-limit-'));
   readonly #storedSizes = new Set<number>();
+  #peerPorts: number[] = [];
 
   constructor(options: ClusterOptions) {
     this.options = options;
@@ -81,6 +82,7 @@ export class LimitedCluster {
       startLimitedNode(prefix, args),
     );
     this.endpoints.push(...cluster.endpoints);
+    this.#peerPorts = cluster.members.map(({ peerAddress }) => Number(peerAddress.split(':').at(-1)));
     for (const { id } of cluster.members) {
       const bootstrap = id === 1 ? [] : ['--join', this.endpoints[0]!];
       const node = await cluster.start(id, {
@@ -174,12 +176,28 @@ export class LimitedCluster {
       for (const [name, value] of values)
         if (ACCOUNTS.test(name) && !CACHES.test(name)) accounts.set(`node ${at + 1}: ${name}`, value);
       // The files of the store grow with its data, but each is open once, and none after its deletion.
-      const all = node.descriptors().filter((one) => /^socket:/.test(one) || one.startsWith(this.#directory));
+      const open = node
+        .descriptors()
+        .filter((one) => /^socket:/.test(one) || one.startsWith(this.#directory));
+      // Two followers may connect to each other at any time.
+      const ofPeers = socketsOfPorts(this.#peerPorts);
+      const all = open.filter((one) => !ofPeers.has(one));
       const files = new Set(all.filter((one) => !/^socket:|[(]deleted[)]$/.test(one)));
       accounts.set(`node ${at + 1}: sockets and spare descriptors`, all.length - files.size);
     }
     return accounts;
   }
+}
+
+/** Returns the TCP sockets that have one of the ports at either end, named as in /proc/PID/fd. */
+function socketsOfPorts(ports: readonly number[]): Set<string> {
+  const rows = readFileSync('/proc/net/tcp', 'latin1').trim().split('\n').slice(1);
+  const hasPort = (end = ''): boolean => ports.includes(Number.parseInt(end.split(':')[1] ?? '', 16));
+  return new Set(
+    rows
+      .map((row) => row.trim().split(/ +/))
+      .flatMap((fields) => (hasPort(fields[1]) || hasPort(fields[2]) ? `socket:[${fields[9]}]` : [])),
+  );
 }
 
 /** Leaves no connection open, which would count in the next scrape. */
