@@ -5,7 +5,7 @@
 import { randomBytes } from 'node:crypto';
 import { loadCount, loadRound, makeValues, type Operation, VALUE_BYTES } from '../harness/load.ts';
 import type { BenchOptions, BenchResult, Emit } from '../harness/result.ts';
-import { WARM_UP_VARIABLE } from '../harness/warm_up.ts';
+import { serverWarmUpSeconds, WARM_UP_VARIABLE } from '../harness/warm_up.ts';
 import { startEtcd } from '../peers/etcd_cluster.ts';
 import { startKvorum } from '../peers/kvorum_cluster.ts';
 import { startRedis } from '../peers/redis.ts';
@@ -41,7 +41,7 @@ interface Client {
 }
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
-  const warmUpSeconds = Number(process.env[WARM_UP_VARIABLE] ?? 0);
+  const warmUpSeconds = serverWarmUpSeconds();
   // The processes of the embedded cases read it. Their usual warm-up could take half of the three minutes.
   process.env[WARM_UP_VARIABLE] = String(warmUpSeconds / 3);
   await measureEmbedded(emit, options).finally(() => (process.env[WARM_UP_VARIABLE] = String(warmUpSeconds)));
@@ -97,7 +97,7 @@ async function compare(
   try {
     const sides = Object.entries({ kvorum: operationsOf(kvorum.store), [peer]: operationsOf(client) });
     // One warm-up of a fixed length serves all cases, to keep the run short.
-    const warmUpSeconds = Number(process.env[WARM_UP_VARIABLE] ?? 0);
+    const warmUpSeconds = serverWarmUpSeconds();
     for (const [, { puts, gets }] of sides) {
       await loadCount(MANY_CALLERS, SERVER_KEYS, puts);
       if (warmUpSeconds > 0) await loadRound(MANY_CALLERS, warmUpSeconds, (n) => (n % 2 ? puts : gets)(n));

@@ -26,8 +26,11 @@ export function isWarm(rates: readonly number[], elapsedSeconds: number, minSeco
   return Math.max(...lastTwo) <= LEVEL_RATIO * Math.min(...lastTwo);
 }
 
+/** The shortest warm-up of a server in this run. */
+export const serverWarmUpSeconds = (): number => Number(process.env[WARM_UP_VARIABLE] ?? 0);
+
 export async function warmUp(kind: PeerKind, round: RatedRound): Promise<void> {
-  const minSeconds = Number(process.env[WARM_UP_VARIABLE] ?? 0) * SHARE_OF_MINIMUM[kind];
+  const minSeconds = serverWarmUpSeconds() * SHARE_OF_MINIMUM[kind];
   const startedMs = performance.now();
   const rates: number[] = [];
   do rates.push((await round()).opsPerSecond);

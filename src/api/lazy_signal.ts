@@ -1,4 +1,5 @@
 /** A lazily created AbortSignal that aborts when a call's client disconnects or the node closes. */
+import { onAbort } from '../client/requests/call_options.ts';
 import { KvError } from '../foundation/errors.ts';
 
 export class LazySignal {
@@ -34,6 +35,5 @@ export const leavingOn =
   (signal: AbortSignal) =>
   (listener: () => void): (() => void) => {
     if (signal.aborted) listener();
-    else signal.addEventListener('abort', listener);
-    return () => signal.removeEventListener('abort', listener);
+    return onAbort(signal, listener);
   };

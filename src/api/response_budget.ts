@@ -424,7 +424,7 @@ export class ConnectionBudget implements ResponseMemory {
     this.#lastLook = { unsentBytes, progressMs: this.lastProgressMs };
   }
 
-  /** @internal Takes `ms` off the time for which the client has read nothing. */
+  /** @internal Subtracts `ms` from the time since the client last read. */
   excuse(ms: number, nowMs: number): void {
     const progressMs = Math.min(nowMs, this.lastProgressMs + ms);
     if (this.#lastLook?.progressMs === this.lastProgressMs) this.#lastLook.progressMs = progressMs;

@@ -76,14 +76,15 @@ export class ByteSemaphore {
   }
 }
 
-const REPLY_MS = 250;
+/** A call stops waiting for memory or disk space this long before its deadline, to report the cause. */
+export const REPLY_MS = 250;
 
 /**
  * How long a call with `leftMs` to go may wait for memory, so that its refusal arrives before its timeout.
  */
 export const longestWaitMs = (leftMs: number): number => Math.max(0, leftMs - Math.min(REPLY_MS, leftMs / 4));
 
-/** The time that a claim's call has left, and the error with which the claim fails shortly before. */
+/** Limits a claim's wait: it fails with `error` shortly before `leftMs` have passed. */
 export interface WaitLimit {
   readonly timers: Timers;
   readonly leftMs: number;

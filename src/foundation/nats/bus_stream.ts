@@ -179,7 +179,7 @@ export class BusStream extends StreamEvents {
           this.#remoteClosed = true;
           this.#remoteEnded = true;
           this.#endIfRead();
-          // This end may have paused until its output drains, which nobody will acknowledge now.
+          // The reader may be paused until the output drains. The peer is gone, so discard the output.
           this.#sendWindowBytes = Number.POSITIVE_INFINITY;
           this.#send();
         } else this.fail(new KvError('UNAVAILABLE', packet.reason), false);

@@ -10,6 +10,7 @@
  *   (admission.ts).
  */
 
+import { REPLY_MS } from '../../foundation/byte_semaphore.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
@@ -25,7 +26,6 @@ import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/com
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
 import type { HistoryLimits } from '../background/history_limits.ts';
-import { SPACE_REPLY_MS } from '../replication/log_room.ts';
 import type { Uses } from '../replication/replicator.ts';
 import { FEATURES, usesAtomicWrites } from '../upgrade/features.ts';
 import { Admission, type Awaited, type Place } from './admission.ts';
@@ -376,7 +376,7 @@ export class CommandSubmitter {
     const { waiters, health, raft, logRoom } = this.#replicator;
     return waiters.until(
       () => health.policy.growingWrites !== 'wait' || raft.role !== 'leader',
-      this.#fixDeadline(submission) - SPACE_REPLY_MS,
+      this.#fixDeadline(submission) - REPLY_MS,
       logRoom.timeoutError,
     );
   }

@@ -5,8 +5,6 @@ import type { Config } from '../../foundation/settings/config.ts';
 import type { NodeStorage } from '../directory/node_storage.ts';
 import type { Health } from './health.ts';
 
-/** A write stops waiting for space this long before its deadline, so that its caller learns the cause. */
-export const SPACE_REPLY_MS = 250;
 /** Longer than the log's retry interval and than an idle attempt to reclaim space (condition/assess.ts). */
 const FULL_DISK_WAIT_MS = 3_000;
 /** An upper bound on the size of an entry excluding its commands. */
@@ -38,7 +36,7 @@ export class LogRoom {
     return engine.noSpace && (engine.behind || !health.policy.freesSpace);
   }
 
-  /** The error of a write that has waited for space until `SPACE_REPLY_MS` before its deadline. */
+  /** The error of a write that has waited for space until `REPLY_MS` before its deadline. */
   readonly timeoutError = (): KvError =>
     this.spaceError('the disk is full, and the write timed out while the store was freeing space; try again');
 

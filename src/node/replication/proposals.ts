@@ -13,6 +13,7 @@
  * - Queued and in-flight bytes stay below `maxPendingBytes`.
  */
 
+import { REPLY_MS } from '../../foundation/byte_semaphore.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
@@ -30,7 +31,7 @@ import {
 } from '../../wire/commands/entry_codec.ts';
 import { STOPPING, type StopReason } from '../stop_reason.ts';
 import type { CatchUpThrottle } from './catch_up_throttle.ts';
-import { type LogRoom, SPACE_REPLY_MS } from './log_room.ts';
+import type { LogRoom } from './log_room.ts';
 
 interface Waiter {
   readonly command: Uint8Array;
@@ -480,7 +481,7 @@ export class Proposals {
     let remaining: Waiter[] | undefined;
     for (let i = 0; i < this.#queue.length; i++) {
       const waiter = this.#queue[i]!;
-      if (waiter.deadlineMs <= (isFull ? nowMs + SPACE_REPLY_MS : nowMs)) {
+      if (waiter.deadlineMs <= (isFull ? nowMs + REPLY_MS : nowMs)) {
         remaining ??= this.#queue.slice(0, i);
         this.#queuedBytes -= waiter.command.length;
         this.failed++;

@@ -24,7 +24,7 @@ type Host = Uses<'engine' | 'health' | 'isSingleNode' | 'raft' | 'snapshots' | '
 export async function startDownload(host: Host, options: CallOptions | undefined): Promise<SnapshotStream> {
   host.checkOpen();
   const share = new AwaitedClaim(host.snapshots.chunkMemory, CHUNK_BYTES);
-  // A caller in this process may drop its stream without a word, and would then keep its share for ever.
+  // Only remote callers get a share. A local one may abandon its stream, and would never release it.
   const waiting = options?.onLeaving && share.acquire(() => waitLimit(host, options));
   let claimed: SnapshotClaim | undefined;
   let hasEnded = false;

@@ -28,10 +28,10 @@ import {
 } from '../../../foundation/settings/memory_budget.ts';
 import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import { TRAILER_BYTES } from '../format/block_layout.ts';
+import { INDEX_ENTRY } from '../format/index_section.ts';
 import { type TableMemory, UNIT_BYTES } from './table_memory.ts';
 
-const LENGTH = 12;
-const RAW_LENGTH = 28;
+const { length: LENGTH, rawLength: RAW_LENGTH } = INDEX_ENTRY;
 const FRAME = 32;
 const RECENCY = 36;
 export const ENTRY_BYTES = 40;
