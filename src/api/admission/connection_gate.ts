@@ -62,10 +62,14 @@ export class ClientHeap {
   #bufferBytes = 0;
   #isClosed = false;
 
+  /** Whether there is no room for a further call. */
+  get isFull(): boolean {
+    return this.#calls >= ASSURED_CALLS && clientHeap.heldBytes >= clientHeap.limitBytes;
+  }
+
   /** The error for a further call, if there is no room for it. */
   get refusal(): KvError | undefined {
-    if (this.#calls < ASSURED_CALLS || clientHeap.heldBytes < clientHeap.limitBytes) return undefined;
-    return new KvError('OVERLOADED', `${heapMessage()}; retry later`);
+    return this.isFull ? new KvError('OVERLOADED', `${heapMessage()}; retry later`) : undefined;
   }
 
   beginCall(requestBytes: number): void {

@@ -1,39 +1,130 @@
 /**
- * Limits how many requests one connection starts before it lets others run. One socket read can hold
- * thousands. Most of their work is asynchronous, so the pace times whole batches. It doubles the batch size
- * after a fast batch, and reduces it after a slow one.
+ * Keeps each turn of the event loop short, however many requests arrive. A new client needs several turns for
+ * its first response, and a write needs several to be logged and applied. There are two limits:
  *
- * A new client needs several turns of the event loop for its first response, so every turn must be short.
+ * - One connection starts only a batch of requests before it lets others run, because one socket read can
+ *   hold thousands. Most of their work is asynchronous, so the pace times whole batches. It doubles the batch
+ *   size after a fast batch, and reduces it after a slow one.
+ * - All connections of a node share `SHARED_MS` of a turn. After that they wait in line, and later turns
+ *   serve them in order. A thousand connections would otherwise start a thousand batches in one turn.
  *
- * Invariant: requests of earlier turns hardly count. Otherwise a steady client's batches would be split, and
- * with them the log's entries.
+ * Invariants:
+ * - Requests of earlier turns hardly count. Otherwise a steady client's batches would be split, and with them
+ *   the log's entries.
+ * - A connection that sends one short request in a turn never waits in line.
  */
-import type { Ports } from '../../foundation/ports.ts';
+import type { Ports, Timers } from '../../foundation/ports.ts';
 
 const MIN_REQUESTS = 32;
 const MAX_REQUESTS = 2_048;
 const TARGET_MS = 25;
+const SHARED_MS = 50;
+
+/** The current turn of a node's event loop, and the connections that wait for a later one. */
+class SharedTurn {
+  number = 0;
+  readonly #ports: Ports;
+  readonly #line = new Set<() => void>();
+  /** Set from the turn's first look at the clock until its end. */
+  #startedMs: number | undefined;
+  #requestsSinceLook = 0;
+  #isOver = false;
+  #isServingLine = false;
+
+  constructor(ports: Ports) {
+    this.#ports = ports;
+  }
+
+  get isTaken(): boolean {
+    return this.#isOver || (this.#line.size > 0 && !this.#isServingLine);
+  }
+
+  count(requests: number): void {
+    this.#requestsSinceLook += requests;
+    if (this.#requestsSinceLook >= MIN_REQUESTS) this.#lookAtClock();
+  }
+
+  /** REQUIRES: `isTaken`, so that the end of the turn is scheduled. */
+  join(resume: () => void): void {
+    this.#line.add(resume);
+  }
+
+  #lookAtClock(): void {
+    const nowMs = this.#ports.clock.monotonicMs();
+    if (this.#startedMs === undefined) this.#ports.timers.afterIo(this.#next);
+    this.#startedMs ??= nowMs;
+    this.#isOver = nowMs - this.#startedMs >= SHARED_MS;
+    this.#requestsSinceLook = 0;
+  }
+
+  readonly #next = (): void => {
+    this.number++;
+    this.#startedMs = undefined;
+    this.#isOver = false;
+    this.#isServingLine = true;
+    for (const resume of this.#line) {
+      this.#lookAtClock();
+      if (this.#isOver) break;
+      this.#line.delete(resume);
+      resume();
+    }
+    this.#isServingLine = false;
+  };
+}
+
+/** A node's listeners share one `Timers`. */
+const sharedTurns = new WeakMap<Timers, SharedTurn>();
 
 export class RequestPace {
   readonly #ports: Ports;
   readonly #resume: () => void;
+  readonly #turn: SharedTurn;
+  #turnNumber = -1;
+  #requestsInTurn = 0;
+  #isInLine = false;
   #allowance = MIN_REQUESTS;
   #left = MIN_REQUESTS;
   #refilledMs: number;
   #isRefillDue = false;
 
-  /** @param resume Called after pending I/O, when a spent allowance has been refilled. */
+  /** @param resume Called after pending I/O, when the connection may start requests again. */
   constructor(ports: Ports, resume: () => void) {
     this.#ports = ports;
     this.#resume = resume;
     this.#refilledMs = ports.clock.monotonicMs();
+    this.#turn = sharedTurns.get(ports.timers) ?? new SharedTurn(ports);
+    sharedTurns.set(ports.timers, this.#turn);
   }
 
   get isSpent(): boolean {
-    return this.#left <= 0;
+    return this.#left <= 0 || this.#isInLine;
   }
 
-  /** REQUIRES: not `isSpent`. */
+  get isInLine(): boolean {
+    return this.#isInLine;
+  }
+
+  /**
+   * Asks for a part of the shared turn, for work as large as `requests` short requests. If it returns false,
+   * the connection is in line and must ask again when it is resumed. REQUIRES: not `isSpent`.
+   */
+  takeTurn(requests = 1): boolean {
+    const turn = this.#turn;
+    if (this.#turnNumber !== turn.number) this.#requestsInTurn = 0;
+    this.#turnNumber = turn.number;
+    this.#requestsInTurn += requests;
+    this.#isInLine = this.#requestsInTurn > 1 && turn.isTaken;
+    if (this.#isInLine) turn.join(this.#leaveLine);
+    else turn.count(requests);
+    return !this.#isInLine;
+  }
+
+  readonly #leaveLine = (): void => {
+    this.#isInLine = false;
+    this.#resume();
+  };
+
+  /** Counts requests against the connection's own batch. REQUIRES: not `isSpent`. */
   spend(requests = 1): void {
     this.#left -= requests;
     if (this.#isRefillDue || this.#allowance - this.#left < MIN_REQUESTS) return;
@@ -43,7 +134,7 @@ export class RequestPace {
 
   readonly #refill = (): void => {
     const nowMs = this.#ports.clock.monotonicMs();
-    const { isSpent } = this;
+    const isSpent = this.#left <= 0;
     const factor = Math.min(isSpent ? 2 : 1, TARGET_MS / (nowMs - this.#refilledMs));
     this.#allowance = Math.min(MAX_REQUESTS, Math.max(MIN_REQUESTS, Math.floor(this.#allowance * factor)));
     this.#left = this.#allowance;

@@ -460,7 +460,7 @@ class PipelinedRequests {
   }
 
   #runSteps(): void {
-    while (this.#steps.length > 0 && !this.#pace.isSpent) {
+    while (this.#steps.length > 0 && !this.#pace.isSpent && this.#pace.takeTurn()) {
       this.#pace.spend();
       this.#steps.shift()!();
     }

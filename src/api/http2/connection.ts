@@ -103,6 +103,8 @@ const IDLE_FRAMES_PER_SECOND = 10_000;
 const TOKENS_PER_RESPONSE_FRAME = 4;
 /** After this much work a connection lets others run: a few compressed bytes can ask for much. */
 const MAX_BUSY_MS = 25;
+/** A short call has at most this many frames, and any of them may start its work. */
+const FRAMES_PER_CALL = 4;
 const LINGER_MS = 1_000;
 /** Time allowed after the first GOAWAY for requests already in transit to arrive. */
 const GOAWAY_GRACE_MS = 1_000;
@@ -351,6 +353,7 @@ export class Http2Connection implements StreamHost {
     try {
       for (;;) {
         blocked = this.sender.socketBytes >= this.maxQueuedBytes || this.#mustYield;
+        blocked ||= this.#frames.isStreamNext && !this.#pace.takeTurn(1 / FRAMES_PER_CALL);
         if (blocked || this.#destroyed || !this.#frames.next()) break;
         this.#handleFrame();
         this.#busyMs = this.#now() - sinceMs;

@@ -87,6 +87,12 @@ export class FrameReader {
     return true;
   }
 
+  /** Whether the header of the next frame has arrived, and names a stream. */
+  get isStreamNext(): boolean {
+    const at = this.#at;
+    return this.#chunk.length - at >= FRAME_HEADER_BYTES && readU32(this.#chunk, at + 5) !== 0;
+  }
+
   /** Drops the reference to the chunk once all its frames are consumed. */
   release(): void {
     if (this.#at < this.#chunk.length) return;

@@ -2,8 +2,8 @@
  * One client connection of the TCP listener: reads frames, calls the service and writes responses.
  *
  * Invariants: requests start in arrival order. Reading pauses at `maxRequestsPerConnection` running requests,
- * at `maxQueuedBytesPerConnection` of unread output, at the response budget, or while a large request waits
- * for its turn. Gets that complete far over the output limit fail with OVERLOADED. Each event loop turn's
+ * at `maxQueuedBytesPerConnection` of unread output, at the response budget, or while a request waits for
+ * its turn. Gets that complete far over the output limit fail with OVERLOADED. Each event loop turn's
  * responses share one write, and values are copied once. Every request gets exactly one response, or the
  * connection closes.
  */
@@ -92,6 +92,8 @@ export class ListenerConnection implements StreamOutput {
   private readonly heap: ClientHeap;
   /** The complete frames that are charged to `heap`, because they cannot start yet. */
   private backlogBytes = 0;
+  /** Whether the current frame is complete, and waits for a later turn of the event loop. */
+  private isFrameHeld = false;
   private readonly reader = new ByteReader(new Uint8Array(0));
   private readonly streams = new Map<number, ApiStream>();
   /** End the waits of running requests. */
@@ -177,6 +179,7 @@ export class ListenerConnection implements StreamOutput {
       this.output.flush();
     }
     this.output.reportBacklog();
+    if (this.pace.isInLine && this.hasHello) this.showLife();
     const silentMs = this.liveness.silentMs(nowMs);
     const idleMs = this.context.config.idleTimeoutMs;
     if (!this.hasHello) {
@@ -263,19 +266,23 @@ export class ListenerConnection implements StreamOutput {
     try {
       for (;;) {
         blocked = this.running >= maxRequests || this.pace.isSpent || !this.output.flushIfFull();
-        if (blocked || this.closed || !this.frames.next()) break;
-        this.startFrame(this.frames.opcode, this.frames.requestId);
+        if (blocked || this.closed || !(this.isFrameHeld || this.frames.next())) break;
+        blocked = !this.startFrameInTurn();
+        if (blocked) break;
         if (this.frames.opcode !== OPCODE.TRACE) this.request = undefined;
         if (this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.output.flush();
       }
-      const backlogBytes = blocked ? this.frames.unreadBytes : 0;
+      // A large frame has its reservation.
+      const heldBytes =
+        this.isFrameHeld && this.frames.sizeBytes <= SMALL_REQUEST_BYTES ? this.frames.sizeBytes : 0;
+      const backlogBytes = blocked ? this.frames.unreadBytes + heldBytes : 0;
       if (backlogBytes !== this.backlogBytes) this.heap.add(backlogBytes - this.backlogBytes);
       this.backlogBytes = backlogBytes;
       if (!blocked && !this.closed) blocked = !this.incoming.onIncomplete();
     } catch (error) {
       this.fail(asKvError(error));
     }
-    this.frames.forget(this.reader);
+    if (!this.isFrameHeld) this.frames.forget(this.reader);
     this.reading = false;
     if (this.closed) return;
     if (blocked !== this.paused) {
@@ -286,10 +293,22 @@ export class ListenerConnection implements StreamOutput {
     this.output.flush();
   }
 
+  /** Returns false if the current frame has to wait. One that will be refused costs too little for that. */
+  private startFrameInTurn(): boolean {
+    const { sizeBytes, opcode, requestId } = this.frames;
+    const { incoming } = this;
+    const requests = sizeBytes <= SHORT_FRAME_BYTES ? 1 : Math.ceil(sizeBytes / BYTES_PER_FRAME);
+    if (!this.isFrameHeld) incoming.onComplete();
+    const mayWait = incoming.mayWait && !this.heap.isFull;
+    this.isFrameHeld = mayWait && !this.pace.takeTurn(requests) && incoming.keep();
+    if (this.isFrameHeld) return false;
+    this.pace.spend(requests);
+    this.startFrame(opcode, requestId);
+    return true;
+  }
+
   private startFrame(opcode: number, requestId: number): void {
-    const { sizeBytes } = this.frames;
-    this.pace.spend(sizeBytes <= SHORT_FRAME_BYTES ? 1 : Math.ceil(sizeBytes / BYTES_PER_FRAME));
-    const large = this.incoming.onComplete();
+    const large = this.incoming.take();
     let running: Promise<void> | undefined;
     try {
       if (large?.refusal === undefined) running = this.handleFrame(opcode, requestId);

@@ -85,14 +85,28 @@ export class IncomingFrames implements RequestSource {
     return !frame.reservation.isWaiting;
   }
 
-  /** Call it when a frame is complete. Returns a large or refused one, which the caller releases. */
-  onComplete(): ChargedFrame | undefined {
-    let frame = this.#current;
+  /** Call it once when a frame is complete. */
+  onComplete(): void {
+    if (this.#current?.refusal !== undefined) return;
     const { sizeBytes } = this.#frames;
-    if (frame?.refusal === undefined) {
-      if (sizeBytes <= SMALL_REQUEST_BYTES) frame?.reservation.release();
-      frame = sizeBytes <= SMALL_REQUEST_BYTES ? undefined : this.#charge(sizeBytes, sizeBytes);
-    }
+    if (sizeBytes > SMALL_REQUEST_BYTES) this.#charge(sizeBytes, sizeBytes);
+    else this.take()?.reservation.release();
+  }
+
+  /** Whether the complete frame may wait for a later turn of the event loop. */
+  get mayWait(): boolean {
+    return this.#current?.refusal === undefined && this.holdsUp === 'calls';
+  }
+
+  /** Keeps the complete frame for a later turn. Returns false if it is refused, because it does not fit. */
+  keep(): boolean {
+    const { sizeBytes } = this.#frames;
+    return this.#current === undefined || this.#charge(sizeBytes, sizeBytes).refusal === undefined;
+  }
+
+  /** Returns the complete frame if it is large or refused. The caller releases it. */
+  take(): ChargedFrame | undefined {
+    const frame = this.#current;
     this.#current = undefined;
     return frame;
   }

@@ -38,6 +38,7 @@ export const TEST_LIMITS: Http2Options['limits'] = {
 
 export interface H2ServerOptions {
   readonly limits?: Partial<Http2Options['limits']>;
+  readonly ports?: Http2Options['ports'];
   /** Called when a request is fully received. The default echoes the body. */
   readonly answer?: (request: TestRequest) => void;
   /** Called when a request begins. */
@@ -54,7 +55,7 @@ export function respond(stream: Http2Stream, body: Uint8Array | undefined): void
 }
 
 export async function startH2Server(options: H2ServerOptions = {}): Promise<H2Server> {
-  const ports = testPorts;
+  const { ports = testPorts } = options;
   const answers = new ResponseBudget({ limitBytes: 64 * 1024 * 1024, ports });
   const connections = new Set<Http2Connection>();
   const requests: TestRequest[] = [];
