@@ -1,6 +1,8 @@
 /** A lazily created AbortSignal that aborts when a call's client disconnects or the node closes. */
+
 import { onAbort } from '../client/requests/call_options.ts';
 import { KvError } from '../foundation/errors.ts';
+import { clientGoneError } from '../service/client_gone.ts';
 
 export class LazySignal {
   #controller: AbortController | undefined;
@@ -24,10 +26,6 @@ export class LazySignal {
     this.#reason ??= reason;
     this.#controller?.abort(this.#reason);
   }
-}
-
-export function clientGoneError(): KvError {
-  return new KvError('CANCELLED', 'the client disconnected');
 }
 
 /** Returns the `onLeaving` of a call that ends when `signal` aborts. */

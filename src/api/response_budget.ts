@@ -36,8 +36,8 @@ import type { Ports, TimerHandle } from '../foundation/ports.ts';
 import { unsentBytesByPorts } from '../foundation/process_usage.ts';
 import type { ByteStream } from '../foundation/streams/byte_stream.ts';
 import { isSocket } from '../foundation/streams/net_streams.ts';
+import { clientGoneError } from '../service/client_gone.ts';
 import type { ResponseMemory, ResponseReservation } from '../service/service.ts';
-import { clientGoneError } from './lazy_signal.ts';
 
 /** A connection may always hold this much. */
 const MIN_ALLOWANCE_BYTES = 64 * 1024;
@@ -446,7 +446,6 @@ export class ConnectionBudget implements ResponseMemory {
     this.#budget.disconnected(this);
   }
 
-  /** @internal */
   get closed(): boolean {
     return this.#closed;
   }

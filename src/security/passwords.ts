@@ -46,9 +46,10 @@ interface Cost {
 export interface Passwords {
   /**
    * @param salt `SALT_BYTES` random bytes.
+   * @param beforeHash As for `verify`.
    * @throws KvError INVALID_ARGUMENT if the password is not allowed; OVERLOADED
    */
-  hash(password: string, salt: Uint8Array): Promise<Uint8Array>;
+  hash(password: string, salt: Uint8Array, beforeHash?: () => void): Promise<Uint8Array>;
   /**
    * Pass an undefined `hash` for an unknown user. The check then takes the usual time and returns false.
    * @param beforeHash Runs when the wait in the queue is over. It may throw to skip the hash.
@@ -82,14 +83,14 @@ export class ScryptPasswords implements Passwords {
     this.#dummyHash = encodeHash(this.#cost, new Uint8Array(SALT_BYTES), new Uint8Array(KEY_BYTES));
   }
 
-  async hash(password: string, salt: Uint8Array): Promise<Uint8Array> {
+  async hash(password: string, salt: Uint8Array, beforeHash?: () => void): Promise<Uint8Array> {
     if (isInvalidPassword(password)) {
       const allowed = `at most ${MAX_PASSWORD_BYTES} bytes and must not end with a NUL byte`;
       throw new KvError('INVALID_ARGUMENT', `a password must be ${allowed}`);
     }
     if (salt.length !== SALT_BYTES)
       throw new RangeError(`invalid salt length: ${salt.length} bytes, expected ${SALT_BYTES}`);
-    return encodeHash(this.#cost, salt, await this.#derive(password, salt, this.#cost));
+    return encodeHash(this.#cost, salt, await this.#derive(password, salt, this.#cost, beforeHash));
   }
 
   async verify(password: string, hash: Uint8Array | undefined, beforeHash?: () => void): Promise<boolean> {

@@ -65,6 +65,10 @@ export interface ResponseMemory {
   begin(): ResponseReservation;
   /** Whether a response that is sent at once needs no reservation, because memory is ample. */
   hasRoomFor?(bytes: number): boolean;
+  /** True once the client has disconnected. */
+  readonly closed?: boolean;
+  /** A larger page is reserved before it is read. Default: about a megabyte. */
+  readonly freePageBytes?: number | undefined;
 }
 
 /** The memory reserved for one response while it is being built. */

@@ -173,11 +173,18 @@ const FIRST_ENTRY = {
   maxCreateRevision: 0,
 } as const;
 
-for (const kind of ['get', 'scan', 'range', 'scan that overdraws']) {
-  test(`loads only the value of a ${kind}, and only when it has memory`, async () => {
+for (const [kind, valueBytes] of [
+  ['get', 2 * MIB],
+  ['scan', 2 * MIB],
+  ['range', 2 * MIB],
+  // The page of a scan would not wait for this one, but the range that collects it does.
+  ['range', MIB],
+  ['scan that overdraws', 2 * MIB],
+] as const) {
+  test(`loads only the value of ${valueBytes} bytes of a ${kind}, and only when it has memory`, async () => {
     const disk = new CountingDisk();
     const first = await startSingleNode(disk);
-    for (const key of 'abcde') await first.store.put(key, Buffer.alloc(2 * MIB));
+    for (const key of 'abcde') await first.store.put(key, Buffer.alloc(valueBytes));
     await first.store.close();
     const { node, store } = await startSingleNode(disk);
     const answers = new ResponseBudget({ limitBytes: 8 * MIB, ports });
@@ -211,7 +218,7 @@ for (const kind of ['get', 'scan', 'range', 'scan that overdraws']) {
           assert.is(disk.largeReads, 0);
         }
         other.close();
-        assert.ok((await client.next(1)).reader.remaining > 2 * MIB);
+        assert.ok((await client.next(1)).reader.remaining > valueBytes);
         assert.is(disk.largeReads, 1);
         await until(() => answers.heldBytes === 0, 'its memory is free');
       },

@@ -10,7 +10,7 @@
 
 import type { Ports, Timers } from '../../foundation/ports.ts';
 import { nextTurn, pauseIfLong } from '../../foundation/turns.ts';
-import { clientGoneError } from '../lazy_signal.ts';
+import { clientGoneError } from '../../service/client_gone.ts';
 
 interface Steps<Decoded, Result> {
   decode(): Decoded;

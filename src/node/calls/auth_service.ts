@@ -16,6 +16,7 @@ import { type AuthChange, SECRET_BYTES } from '../../kv/model/auth_types.ts';
 import { isJwt, type JwtTokens } from '../../security/jwt/jwt_port.ts';
 import { type Passwords, SALT_BYTES } from '../../security/passwords.ts';
 import { SlidingTokenCache, signToken } from '../../security/tokens.ts';
+import { checkClientPresent } from '../../service/client_gone.ts';
 import { type Identity, INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { AuthService, CallOptions, LoginResult } from '../../service/service.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
@@ -76,7 +77,10 @@ export class NodeAuthService implements AuthService {
     await barrier(options);
     if (!auth.enabled) throw notEnabled();
     const user = auth.user(name);
-    const passwordMatches = await passwords.verify(password, user?.passwordHash, options?.checkLockout);
+    const passwordMatches = await passwords.verify(password, user?.passwordHash, () => {
+      checkClientPresent(options);
+      options?.checkLockout?.();
+    });
     // Withhold the verdict if the logins before this one have used up the limit.
     options?.checkLockout?.();
     if (!auth.enabled) throw notEnabled();
@@ -168,7 +172,7 @@ export class NodeAuthService implements AuthService {
   async change(request: AuthRequest, options: CallOptions = {}): Promise<void> {
     await this.#options.barrier(options);
     this.#options.gate.checkChange(options.identity, request);
-    const change = await this.#toAuthChange(request);
+    const change = await this.#toAuthChange(request, options);
     checkAuthChange(change, this.#options.limits);
     // Older releases would deny a user who is authorized only by an action.
     const action = change.type === 'roleGrant' ? actionOf(change.grant) : undefined;
@@ -246,14 +250,16 @@ export class NodeAuthService implements AuthService {
     });
   }
 
-  async #toAuthChange(request: AuthRequest): Promise<AuthChange> {
+  async #toAuthChange(request: AuthRequest, options: CallOptions): Promise<AuthChange> {
     const { passwords, random } = this.#options;
     if (request.type === 'enable' || request.type === 'rotate')
       return { type: request.type, secret: random.bytes(SECRET_BYTES) };
     if (request.type !== 'userAdd' && request.type !== 'userChangePassword') return request;
     const { type, user, password } = request;
     const hashed =
-      password === undefined ? undefined : await passwords.hash(password, random.bytes(SALT_BYTES));
+      password === undefined
+        ? undefined
+        : await passwords.hash(password, random.bytes(SALT_BYTES), () => checkClientPresent(options));
     return { type, user, passwordHash: hashed };
   }
 }

@@ -265,6 +265,7 @@ class RoundRun {
       SILENT.test(text) ||
       // Kvorum's client repeats a refused call until its timeout.
       /(^|the last attempt failed with )(OVERLOADED|COMPACTED):/.test(text) ||
+      (this.#mayBreak && /could be reached \(\S+ OVERLOADED too many connections/.test(text)) ||
       RECIPES.get(name)!.refusals?.test(text) ||
       ((this.#mayBreak || this.#wasPaused) && BROKEN.test(text));
     const kind = text.replace(/\d+/g, 'N').slice(0, 200);

@@ -52,9 +52,13 @@ export function authService({ service }: EtcdContext): ServiceTable {
         'Authenticate',
         messages.AuthenticateRequest,
         messages.AuthenticateResponse,
-        async ({ name, password }, { timeoutMs, caller }) => {
+        async ({ name, password }, { timeoutMs, caller, responseMemory }) => {
           // Pass no identity: any token sent with an Authenticate call is ignored.
-          const { token } = await service.auth.authenticate(name, password, { timeoutMs, caller });
+          const { token } = await service.auth.authenticate(name, password, {
+            timeoutMs,
+            caller,
+            responseMemory,
+          });
           if (token === '') throw new GrpcError(CODE.UNIMPLEMENTED, 'etcdserver: this node issues no tokens');
           return { header: headers.header(), token };
         },

@@ -363,7 +363,8 @@ export class KeyReads {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
     const isShort = request.maxBytes <= SHORT_PAGE_BYTES;
-    const memory = this.#memoryOf(options, isShort ? LARGE_SHORT_PAGE_BYTES : LARGE_PAGE_BYTES);
+    const freeBytes = isShort ? LARGE_SHORT_PAGE_BYTES : LARGE_PAGE_BYTES;
+    const memory = this.#memoryOf(options, options?.responseMemory?.freePageBytes ?? freeBytes);
     const restart = (error: unknown): MaybePromise<ScanPageResponse> => {
       if (isOvertaken(error, request)) {
         memory?.release();

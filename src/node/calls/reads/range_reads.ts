@@ -40,6 +40,7 @@ const PAGE_RECORDS = 1_000;
 /** Page size when no values are needed. */
 const KEYS_ONLY_PAGE_RECORDS = 4_000;
 const PAGE_BYTES = 256 * 1024;
+const FREE_PAGE_BYTES = 64 * 1024;
 /** This many records of up to 2 KiB fit a page. */
 const ONE_PAGE_RECORDS = 128;
 /** What the objects of one buffered record take on the heap, which dwarfs a small key and value. */
@@ -226,7 +227,9 @@ export class RangeReads {
           continuesLatest: !isHistorical && revision !== 0,
         },
         // Before its first page the read holds nothing, so that page can wait before it is loaded.
-        taken === 0 && hold !== undefined ? { ...options, responseMemory: lend(hold) } : pageOptions,
+        taken === 0 && hold !== undefined
+          ? { ...options, responseMemory: lend(hold, keysOnly) }
+          : pageOptions,
         collector,
         (bytes) => hold?.grow(bytes, deadlineMs),
       );
@@ -281,9 +284,13 @@ export class RangeReads {
   }
 }
 
-/** Lets a page grow the reservation of its range, which the range releases. */
-function lend(hold: ResponseReservation): ResponseMemory {
+/**
+ * Lets a page grow the reservation of its range, which the range releases. The range reserves all values that
+ * it gets, so a page that is read before it has memory may be read in vain.
+ */
+function lend(hold: ResponseReservation, keysOnly: boolean): ResponseMemory {
   return {
+    freePageBytes: keysOnly ? undefined : FREE_PAGE_BYTES,
     begin: () => ({
       grow: (bytes, deadlineMs) => hold.grow(bytes, deadlineMs),
       charge: (bytes) => hold.charge(bytes),

@@ -6,9 +6,11 @@
  *   downloads wait for a share until their timeout.
  * - Between two reads it holds one chunk, however large the values are.
  */
+
 import { AwaitedClaim, type WaitLimit } from '../../../foundation/byte_semaphore.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import { nextTurn } from '../../../foundation/turns.ts';
+import { clientGoneError } from '../../../service/client_gone.ts';
 import { lacksSpace } from '../../../service/condition.ts';
 import type { CallOptions, SnapshotStream } from '../../../service/service.ts';
 import type { SnapshotClaim } from '../../../storage/snapshot/outgoing_snapshot.ts';
@@ -34,7 +36,7 @@ export async function startDownload(host: Host, options: CallOptions | undefined
     claimed?.release();
   };
   const checkWanted = (): void => {
-    if (hasEnded) throw new KvError('CANCELLED', 'the client disconnected');
+    if (hasEnded) throw clientGoneError();
   };
   options?.onLeaving?.(end);
   try {
