@@ -11,9 +11,9 @@ import { frame, getFields, putFields, type RawClient, withListener } from './raw
 const CONNECTIONS = 40;
 /**
  * The turn in which the line forms has two shared parts, and each may overrun by the requests between two
- * looks at the clock. Beside them, each connection may start one short request.
+ * looks at the clock. Beside them, each connection may start three short requests.
  */
-const MOST_MS = 2 * (50 + 32) + CONNECTIONS;
+const MOST_MS = 2 * (50 + 32) + 3 * CONNECTIONS;
 const times = <T>(count: number, make: (at: number) => T): T[] =>
   Array.from({ length: count }, (_, at) => make(at));
 
@@ -80,10 +80,12 @@ for (const [count, bytes, ms] of [
     }));
 }
 
-test('answers a lone get ahead of the line, and frees the requests of clients that leave it', () =>
+test('answers a lone get after a pong ahead of the line, and frees the requests of clients that leave it', () =>
   withCrowd(1, 200_000, 50, async ({ work, clients, other, requests }) => {
     await clients[0]!.next(1);
-    other.send(OPCODE.GET, 1, getFields('none'));
+    other.socket.write(
+      Buffer.concat([frame(OPCODE.PONG, 0, () => {}), frame(OPCODE.GET, 1, getFields('none'))]),
+    );
     assert.is((await other.next(1)).opcode, OPCODE.RESULT);
     assert.ok(work.started < CONNECTIONS / 2, `the get waited for ${work.started} puts`);
     assert.ok(requests.heldBytes > 1e6);

@@ -11,7 +11,7 @@
  * Invariants:
  * - Requests of earlier turns hardly count. Otherwise a steady client's batches would be split, and with them
  *   the log's entries.
- * - A connection that sends one short request in a turn never waits in line.
+ * - A connection may start one short request in each turn without waiting in line, and save up a few.
  */
 import type { Ports, Timers } from '../../foundation/ports.ts';
 
@@ -19,6 +19,10 @@ const MIN_REQUESTS = 32;
 const MAX_REQUESTS = 2_048;
 const TARGET_MS = 25;
 const SHARED_MS = 50;
+/** The line gets as much time as all else has taken since it was served, up to this. */
+const MAX_SHARED_MS = 250;
+/** A client with one call at a time also asks for the members, or opens a session. */
+const MAX_SAVED_REQUESTS = 3;
 
 /** The current turn of a node's event loop, and the connections that wait for a later one. */
 class SharedTurn {
@@ -27,6 +31,8 @@ class SharedTurn {
   readonly #line = new Set<() => void>();
   /** Set from the turn's first look at the clock until its end. */
   #startedMs: number | undefined;
+  #shareMs = SHARED_MS;
+  #servedAtMs = 0;
   #requestsSinceLook = 0;
   #isOver = false;
   #isServingLine = false;
@@ -46,6 +52,7 @@ class SharedTurn {
 
   /** REQUIRES: `isTaken`, so that the end of the turn is scheduled. */
   join(resume: () => void): void {
+    if (this.#line.size === 0) this.#servedAtMs = this.#ports.clock.monotonicMs();
     this.#line.add(resume);
   }
 
@@ -53,11 +60,14 @@ class SharedTurn {
     const nowMs = this.#ports.clock.monotonicMs();
     if (this.#startedMs === undefined) this.#ports.timers.afterIo(this.#next);
     this.#startedMs ??= nowMs;
-    this.#isOver = nowMs - this.#startedMs >= SHARED_MS;
+    this.#isOver = nowMs - this.#startedMs >= this.#shareMs;
     this.#requestsSinceLook = 0;
   }
 
   readonly #next = (): void => {
+    const { clock } = this.#ports;
+    const othersMs = this.#line.size === 0 ? 0 : clock.monotonicMs() - this.#servedAtMs;
+    this.#shareMs = Math.max(SHARED_MS, Math.min(MAX_SHARED_MS, othersMs));
     this.number++;
     this.#startedMs = undefined;
     this.#isOver = false;
@@ -69,6 +79,7 @@ class SharedTurn {
       resume();
     }
     this.#isServingLine = false;
+    this.#servedAtMs = clock.monotonicMs();
   };
 }
 
@@ -79,8 +90,8 @@ export class RequestPace {
   readonly #ports: Ports;
   readonly #resume: () => void;
   readonly #turn: SharedTurn;
-  #turnNumber = -1;
-  #requestsInTurn = 0;
+  #turnNumber = 0;
+  #savedRequests = MAX_SAVED_REQUESTS;
   #isInLine = false;
   #allowance = MIN_REQUESTS;
   #left = MIN_REQUESTS;
@@ -110,10 +121,10 @@ export class RequestPace {
    */
   takeTurn(requests = 1): boolean {
     const turn = this.#turn;
-    if (this.#turnNumber !== turn.number) this.#requestsInTurn = 0;
+    const saved = Math.min(MAX_SAVED_REQUESTS, this.#savedRequests + turn.number - this.#turnNumber);
     this.#turnNumber = turn.number;
-    this.#requestsInTurn += requests;
-    this.#isInLine = this.#requestsInTurn > 1 && turn.isTaken;
+    this.#savedRequests = Math.max(0, saved - requests);
+    this.#isInLine = requests > saved && turn.isTaken;
     if (this.#isInLine) turn.join(this.#leaveLine);
     else turn.count(requests);
     return !this.#isInLine;

@@ -299,7 +299,7 @@ export class ListenerConnection implements StreamOutput {
     const { incoming } = this;
     const requests = sizeBytes <= SHORT_FRAME_BYTES ? 1 : Math.ceil(sizeBytes / BYTES_PER_FRAME);
     if (!this.isFrameHeld) incoming.onComplete();
-    const mayWait = incoming.mayWait && !this.heap.isFull;
+    const mayWait = incoming.mayWait && !this.heap.isFull && !(requests === 1 && isControl(opcode));
     this.isFrameHeld = mayWait && !this.pace.takeTurn(requests) && incoming.keep();
     if (this.isFrameHeld) return false;
     this.pace.spend(requests);
@@ -510,6 +510,10 @@ export class ListenerConnection implements StreamOutput {
     }
   }
 }
+
+/** Such frames accompany requests, and must not put a client with a single one in line. */
+const isControl = (opcode: number): boolean =>
+  opcode === OPCODE.PING || opcode === OPCODE.PONG || opcode === OPCODE.TRACE || opcode === OPCODE.CREDIT;
 
 const MIN_CLIENT_FRAME_BYTES = 1024;
 
