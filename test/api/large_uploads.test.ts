@@ -81,6 +81,17 @@ function overTcp(title: string, run: (lab: Lab, dial: () => Promise<RawClient>) 
   });
 }
 
+test('reserves what the connection of a waiting request buffers, and refuses it if that does not fit', () => {
+  const { requests } = new Lab();
+  const source = { ...SOURCE, pausedBytes: MIB };
+  start(requests, 3 * MIB);
+  const waiting = [1, 2, 3, 4].map(() => start(requests, 8 * MIB, source));
+  assert.ok(waiting[0]!.update(FIRST_BYTES, 8 * MIB));
+  assert.is(requests.heldBytes, 3 * MIB + 4 * (MIB + FIRST_BYTES));
+  assert.not.ok(requests.begin(source).update(FIRST_BYTES, 8 * MIB));
+  assert.ok(start(requests, 2 * FIRST_BYTES, source).isWaiting, 'it cannot buffer more than its size');
+});
+
 function put(client: RawClient): RawClient {
   client.send(OPCODE.WRITE, 1, putFields('k', VALUE));
   return client;

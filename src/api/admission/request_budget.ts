@@ -75,6 +75,8 @@ export interface RequestSource {
   readonly holdsUp?: 'calls' | 'renewals';
   /** True if the caller is known to have a login, or to need none. */
   readonly isSignedIn?: boolean;
+  /** What it goes on buffering during the wait. */
+  readonly pausedBytes?: number | undefined;
 }
 
 export interface RequestLimits {
@@ -262,7 +264,7 @@ export class Reservation implements Claim {
     if (state === 'reserved') return this.#hold('large', sizeBytes);
     if (state === 'waiting') {
       // The bytes that were in transit at the pause may complete a request.
-      if (this.isArriving) return this.#hold('inTransit', receivedBytes);
+      if (this.isArriving) return this.#hold('inTransit', this.#waitingBytes);
       this.#hold('inTransit', receivedBytes);
       this.stopWaiting();
       return true;
@@ -303,6 +305,10 @@ export class Reservation implements Claim {
     this.#budget.claims.release(this);
   }
 
+  get #waitingBytes(): number {
+    return Math.min(this.sizeBytes, this.receivedBytes + (this.source?.pausedBytes ?? 0));
+  }
+
   #start(): boolean {
     const { source } = this;
     const budget = this.#budget;
@@ -310,7 +316,7 @@ export class Reservation implements Claim {
     const use = this.#state === 'shrunk' && (waits || !this.isArriving) ? 'inTransit' : 'large';
     if (!waits && this.#hold(use, this.sizeBytes)) this.#become('reserved');
     else if (budget.hasQueue && budget.claims.acquire(this)) this.granted();
-    else if (waits && this.#hold(use, this.receivedBytes)) {
+    else if (waits && this.#hold(use, this.#waitingBytes)) {
       this.#become('waiting');
       source.pause();
     } else {

@@ -129,6 +129,7 @@ export class ListenerConnection implements StreamOutput {
     this.output = new ConnectionOutput(socket, client, context.config.maxQueuedBytesPerConnection);
     this.out = this.output.frames;
     this.incoming = new IncomingFrames(this.frames, context.service, client, this);
+    this.incoming.pausedBytes = socket.pausedBytes;
     this.pace = new RequestPace(context.ports, this.flushLater);
     this.liveness = new ClientLiveness(context.ports.clock.monotonicMs());
     socket.on('data', (chunk) => this.onData(chunk));

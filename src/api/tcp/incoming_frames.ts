@@ -37,6 +37,7 @@ interface ChargedFrame {
 
 export class IncomingFrames implements RequestSource {
   renewsElsewhere = false;
+  pausedBytes: number | undefined;
   readonly #frames: FrameReader;
   readonly #service: Service;
   readonly #client: AdmittedClient;

@@ -89,6 +89,10 @@ export class BusStream extends StreamEvents {
     return this.#destroyed;
   }
 
+  get pausedBytes(): number {
+    return this.#options.windowBytes;
+  }
+
   get writableLength(): number {
     return this.#queuedBytes;
   }

@@ -19,6 +19,8 @@ export interface ByteStream {
   readonly certificateName?: string | undefined;
   /** Whether the connection uses TLS. */
   readonly encrypted?: boolean | undefined;
+  /** How much may gather in this process while reading is paused. A socket leaves that to the kernel. */
+  readonly pausedBytes?: number | undefined;
   on(event: 'data', listener: (chunk: Uint8Array) => void): unknown;
   on(event: 'error', listener: (error: Error) => void): unknown;
   /**
