@@ -182,6 +182,9 @@ const PROBE_READ = {
 /**
  * Tracks whether this node is ready: it can reach the leader and has applied all committed entries. NATS
  * routes a request to any member of a queue group, so a node that is not ready must leave the group.
+ *
+ * A leader that is only slow stays. Under load the others are slower still, and nobody would be left to
+ * answer. One that has lost its quorum steps down, and leaves then.
  */
 class Readiness {
   readonly #service: Service;
@@ -220,8 +223,9 @@ class Readiness {
       await this.#service.get(PROBE_READ, { identity: INTERNAL_IDENTITY, timeoutMs: PROBE_TIMEOUT_MS });
       return true;
     } catch (error) {
-      if (error instanceof KvError) return false;
-      throw error;
+      if (!(error instanceof KvError)) throw error;
+      const { nodeId, leader, divertsClients } = this.#service.summary();
+      return this.#ready && error.code === 'TIMEOUT' && leader === nodeId && divertsClients !== true;
     }
   }
 }

@@ -22,10 +22,11 @@ test('a node accepts load-balanced NATS requests only while it is ready', async 
   const ports = time.ports();
   const bus = new MemoryBus();
   const service = new FakeService();
-  let led = false;
+  let failure: 'NO_LEADER' | 'TIMEOUT' | undefined = 'NO_LEADER';
   service.before = (name) => {
-    if (name === 'get' && !led) throw new KvError('NO_LEADER', 'nobody leads');
+    if (name === 'get' && failure !== undefined) throw new KvError(failure, 'the read has failed');
   };
+  const summary = service.summary();
   const { server: config, limits } = parseConfig({});
   const answers = new ResponseBudget({ limitBytes: config.maxQueuedBytes, ports });
   const requests = new RequestBudget({ limitBytes: config.maxFrameBytes }, ports.timers);
@@ -50,12 +51,21 @@ test('a node accepts load-balanced NATS requests only while it is ready', async 
   };
   await time.advance(1_000);
   assert.not(await isAnswered());
-  led = true;
-  await time.advance(1_000);
-  assert.ok(await isAnswered());
-  led = false;
-  await time.advance(1_000);
-  assert.not(await isAnswered());
+  const leads = { leader: summary.nodeId };
+  for (const [code, state, stays] of [
+    ['NO_LEADER', leads, false],
+    ['TIMEOUT', leads, true],
+    ['TIMEOUT', { leader: summary.nodeId + 1 }, false],
+    ['TIMEOUT', { ...leads, divertsClients: true }, false],
+  ] as const) {
+    service.summary = () => ({ ...summary, ...state });
+    failure = undefined;
+    await time.advance(1_000);
+    assert.ok(await isAnswered());
+    failure = code;
+    await time.advance(1_000);
+    assert.is(await isAnswered(), stays, `${code}, ${JSON.stringify(state)}`);
+  }
   await door.close();
   assert.is(time.timers, 0);
 });

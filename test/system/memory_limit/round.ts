@@ -7,7 +7,7 @@
  */
 import { setMaxListeners } from 'node:events';
 import { monitorEventLoopDelay } from 'node:perf_hooks';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { RECIPES } from './call_loads.ts';
 import { describeError, open, openStore, type Target, TIMEOUT_MS } from './clients.ts';
@@ -52,6 +52,8 @@ interface Running {
 
 class RoundRun {
   readonly problems = new Set<string>();
+  /** These fail the round too, but do not end it, so that the nodes are still judged. */
+  readonly unexplained = new Set<string>();
   readonly refusals = new Map<string, number>();
   readonly running: Running[];
   token: string | undefined;
@@ -247,6 +249,8 @@ class RoundRun {
         const session = (answer as { session?: unknown } | undefined)?.session;
         if (session !== undefined) this.#cluster.sessions.add(Number(session));
         count(1);
+        // With thousands of sockets that are always readable, this process would never get to its timers.
+        await nextTurn();
       } catch (error) {
         count(0);
         this.#judge(load, error);
@@ -270,7 +274,7 @@ class RoundRun {
       ((this.#mayBreak || this.#wasPaused) && BROKEN.test(text));
     const kind = text.replace(/\d+/g, 'N').slice(0, 200);
     if (isExplained) this.refusals.set(kind, (this.refusals.get(kind) ?? 0) + 1);
-    else this.problems.add(`${name} over ${api} failed with ${kind}`);
+    else this.unexplained.add(`${name} over ${api} failed with ${kind}`);
   }
 }
 
@@ -292,7 +296,7 @@ export async function runRound(cluster: LimitedCluster, round: Round, seconds: n
     peakMib: run.peakMib,
     answers: run.running.map((one) => one.answers),
     refusals,
-    problems: [...problems],
+    problems: [...problems, ...run.unexplained],
   };
 }
 
