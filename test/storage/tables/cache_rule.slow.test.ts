@@ -13,7 +13,7 @@ const [KEYS, VALUE_BYTES, FRAME_BYTES] = [160_000, 520, 2048];
 const HOT_KEYS = 3_000;
 const KEYS_OF_A_FLUSH = 20_000;
 
-test('grows for hot values and for ranges, but not for uniform gets or seeks', async () => {
+test('grows for hot values and for repeated ranges, but not for uniform gets or seeks', async () => {
   const settings = { blockCacheBytes: 1024 * MIB, cacheMayGrow: () => true, tableSizeBytes: 16 * MIB };
   const tree = await openTestTree({
     disk: new MemoryDisk(),
@@ -28,9 +28,9 @@ test('grows for hot values and for ranges, but not for uniform gets or seeks', a
   const random = seeded(1);
   const anyKey = (among = KEYS) => keyOf(Math.floor(random() * among) * Math.floor(KEYS / among));
   const get = async (key: Uint8Array) => assert.is((await tree.get(key, NEWEST))?.value.length, VALUE_BYTES);
-  const range = (limit: number) =>
+  const range = (limit: number, start = anyKey()) =>
     tree.scan({
-      ...{ start: anyKey(), end: undefined, revision: NEWEST, reverse: false, keysOnly: false },
+      ...{ start, end: undefined, revision: NEWEST, reverse: false, keysOnly: false },
       ...{ limit, maxBytes: MIB },
     });
   /** Returns how much the cache grows, and how many blocks are read. */
@@ -59,7 +59,18 @@ test('grows for hot values and for ranges, but not for uniform gets or seeks', a
   await count(20 * HOT_KEYS, () => get(anyKey(HOT_KEYS)));
   assert.equal(await count(5 * HOT_KEYS, () => get(anyKey(HOT_KEYS))), { grownBytes: 0, reads: 0 });
 
-  assert.ok((await count(1_000, () => range(10))).grownBytes > 5_000 * FRAME_BYTES);
+  const starts = Array.from({ length: 500 }, () => anyKey());
+  const pass = () =>
+    count(1, async () => {
+      for (const start of starts) await range(10, start);
+    });
+  const [first, second] = [await pass(), await pass()];
+  assert.ok(
+    first.grownBytes < 1_000 * FRAME_BYTES,
+    `ranges that were read once added ${first.grownBytes} bytes`,
+  );
+  assert.ok(second.grownBytes > 2_000 * FRAME_BYTES);
+  assert.equal(await pass(), { grownBytes: 0, reads: 0 });
   await tree.close();
 });
 

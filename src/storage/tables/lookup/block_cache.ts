@@ -7,7 +7,7 @@
  * reads from evicting hot blocks.
  *
  * The kernel caches the files too, and reading a block from there costs about as much as touching new memory
- * for it. So a point read offers a block of values only if `wantsValue` expects it to be read often.
+ * for it. So a read offers a block of values only if `wantsValue` expects it to be read again.
  *
  * Eviction: CLOCK over the frames in address order, with reference counts that readers increment up to three.
  * Such counts plus an admission filter perform as well as LRU (Yang et al., SOSP 2023, "FIFO queues are all
@@ -132,8 +132,11 @@ export class BlockCache {
     return this.#memory.u32[(entry + FRAME) >>> 2]!;
   }
 
-  /** Records a point read's miss of a block of values, and returns whether to offer that block to `admit`. */
-  wantsValue(entry: number): boolean {
+  /**
+   * Records a miss of a block of values, and returns whether to offer that block to `admit`. A range gains
+   * more from the cache than a get, so its second miss is enough.
+   */
+  wantsValue(entry: number, isRange = false): boolean {
     const { u32 } = this.#memory;
     const rawLength = u32[(entry + RAW_LENGTH) >>> 2]!;
     // The kernel's copy of a compressed block would have to be unpacked for each read.
@@ -143,6 +146,7 @@ export class BlockCache {
     if (this.usedBytes + frameBytes(rawLength) <= Math.min(BASE_CACHE_BYTES, this.#capacityBytes))
       return true;
     const word = (entry + RECENCY) >>> 2;
+    if (isRange) return this.#missedRecently(word, HOT_WINDOW);
     const wasRepeated = (u32[word]! & 1) === 1;
     const isHot = this.#missedRecently(word, HOT_WINDOW) && wasRepeated;
     this.#hotCredit = Math.max(0, Math.min(MAX_HOT_CREDIT, this.#hotCredit + (isHot ? HOT_RATIO : 0) - 1));

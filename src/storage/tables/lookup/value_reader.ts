@@ -48,7 +48,11 @@ interface Miss {
 interface Page extends ValueRead {
   /** Ordered by table and block. */
   readonly misses: readonly Miss[];
+  /** A seek is a point read. Its page has one value, and may have the next key. */
+  readonly isRange: boolean;
 }
+
+const byEntry = (a: Miss, b: Miss): number => a.entry - b.entry;
 
 export class ValueReader {
   readonly #tables: ReadonlyMap<number, OpenTable>;
@@ -99,14 +103,10 @@ export class ValueReader {
       if (frame === 0) misses.push(miss);
       else this.#take(miss, frame);
     }
-    const [first] = misses;
-    if (first === undefined) return undefined;
-    // A page of one value is a point read.
-    const offers = caches && (count > 1 || this.#cache.wantsValue(first.entry));
-    if (offers) this.#cache.growIfFull();
+    if (misses.length === 0) return undefined;
     // The entries of a table are consecutive in memory.
-    misses.sort((a, b) => a.entry - b.entry);
-    return this.#readMisses({ isSync, caches: offers, misses }, 0);
+    if (misses.length > 1) misses.sort(byEntry);
+    return this.#readMisses({ isSync, caches, misses, isRange: count > 1 || records.length > 2 }, 0);
   }
 
   #tableOf(handle: Uint8Array): OpenTable {
@@ -162,12 +162,19 @@ export class ValueReader {
     return end;
   }
 
+  #offers({ caches, isRange }: Page, { entry }: Miss): boolean {
+    // Another read may have cached the block while this one waited for the disk.
+    if (!caches || this.#cache.frameOf(entry) !== 0 || !this.#cache.wantsValue(entry, isRange)) return false;
+    this.#cache.growIfFull();
+    return true;
+  }
+
   #takeFromSpan(page: Page, first: number, end: number, span: BlockSpan): void {
     try {
       for (let i = first, frame = 0; i < end; i++) {
         const miss = page.misses[i]!;
         if (i === first || miss.entry !== page.misses[i - 1]!.entry)
-          frame = this.#source.payloadIn(span, miss.table, miss.entry, page.caches);
+          frame = this.#source.payloadIn(span, miss.table, miss.entry, this.#offers(page, miss));
         this.#take(miss, frame);
       }
     } finally {
