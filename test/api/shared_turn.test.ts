@@ -1,11 +1,19 @@
 /** Tests that all connections together take only a part of each turn of the event loop. */
+
 import * as assert from 'uvu/assert';
 import { RequestBudget } from '../../src/api/admission/request_budget.ts';
+import { startNatsListener } from '../../src/api/nats/listener.ts';
+import { ResponseBudget } from '../../src/api/response_budget.ts';
+import { subjectsOf } from '../../src/foundation/nats/subjects.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { MemoryBus } from '../foundation/nats/memory_bus.ts';
 import { test } from '../support/suite.ts';
-import { TestTime } from '../support/test_time.ts';
+import { settled, TestTime } from '../support/test_time.ts';
 import { until } from '../support/waiting.ts';
 import * as h2 from './etcd/h2_server.ts';
+import { FakeService } from './fake_service.ts';
 import { frame, getFields, putFields, type RawClient, withListener } from './raw_client.ts';
 
 const CONNECTIONS = 40;
@@ -115,6 +123,32 @@ test('spreads the calls of many HTTP/2 connections over turns, also if all heade
   } finally {
     for (const client of clients) client.close();
     await server.close();
+  }
+});
+
+test('spreads plain NATS requests over turns, and refuses none for having waited', async () => {
+  const work = new Work();
+  const ports = work.ports();
+  const [bus, service] = [new MemoryBus(), new FakeService()];
+  const { server: config, limits } = parseConfig({ server: { maxRequestsPerConnection: 100 } });
+  const answers = new ResponseBudget({ limitBytes: config.maxQueuedBytes, ports });
+  const requests = new RequestBudget({ limitBytes: config.maxFrameBytes }, ports.timers);
+  const options = { bus, cluster: 'main', service, config, limits, ports, answers, requests };
+  const listener = await startNatsListener(options);
+  try {
+    await settled();
+    service.before = () => work.take(1);
+    let replies = 0;
+    bus.subscribe('inbox', () => void replies++);
+    const put = new ByteWriter();
+    putFields('k', 'v')(put);
+    for (let sent = 0; sent < 1_000; sent++)
+      bus.publish(subjectsOf('main').call('write'), put.copy(), { reply: 'inbox' });
+    await until(() => replies === 1_000, 'the replies');
+    assert.is(work.started, 1_000);
+    assert.ok(work.longestTurnMs <= MOST_MS, `a turn took ${work.longestTurnMs} ms`);
+  } finally {
+    await listener.close();
   }
 });
 

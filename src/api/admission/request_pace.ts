@@ -24,6 +24,13 @@ const MAX_SHARED_MS = 250;
 /** A client with one call at a time also asks for the members, or opens a session. */
 const MAX_SAVED_REQUESTS = 3;
 
+const SHORT_REQUEST_BYTES = 8 * 1024;
+const BYTES_PER_REQUEST = 128;
+
+/** Returns how many short requests this one counts as. A long one may hold thousands of operations. */
+export const weightOf = (sizeBytes: number): number =>
+  sizeBytes <= SHORT_REQUEST_BYTES ? 1 : Math.ceil(sizeBytes / BYTES_PER_REQUEST);
+
 /** The current turn of a node's event loop, and the connections that wait for a later one. */
 class SharedTurn {
   number = 0;
@@ -153,4 +160,33 @@ export class RequestPace {
     this.#isRefillDue = false;
     if (isSpent) this.#resume();
   };
+}
+
+/** Paces requests that cannot wait in their socket. They start in order. */
+export class PacedRequests {
+  readonly #pace: RequestPace;
+  readonly #waiting: { readonly start: () => void; readonly requests: number }[] = [];
+
+  constructor(ports: Ports) {
+    this.#pace = new RequestPace(ports, () => this.#startWaiting());
+  }
+
+  get waitingCount(): number {
+    return this.#waiting.length;
+  }
+
+  /** Calls `start` now or in a later turn. */
+  add(start: () => void, sizeBytes = 0): void {
+    this.#waiting.push({ start, requests: weightOf(sizeBytes) });
+    this.#startWaiting();
+  }
+
+  #startWaiting(): void {
+    const pace = this.#pace;
+    while (this.#waiting.length > 0 && !pace.isSpent && pace.takeTurn(this.#waiting[0]!.requests)) {
+      const { start, requests } = this.#waiting.shift()!;
+      pace.spend(requests);
+      start();
+    }
+  }
 }

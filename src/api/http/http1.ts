@@ -13,7 +13,7 @@ import type { Ports, Timers } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { AdmittedClient } from '../admission/admission.ts';
 import { earnedMs } from '../admission/request_budget.ts';
-import { RequestPace } from '../admission/request_pace.ts';
+import { PacedRequests } from '../admission/request_pace.ts';
 import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
@@ -431,18 +431,16 @@ const MAX_WAITING = 4_096;
  * Invariant: requests start in the order of their arrival.
  */
 class PipelinedRequests {
-  readonly #pace: RequestPace;
-  /** Starts and cancellations that wait for a later turn. */
-  readonly #steps: (() => void)[] = [];
+  /** Starts and cancellations. */
+  readonly #steps: PacedRequests;
   readonly #waiting = new Set<ServerResponse>();
   #closed = false;
 
   constructor(socket: Socket, ports: Ports) {
-    this.#pace = new RequestPace(ports, () => this.#runSteps());
+    this.#steps = new PacedRequests(ports);
     socket.on('close', () => {
       this.#closed = true;
-      for (const response of this.#waiting) this.#steps.push(() => response.emit('close'));
-      this.#runSteps();
+      for (const response of this.#waiting) this.#steps.add(() => response.emit('close'));
     });
   }
 
@@ -455,14 +453,6 @@ class PipelinedRequests {
   }
 
   start(run: () => void): void {
-    this.#steps.push(() => this.#closed || run());
-    this.#runSteps();
-  }
-
-  #runSteps(): void {
-    while (this.#steps.length > 0 && !this.#pace.isSpent && this.#pace.takeTurn()) {
-      this.#pace.spend();
-      this.#steps.shift()!();
-    }
+    this.#steps.add(() => this.#closed || run());
   }
 }

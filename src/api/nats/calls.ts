@@ -17,6 +17,7 @@ import type { Service } from '../../service/service.ts';
 import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
 import { ClientHeap } from '../admission/connection_gate.ts';
 import { type RequestBudget, tooManyUploads } from '../admission/request_budget.ts';
+import { PacedRequests } from '../admission/request_pace.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 import { maxRunning } from '../tcp/connection.ts';
 import type { Call, CallDependencies } from './call.ts';
@@ -49,11 +50,13 @@ export class Calls {
   #running = 0;
   /** All requests over NATS count as those of one client. */
   readonly #heap = new ClientHeap();
+  readonly #paced: PacedRequests;
   #onIdle: () => void = () => undefined;
 
   constructor(options: CallsOptions) {
     const { bus, subjects, service, limits, config, ports, answers } = options;
     this.#options = options;
+    this.#paced = new PacedRequests(ports);
     const names = new Set([...OPCODE_BY_CALL.keys(), ...ROUTE_BY_CALL.keys()]);
     this.endpoints = [...names].map((name) => new Endpoint(name, subjects.call(name)));
     const { nodeId } = service.summary();
@@ -122,7 +125,10 @@ export class Calls {
     try {
       if (isJsonRequest(call)) form = JSON_FORMAT;
       if (reservation?.update(sizeBytes, sizeBytes) === false) throw tooManyUploads();
-      await this.#handle(call, form);
+      const { refusal } = this.#heap;
+      if (refusal !== undefined) throw refusal;
+      // A large request counts as a short one here, or the short ones would wait for all its work.
+      await new Promise((resolve) => this.#paced.add(() => resolve(this.#handle(call, form)), heapBytes));
     } catch (error) {
       endpoint.recordError(error);
       this.#deps.output.publishError(
@@ -153,9 +159,7 @@ export class Calls {
   /** @throws KvError OVERLOADED */
   #checkCapacity(): void {
     const limit = maxRunning(this.#options.config);
-    if (this.#running > limit)
+    if (this.#running - this.#paced.waitingCount > limit)
       throw new KvError('OVERLOADED', `too many NATS requests in flight on this node: the limit is ${limit}`);
-    const { refusal } = this.#heap;
-    if (refusal !== undefined) throw refusal;
   }
 }

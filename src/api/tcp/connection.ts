@@ -43,7 +43,7 @@ import { termStarts } from '../../wire/messages/lineage.ts';
 import type { GetResponse } from '../../wire/messages/messages.ts';
 import type { AdmittedClient } from '../admission/admission.ts';
 import type { ClientHeap } from '../admission/connection_gate.ts';
-import { RequestPace } from '../admission/request_pace.ts';
+import { RequestPace, weightOf } from '../admission/request_pace.ts';
 import { CLOSING } from '../reconnect_queue.ts';
 import { tracedRequest } from '../request_contexts.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
@@ -54,9 +54,6 @@ import { type ApiStream, type StreamOutput, streamOpenerFor } from './streams.ts
 
 /** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
-/** A longer frame may hold thousands of operations, and counts as one frame for each `BYTES_PER_FRAME`. */
-const SHORT_FRAME_BYTES = 8 * 1024;
-const BYTES_PER_FRAME = 128;
 
 type ResultWriter<T> = (out: ByteWriter, result: T) => void;
 
@@ -298,7 +295,7 @@ export class ListenerConnection implements StreamOutput {
   private startFrameInTurn(): boolean {
     const { sizeBytes, opcode, requestId } = this.frames;
     const { incoming } = this;
-    const requests = sizeBytes <= SHORT_FRAME_BYTES ? 1 : Math.ceil(sizeBytes / BYTES_PER_FRAME);
+    const requests = weightOf(sizeBytes);
     if (!this.isFrameHeld) incoming.onComplete();
     const mayWait = incoming.mayWait && !this.heap.isFull && !(requests === 1 && isControl(opcode));
     this.isFrameHeld = mayWait && !this.pace.takeTurn(requests) && incoming.keep();
