@@ -154,6 +154,8 @@ function openGateway(target: Target): (caller: Caller) => EtcdClient {
     const response = await send('POST', `/v3/${GATEWAY_PATH_OF.get(path)}`, body, target.token);
     return readAnswer(response, caller, kind === 'stream' && response.statusCode === 200, (text) => {
       const { result, code, message, error } = JSON.parse(text);
+      // A connection is refused before the node knows its API.
+      if (typeof code === 'string') throwIfProblem(text);
       if (response.statusCode !== 200) throw new EtcdStatusError(code, message);
       if (error !== undefined) throw new EtcdStatusError(error.grpc_code, error.message);
       throwIfCancelled(result);
