@@ -53,8 +53,8 @@ export class IncomingFrames implements RequestSource {
   }
 
   get holdsUp(): 'calls' | 'renewals' {
-    const needsThisOne = !this.renewsElsewhere || this.#client.rejections.isRejecting;
-    return this.#usesLeases && needsThisOne ? 'renewals' : 'calls';
+    if (!this.#usesLeases) return 'calls';
+    return !this.renewsElsewhere || this.#client.rejections.isRejecting ? 'renewals' : 'calls';
   }
 
   get isSignedIn(): boolean {
