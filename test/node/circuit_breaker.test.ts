@@ -79,6 +79,12 @@ test('stops calling an unresponsive peer until it answers or its connection is l
   rpc.onResponse(3, late);
   assert.is(await call(), 'UNAVAILABLE false', 'another peer has answered');
   rpc.onResponse(2, late);
+  const impatient = Array.from({ length: 20 }, call);
+  rpc.onResponse(2, late);
+  nowMs += 100;
+  rpc.sweep();
+  await Promise.all(impatient);
+  // The peer answered while those waited, so the circuit is still closed, and these calls are sent.
   await silent();
   rpc.onDisconnect(2);
   const after = call();

@@ -73,6 +73,8 @@ export class PeerRpc {
   readonly #breaker: CircuitBreaker;
   readonly #pending = new PendingMap<number, PendingCall>();
   readonly #tracingPeers = new Set<NodeId>();
+  /** The value of `#lastId` at each connected peer's latest response. */
+  readonly #lastIdAtResponse = new Map<NodeId, number>();
   #lastId: number;
   #incoming = 0;
   #closed = false;
@@ -125,6 +127,7 @@ export class PeerRpc {
     const answer = decodeResponse(payload);
     // Even a response to a timed-out call shows that the peer is responsive.
     this.#breaker.reset(from);
+    this.#lastIdAtResponse.set(from, this.#lastId);
     const pending = this.#pending.get(answer.id);
     if (pending === undefined || pending.peer !== from) return;
     this.#pending.delete(answer.id);
@@ -153,6 +156,7 @@ export class PeerRpc {
     // The peer may reconnect running an older release.
     this.#tracingPeers.delete(peer);
     this.#breaker.reset(peer);
+    this.#lastIdAtResponse.delete(peer);
     for (const [id, pending] of this.#pending) {
       if (pending.peer === peer)
         this.#fail(id, pending, 'UNAVAILABLE', `the connection to node ${peer} was lost`);
@@ -163,7 +167,8 @@ export class PeerRpc {
     const nowMs = this.#nowMs();
     for (const [id, pending] of this.#pending) {
       if (pending.deadlineMs > nowMs) continue;
-      this.#breaker.recordTimeout(pending.peer);
+      // A peer that has answered other calls meanwhile is only busy, and can serve those with more time.
+      if (id > (this.#lastIdAtResponse.get(pending.peer) ?? 0)) this.#breaker.recordTimeout(pending.peer);
       this.#fail(id, pending, 'TIMEOUT', `the request to node ${pending.peer} timed out`);
     }
   }
