@@ -143,7 +143,8 @@ export async function openListeners(
     if (machine.listen === undefined) listeners.push(...(await listenInDirectory(protocol, options)));
     if (nameGuard !== undefined) {
       const { clients: bus } = nameGuard;
-      listeners.push(await startNatsListener({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
+      const [{ cluster }, { requestTimeoutMs }] = [config.nats, config.node];
+      listeners.push(await startNatsListener({ ...protocol, bus, traffic, cluster, requestTimeoutMs }));
     }
     const etcdAddress = await listenForEtcd(etcd, config.server.etcdListen, options);
     tls.onChange(() => {

@@ -182,6 +182,23 @@ test('refuses connections and further calls by name when the heap of clients is 
   await until(() => clientHeap.heldBytes === idleBytes, 'all is returned');
 });
 
+test('counts the bodies of pipelined HTTP requests while they wait to start', async () => {
+  const { server: config, limits } = parseConfig({});
+  // No later iteration of the event loop comes, so all but the first request wait.
+  const ports = { ...testPorts, timers: { ...testPorts.timers, afterIo: () => undefined } };
+  const api = new EtcdApi({ service: new FakeService(), limits, ports, config, http1: http1Server });
+  const address = await api.listen('127.0.0.1:0');
+  const socket = connect(Number(address.split(':')[1]), '127.0.0.1');
+  try {
+    const head = `POST /v3/kv/put HTTP/1.1\r\nhost: ${address}\r\ncontent-length: 60000\r\n\r\n`;
+    socket.write(`${head}${' '.repeat(60_000)}`.repeat(100));
+    await until(() => clientHeap.heldBytes > 99 * 60_000, 'the bodies are counted');
+  } finally {
+    socket.destroy();
+    await api.close();
+  }
+});
+
 test('keeps output buffers for as many connections as fit a share of the heap, and answers all alike', () =>
   withListener(async (_, service, dial) => {
     clientHeap.limitBytes = 8 * 1024 * 1024;

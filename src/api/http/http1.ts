@@ -12,6 +12,7 @@ import type { Duplex } from 'node:stream';
 import type { Ports, Timers } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { AdmittedClient } from '../admission/admission.ts';
+import type { ClientHeap } from '../admission/connection_gate.ts';
 import { earnedMs } from '../admission/request_budget.ts';
 import { PacedRequests } from '../admission/request_pace.ts';
 import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
@@ -190,7 +191,8 @@ class Http1Server implements Http1 {
       heap.beginCall(PIPELINED_BYTES + heldBytes);
       response.once('close', () => heap.endCall(PIPELINED_BYTES + heldBytes));
     }
-    const handle = (body: IncomingRequest['body']): void => pipeline.start(() => start(body));
+    const handle = (body: IncomingRequest['body']): void =>
+      pipeline.start(() => start(body), body instanceof Promise ? 0 : body.length, heap);
     const start = (body: IncomingRequest['body']): void => {
       this.#options.handler(
         {
@@ -452,7 +454,12 @@ class PipelinedRequests {
     return true;
   }
 
-  start(run: () => void): void {
-    this.#steps.add(() => this.#closed || run());
+  /** @param bodyBytes The size of a small body, which has no reservation. It is charged while it waits. */
+  start(run: () => void, bodyBytes: number, heap: ClientHeap): void {
+    heap.add(bodyBytes);
+    this.#steps.add(() => {
+      heap.add(-bodyBytes);
+      if (!this.#closed) run();
+    }, bodyBytes);
   }
 }

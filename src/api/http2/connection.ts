@@ -28,7 +28,7 @@ import { TokenBucket } from '../../foundation/token_bucket.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { ClientHeap } from '../admission/connection_gate.ts';
 import { earnedMs } from '../admission/request_budget.ts';
-import { RequestPace } from '../admission/request_pace.ts';
+import { RequestPace, weightOf } from '../admission/request_pace.ts';
 import { CLOSING } from '../reconnect_queue.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
 import {
@@ -353,7 +353,7 @@ export class Http2Connection implements StreamHost {
     try {
       for (;;) {
         blocked = this.sender.socketBytes >= this.maxQueuedBytes || this.#mustYield;
-        blocked ||= this.#frames.isStreamNext && !this.#pace.takeTurn(1 / FRAMES_PER_CALL);
+        blocked ||= !this.#admitsNextFrame();
         if (blocked || this.#destroyed || !this.#frames.next()) break;
         this.#handleFrame();
         this.#busyMs = this.#now() - sinceMs;
@@ -376,6 +376,11 @@ export class Http2Connection implements StreamHost {
       else this.#socket.resume();
     }
     this.#flush();
+  }
+
+  #admitsNextFrame(): boolean {
+    const sizeBytes = this.#frames.nextStreamFrameBytes;
+    return sizeBytes === undefined || this.#pace.admits(weightOf(sizeBytes) / FRAMES_PER_CALL);
   }
 
   #handleFrame(): void {

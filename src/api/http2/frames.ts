@@ -87,10 +87,11 @@ export class FrameReader {
     return true;
   }
 
-  /** Whether the header of the next frame has arrived, and names a stream. */
-  get isStreamNext(): boolean {
+  /** The length of the next frame, if its header has arrived and names a stream. */
+  get nextStreamFrameBytes(): number | undefined {
     const at = this.#at;
-    return this.#chunk.length - at >= FRAME_HEADER_BYTES && readU32(this.#chunk, at + 5) !== 0;
+    const namesStream = this.#chunk.length - at >= FRAME_HEADER_BYTES && readU32(this.#chunk, at + 5) !== 0;
+    return namesStream ? readU32(this.#chunk, at) >>> 8 : undefined;
   }
 
   /** Drops the reference to the chunk once all its frames are consumed. */

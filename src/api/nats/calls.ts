@@ -14,6 +14,7 @@ import { isInbox, QUEUE_GROUP, type Subjects } from '../../foundation/nats/subje
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';
 import type { Service } from '../../service/service.ts';
+import { ByteReader } from '../../wire/bytes/varint.ts';
 import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
 import { ClientHeap } from '../admission/connection_gate.ts';
 import { type RequestBudget, tooManyUploads } from '../admission/request_budget.ts';
@@ -29,6 +30,8 @@ import { BINARY_FORMAT, JSON_FORMAT, type ResponseFormat, ResponseOutput } from 
 
 /** How long close() waits for running requests. */
 const CLOSE_TIMEOUT_MS = 5_000;
+/** A shorter wait may be a garbage collection on an idle node. */
+const MIN_CHECKED_WAIT_MS = 100;
 
 export interface CallsOptions {
   readonly bus: Bus;
@@ -39,6 +42,8 @@ export interface CallsOptions {
   readonly ports: Ports;
   readonly answers: ResponseBudget;
   readonly requests: RequestBudget;
+  /** The timeout of a request that states none. Default: it may wait for any time before it starts. */
+  readonly requestTimeoutMs?: number | undefined;
 }
 
 export class Calls {
@@ -128,7 +133,9 @@ export class Calls {
       const { refusal } = this.#heap;
       if (refusal !== undefined) throw refusal;
       // A large request counts as a short one here, or the short ones would wait for all its work.
-      await new Promise((resolve) => this.#paced.add(() => resolve(this.#handle(call, form)), heapBytes));
+      await new Promise((resolve) =>
+        this.#paced.add(() => resolve(this.#handle(call, form, startedMs)), heapBytes),
+      );
     } catch (error) {
       endpoint.recordError(error);
       this.#deps.output.publishError(
@@ -145,8 +152,9 @@ export class Calls {
     }
   }
 
-  async #handle(call: Call, form: ResponseFormat): Promise<void> {
+  async #handle(call: Call, form: ResponseFormat, arrivedMs: number): Promise<void> {
     this.#checkCapacity();
+    this.#checkWait(call, form, this.#options.ports.clock.monotonicMs() - arrivedMs);
     const response = await (form === JSON_FORMAT
       ? this.#json.respond(call)
       : handleBinaryCall(this.#deps, call, withFormatAdvice));
@@ -154,6 +162,18 @@ export class Calls {
     const { data, headers, maybeApplied } = response;
     this.#deps.output.checkSize(data.length, maybeApplied);
     this.#deps.output.publish(call.reply, data, { headers });
+  }
+
+  /**
+   * NATS does not report a caller that has given up, so its write could otherwise start long after that.
+   * @throws KvError OVERLOADED
+   */
+  #checkWait({ message }: Call, form: ResponseFormat, waitedMs: number): void {
+    if (waitedMs < MIN_CHECKED_WAIT_MS) return;
+    const statedMs = form === JSON_FORMAT ? 0 : new ByteReader(message.data).varint();
+    const timeoutMs = statedMs || this.#options.requestTimeoutMs;
+    if (timeoutMs !== undefined && waitedMs >= timeoutMs)
+      throw new KvError('OVERLOADED', `the node was too busy to start the request within ${timeoutMs} ms`);
   }
 
   /** @throws KvError OVERLOADED */

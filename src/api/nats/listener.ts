@@ -18,9 +18,11 @@ import type { ClientTraffic } from '../client_traffic.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 import { startTcpListener, type TcpListenerOptions } from '../tcp/listener.ts';
 import type { Endpoint } from './call.ts';
-import { Calls } from './calls.ts';
+import { Calls, type CallsOptions } from './calls.ts';
 
-interface NatsListenerOptions extends Omit<TcpListenerOptions, 'listen'> {
+interface NatsListenerOptions
+  extends Omit<TcpListenerOptions, 'listen'>,
+    Pick<CallsOptions, 'requestTimeoutMs'> {
   readonly answers: ResponseBudget;
   readonly requests: RequestBudget;
   readonly bus: Bus;

@@ -177,7 +177,7 @@ export class ListenerConnection implements StreamOutput {
       this.output.flush();
     }
     this.output.reportBacklog();
-    if (this.pace.isInLine && this.hasHello) this.showLife();
+    if (this.pace.isQueued && this.hasHello) this.showLife();
     const silentMs = this.liveness.silentMs(nowMs);
     const idleMs = this.context.config.idleTimeoutMs;
     if (!this.hasHello) {
@@ -265,7 +265,7 @@ export class ListenerConnection implements StreamOutput {
       for (;;) {
         blocked = this.running >= maxRequests || this.pace.isSpent || !this.output.flushIfFull();
         if (blocked || this.closed || !(this.isFrameHeld || this.frames.next())) break;
-        blocked = !this.startFrameInTurn();
+        blocked = !this.startOrHoldFrame();
         if (blocked) break;
         if (this.frames.opcode !== OPCODE.TRACE) this.request = undefined;
         if (this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.output.flush();
@@ -292,13 +292,13 @@ export class ListenerConnection implements StreamOutput {
   }
 
   /** Returns false if the current frame has to wait. One that will be refused costs too little for that. */
-  private startFrameInTurn(): boolean {
+  private startOrHoldFrame(): boolean {
     const { sizeBytes, opcode, requestId } = this.frames;
     const { incoming } = this;
     const requests = weightOf(sizeBytes);
     if (!this.isFrameHeld) incoming.onComplete();
     const mayWait = incoming.mayWait && !this.heap.isFull && !(requests === 1 && isControl(opcode));
-    this.isFrameHeld = mayWait && !this.pace.takeTurn(requests) && incoming.keep();
+    this.isFrameHeld = mayWait && !this.pace.admits(requests) && incoming.keep();
     if (this.isFrameHeld) return false;
     this.pace.spend(requests);
     this.startFrame(opcode, requestId);
@@ -509,9 +509,9 @@ export class ListenerConnection implements StreamOutput {
   }
 }
 
-/** Such frames accompany requests, and must not put a client with a single one in line. */
+/** These frames cost less than queueing them, and a client that gets no answer to them would reconnect. */
 const isControl = (opcode: number): boolean =>
-  opcode === OPCODE.PING || opcode === OPCODE.PONG || opcode === OPCODE.TRACE || opcode === OPCODE.CREDIT;
+  opcode === OPCODE.HELLO || opcode === OPCODE.PING || opcode === OPCODE.PONG;
 
 const MIN_CLIENT_FRAME_BYTES = 1024;
 
@@ -541,13 +541,13 @@ function welcomeOf(node: {
   readonly traces?: boolean | undefined;
 }): Welcome {
   const { config, limits, service } = node;
-  const status = service.status();
+  const { nodeId, leader, clusterId, divertsClients } = service.summary();
   return {
     traces: node.traces,
     version: PROTOCOL_VERSION,
-    nodeId: status.id,
-    leader: service.summary().divertsClients ? 0 : status.leader,
-    clusterId: status.clusterId,
+    nodeId,
+    leader: divertsClients ? 0 : leader,
+    clusterId,
     // The client has not authenticated yet, so it does not learn how far the log has come.
     lineage: termStarts(service.lineage()),
     limits: {

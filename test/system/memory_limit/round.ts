@@ -33,7 +33,7 @@ const LONG_PAUSE_NS = 2e9;
 const RETRY_MS = 200;
 /** A node that is short of descriptors, or whose answers are not read, closes connections. */
 const BROKEN =
-  /^(ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_STREAM_PREMATURE_CLOSE):|closed the connection before the handshake/;
+  /^(ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_STREAM_PREMATURE_CLOSE):|closed the connection before the handshake|could be reached \(\S+ UNAVAILABLE \w+ ECONNRESET/;
 /** Kvorum's client gives up a node that is silent for two seconds, as on a busy machine. */
 const SILENT = /no data received from the node/;
 /** Fewer leave a node enough descriptors. */

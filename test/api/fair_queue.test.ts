@@ -2,28 +2,32 @@
 
 import * as assert from 'uvu/assert';
 import { RequestBudget } from '../../src/api/admission/request_budget.ts';
+import { PacedRequests } from '../../src/api/admission/request_pace.ts';
 import { startNatsListener } from '../../src/api/nats/listener.ts';
 import { ResponseBudget } from '../../src/api/response_budget.ts';
 import { subjectsOf } from '../../src/foundation/nats/subjects.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { nextTurn } from '../../src/foundation/turns.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { MemoryBus } from '../foundation/nats/memory_bus.ts';
+import { firstSeed } from '../support/budget.ts';
+import { SeededRandom } from '../support/random.ts';
 import { test } from '../support/suite.ts';
 import { settled, TestTime } from '../support/test_time.ts';
 import { until } from '../support/waiting.ts';
+import { times } from '../system/largest_requests/structures.ts';
 import * as h2 from './etcd/h2_server.ts';
 import { FakeService } from './fake_service.ts';
 import { frame, getFields, putFields, type RawClient, withListener } from './raw_client.ts';
 
-const CONNECTIONS = 40;
+const CONNECTIONS = 100;
 /**
- * The turn in which the line forms has two shared parts, and each may overrun by the requests between two
- * looks at the clock. Beside them, each connection may start three short requests.
+ * The iteration in which the queue forms has two shares. The first begins and ends at a reading of the clock,
+ * up to 32 requests late.
  */
-const MOST_MS = 2 * (50 + 32) + 3 * CONNECTIONS;
-const times = <T>(count: number, make: (at: number) => T): T[] =>
-  Array.from({ length: count }, (_, at) => make(at));
+const MOST_MS = 2 * (50 + 32);
 
 /** A clock that only the work of requests advances. */
 class Work extends TestTime {
@@ -70,6 +74,7 @@ function withCrowd(count: number, bytes: number, ms: number, run: (crowd: Crowd)
 
 for (const [count, bytes, ms] of [
   [30, 10, 1],
+  [3, 10, 1],
   [1, 20_000, 20],
   [2, 200_000, 20],
 ] as const) {
@@ -88,7 +93,7 @@ for (const [count, bytes, ms] of [
     }));
 }
 
-test('answers a lone get after a pong ahead of the line, and frees the requests of clients that leave it', () =>
+test('answers a lone get after a pong ahead of large puts, and frees the requests of clients that leave', () =>
   withCrowd(1, 200_000, 50, async ({ work, clients, other, requests }) => {
     await clients[0]!.next(1);
     other.socket.write(
@@ -126,7 +131,8 @@ test('spreads the calls of many HTTP/2 connections over turns, also if all heade
   }
 });
 
-test('spreads plain NATS requests over turns, and refuses none for having waited', async () => {
+/** Sends a thousand plain puts at once, of which each takes 1 ms, and waits for all replies. */
+async function floodOverNats(timeoutMs: number, requestTimeoutMs: number): Promise<Work> {
   const work = new Work();
   const ports = work.ports();
   const [bus, service] = [new MemoryBus(), new FakeService()];
@@ -134,21 +140,64 @@ test('spreads plain NATS requests over turns, and refuses none for having waited
   const answers = new ResponseBudget({ limitBytes: config.maxQueuedBytes, ports });
   const requests = new RequestBudget({ limitBytes: config.maxFrameBytes }, ports.timers);
   const options = { bus, cluster: 'main', service, config, limits, ports, answers, requests };
-  const listener = await startNatsListener(options);
+  const listener = await startNatsListener({ ...options, requestTimeoutMs });
   try {
     await settled();
     service.before = () => work.take(1);
     let replies = 0;
     bus.subscribe('inbox', () => void replies++);
     const put = new ByteWriter();
-    putFields('k', 'v')(put);
+    put.varint(timeoutMs).raw(encodePut('k', 'v', 0, 0, 0, 0));
     for (let sent = 0; sent < 1_000; sent++)
       bus.publish(subjectsOf('main').call('write'), put.copy(), { reply: 'inbox' });
     await until(() => replies === 1_000, 'the replies');
-    assert.is(work.started, 1_000);
-    assert.ok(work.longestTurnMs <= MOST_MS, `a turn took ${work.longestTurnMs} ms`);
+    return work;
   } finally {
     await listener.close();
+  }
+}
+
+test('spreads plain NATS requests over turns, and refuses none within its timeout', async () => {
+  const work = await floodOverNats(5_000, 300);
+  assert.is(work.started, 1_000);
+  assert.ok(work.longestTurnMs <= MOST_MS, `a turn took ${work.longestTurnMs} ms`);
+});
+
+test("starts no plain NATS request after its own timeout, or else the node's", async () => {
+  for (const { started } of [await floodOverNats(300, 5_000), await floodOverNats(0, 300)])
+    assert.ok(started >= 300 && started < 400, `${started} have started`);
+});
+
+test('keeps iterations short, serves a cheap caller at once and starves none, in drawn crowds', async () => {
+  for (let seed = firstSeed(); seed < firstSeed() + 12; seed++) {
+    const random = new SeededRandom(seed);
+    const work = new Work();
+    const ports = work.ports();
+    let isRunning = true;
+    /** A connection with one call at a time, whose work follows in a later microtask. */
+    const connect = (costMs: number, sizeBytes: number) => {
+      const requests = new PacedRequests(ports);
+      const waitsMs: number[] = [];
+      const run = async () => {
+        for (await nextTurn(ports.timers); isRunning; await nextTurn(ports.timers)) {
+          const sentMs = work.nowMs;
+          await new Promise<void>((start) => requests.add(start, sizeBytes));
+          waitsMs.push(work.nowMs - sentMs);
+          work.take(costMs);
+        }
+      };
+      return { waitsMs, ended: run() };
+    };
+    const crowd = times(random.pick([300, 1_000]), () =>
+      random.chance(0.8) ? connect(1, 100) : connect(random.pick([5, 20]), 60_000),
+    );
+    await until(() => crowd.every(({ waitsMs }) => waitsMs.length >= 2), `two calls of each, seed ${seed}`);
+    const cheap = connect(0.1, 100);
+    await until(() => cheap.waitsMs.length >= 10, `the cheap calls, seed ${seed}`);
+    isRunning = false;
+    await Promise.all([cheap, ...crowd].map(({ ended }) => ended));
+    assert.ok(work.longestTurnMs <= MOST_MS, `seed ${seed}: a turn took ${work.longestTurnMs} ms`);
+    assert.ok(Math.max(...cheap.waitsMs) <= MOST_MS, `seed ${seed}: waits of ${cheap.waitsMs}`);
   }
 });
 

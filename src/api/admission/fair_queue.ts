@@ -1,0 +1,145 @@
+/**
+ * Shares a node's event loop among its connections. Without it, a thousand connections would start their
+ * requests in one iteration of the loop, and the node would answer no ping and no peer for seconds.
+ *
+ * New requests may take `SHARE_MS` of an iteration. After that, their connections wait here, and later
+ * iterations resume them one by one. Each waits in the lane of its expected cost, and all lanes get the same
+ * time. So a get waits only for other cheap requests, and cheap requests cannot starve a large transaction.
+ *
+ * Invariants:
+ * - No request starts ahead of the queue, so an iteration does not grow with the number of connections.
+ * - A resumed connection may start at least one request.
+ * - A node that keeps up reads the clock only once for `REQUESTS_PER_READING` requests.
+ */
+import type { Ports, Timers } from '../../foundation/ports.ts';
+
+const SHARE_MS = 50;
+/** If other work has taken longer than `SHARE_MS` of an iteration, the queue gets as much, up to this. */
+const MAX_SHARE_MS = 250;
+const REQUESTS_PER_READING = 32;
+/** The waiting connections divide the share, but each may go on for at least this long. */
+const MIN_QUANTUM_MS = 1;
+const MAX_RESUMES_PER_ITERATION = 1_024;
+/** The least that a short request is expected to cost. */
+const REQUEST_MS = 0.01;
+const LANE_LIMITS_MS = [0.5, 2, 8, 32, Number.POSITIVE_INFINITY];
+
+export interface QueuedConnection {
+  /** How long the connection ran when it was last resumed. The queue sets it. */
+  costMs: number;
+  resume(): void;
+}
+
+interface Lane {
+  readonly limitMs: number;
+  /** Oldest first. */
+  readonly waiting: QueuedConnection[];
+  /** The lane that has used least is next. */
+  usedMs: number;
+}
+
+/** A node's listeners share one `Timers`. */
+const queues = new WeakMap<Timers, FairQueue>();
+
+export class FairQueue {
+  readonly #ports: Ports;
+  readonly #lanes: Lane[] = LANE_LIMITS_MS.map((limitMs) => ({ limitMs, waiting: [], usedMs: 0 }));
+  #waitingCount = 0;
+  #scheduledResumes = 0;
+  #running: { connection: QueuedConnection; lane: Lane; startedMs: number; hasStarted: boolean } | undefined;
+  /** The `usedMs` of the lane that ran last, before it ran. An empty lane saves up no time beyond it. */
+  #leastUsedMs = 0;
+  /** Set from an iteration's first reading of the clock until its end. */
+  #shareEndsMs: number | undefined;
+  #shareMs = SHARE_MS;
+  #isShareUsed = false;
+  #lastReadingMs = 0;
+  #requestsSinceReading = 0;
+
+  private constructor(ports: Ports) {
+    this.#ports = ports;
+  }
+
+  static of(ports: Ports): FairQueue {
+    const queue = queues.get(ports.timers) ?? new FairQueue(ports);
+    queues.set(ports.timers, queue);
+    return queue;
+  }
+
+  /**
+   * Returns whether the connection may start work as large as `requests` short requests. If not, it is
+   * queued, and must ask again when it is resumed.
+   */
+  admits(connection: QueuedConnection, requests: number): boolean {
+    const running = this.#running;
+    if (running?.connection === connection) {
+      const quantumMs = Math.max(MIN_QUANTUM_MS, this.#shareMs / (this.#waitingCount + 1));
+      const isFirst = !running.hasStarted;
+      running.hasStarted = true;
+      if (isFirst || (this.#readClock() - running.startedMs < quantumMs && !this.#isShareUsed)) return true;
+      connection.costMs = this.#lastReadingMs - running.startedMs;
+    } else if (!this.#isShareUsed && this.#waitingCount === 0) {
+      this.#requestsSinceReading += requests;
+      if (this.#requestsSinceReading >= REQUESTS_PER_READING) this.#readClock();
+      return true;
+    }
+    this.#enqueue(connection, Math.max(connection.costMs, requests * REQUEST_MS));
+    return false;
+  }
+
+  #enqueue(connection: QueuedConnection, costMs: number): void {
+    const lane = this.#lanes.find(({ limitMs }) => costMs <= limitMs)!;
+    lane.usedMs = Math.max(lane.usedMs, this.#leastUsedMs);
+    lane.waiting.push(connection);
+    this.#waitingCount++;
+    this.#scheduleResume();
+  }
+
+  /** Promises settle between two callbacks, so the second one also measures a request's asynchronous steps. */
+  #scheduleResume(): void {
+    if (this.#scheduledResumes >= Math.min(this.#waitingCount, MAX_RESUMES_PER_ITERATION)) return;
+    this.#scheduledResumes++;
+    this.#ports.timers.afterIo(this.#resumeNext);
+    this.#ports.timers.afterIo(this.#charge);
+  }
+
+  readonly #resumeNext = (): void => {
+    this.#scheduledResumes--;
+    if (this.#isShareUsed) return;
+    const lane = this.#lanes
+      .filter(({ waiting }) => waiting.length > 0)
+      .reduce((least, one) => (one.usedMs < least.usedMs ? one : least));
+    const connection = lane.waiting.shift()!;
+    this.#waitingCount--;
+    this.#leastUsedMs = lane.usedMs;
+    this.#running = { connection, lane, startedMs: this.#readClock(), hasStarted: false };
+    connection.resume();
+  };
+
+  readonly #charge = (): void => {
+    if (this.#running !== undefined) {
+      const { connection, lane, startedMs } = this.#running;
+      this.#running = undefined;
+      connection.costMs = Math.max(REQUEST_MS, this.#readClock() - startedMs);
+      lane.usedMs += connection.costMs;
+    }
+    this.#scheduleResume();
+  };
+
+  #readClock(): number {
+    const nowMs = this.#ports.clock.monotonicMs();
+    if (this.#shareEndsMs === undefined) this.#ports.timers.afterIo(this.#renewShare);
+    this.#shareEndsMs ??= nowMs + this.#shareMs;
+    this.#isShareUsed = nowMs >= this.#shareEndsMs;
+    this.#requestsSinceReading = 0;
+    this.#lastReadingMs = nowMs;
+    return nowMs;
+  }
+
+  readonly #renewShare = (): void => {
+    const otherMs = this.#waitingCount === 0 ? 0 : this.#ports.clock.monotonicMs() - this.#lastReadingMs;
+    this.#shareMs = Math.max(SHARE_MS, Math.min(MAX_SHARE_MS, otherMs));
+    this.#shareEndsMs = undefined;
+    this.#isShareUsed = false;
+  };
+}
