@@ -10,6 +10,8 @@
  * - So that any size is possible, one response per address may exceed that if its connection holds nothing
  *   else, and it either fits the limits or little else is held. Proven readers have priority here, and part
  *   of the share is reserved for them.
+ * - Responses of medium size wait only once the whole budget is used, and at first only on connections
+ *   that hold others. Thousands of concurrent gets are thus bounded, and a client's only get never waits.
  * - One connection at a time may overdraw all limits by one page of a scan. Up to 0.5.0 those pages never
  *   waited, so a slow download must not make them time out.
  *
@@ -41,6 +43,8 @@ import type { ResponseMemory, ResponseReservation } from '../service/service.ts'
 
 /** A connection may always hold this much. */
 const MIN_ALLOWANCE_BYTES = 64 * 1024;
+/** With this much beyond the budget, even a connection's only response waits if it exceeds that allowance. */
+const MAX_OVERDRAFT_BYTES = 64 * 1024 * 1024;
 const STALL_TIMEOUT_MS = 3_000;
 const STALL_CHECKS = 6;
 /** After this long without a `drain`, the kernel is asked whether the client reads. */
@@ -54,7 +58,11 @@ const PROVEN_READER_BYTES = 8 * 1024 * 1024;
 
 /** Thousands of reads may time out in one turn, so they share the error and its stack. */
 const noMemoryError = lazy(
-  () => new KvError('OVERLOADED', 'response memory limit reached: too many unread responses; retry later'),
+  () =>
+    new KvError(
+      'OVERLOADED',
+      'response memory limit reached: too many unread responses (server.maxQueuedBytes); retry later',
+    ),
 );
 
 export interface ResponseBudgetOptions {
@@ -107,6 +115,11 @@ export class ResponseBudget {
   /** Total memory held by all responses. */
   get heldBytes(): number {
     return this.#total.heldBytes;
+  }
+
+  /** @internal Negative while a part of the budget is free. */
+  get overdraftBytes(): number {
+    return -freeBytes(this.#total);
   }
 
   /** Number of reads waiting for memory. */
@@ -238,6 +251,7 @@ export class ResponseBudget {
       const dequeue = (): void => {
         timer?.cancel();
         share.waiting[kind]--;
+        hold.connection.waitingReads--;
         this.#waiting.delete(hold);
         if (this.#waiting.size === 0) this.#stallTimer?.cancel();
       };
@@ -267,6 +281,7 @@ export class ResponseBudget {
       else this.foremost ??= hold;
       this.#waiting.add(hold);
       share.waiting[kind]++;
+      hold.connection.waitingReads++;
       // The memory that this response just released may be enough to admit a waiter.
       this.#admitSoon();
     });
@@ -339,9 +354,11 @@ export class ConnectionBudget implements ResponseMemory {
   readonly share: AddressShare;
   readonly closeStalled: (reason: string) => void;
   /** Reserves memory for the pages of scans, which may exceed the limits one at a time. */
-  readonly scans: ResponseMemory = { begin: () => this.begin(true) };
+  readonly scans: ResponseMemory = new PageMemory(this, () => this.#begin(true));
   /** Bytes held by responses being built and by unsent output. */
   heldBytes = 0;
+  waitingReads = 0;
+  readonly connection = this;
   /** Total bytes written to the client. */
   writtenBytes = 0;
   /** When the client last read output. Valid only while it has a large backlog. */
@@ -370,6 +387,32 @@ export class ConnectionBudget implements ResponseMemory {
 
   get isKnownToRead(): boolean {
     return this.writtenBytes - this.#outputBytes >= PROVEN_READER_BYTES;
+  }
+
+  /** It stays true while reads wait, or later ones would take all memory that becomes free. */
+  get isExhausted(): boolean {
+    if (this.heldBytes <= MIN_ALLOWANCE_BYTES) return this.isOverdrawn;
+    return this.waitingReads > 0 || this.#budget.overdraftBytes >= 0;
+  }
+
+  get isOverdrawn(): boolean {
+    return this.#budget.overdraftBytes >= MAX_OVERDRAFT_BYTES;
+  }
+
+  /** The error for a further HTTP request. It bounds the responses that reserve nothing, such as metrics. */
+  get refusal(): KvError | undefined {
+    return this.#outputBytes > MIN_ALLOWANCE_BYTES && this.isOverdrawn ? noMemoryError() : undefined;
+  }
+
+  /** Hundreds of long responses would otherwise advance page by page in turn, and all end late. */
+  forPages(): ResponseMemory {
+    let last: Reservation | undefined;
+    return new PageMemory(this, () => {
+      const ticket = last?.ticket ?? 0;
+      last = this.#begin(false);
+      last.ticket = ticket;
+      return last;
+    });
   }
 
   /** Whether deferrable data may be added to a backlog of `outputBytes` before the client reads more. */
@@ -431,7 +474,11 @@ export class ConnectionBudget implements ResponseMemory {
     this.lastProgressMs = progressMs;
   }
 
-  begin(mayOverdraw = false): ResponseReservation {
+  begin(): ResponseReservation {
+    return this.#begin(false);
+  }
+
+  #begin(mayOverdraw: boolean): Reservation {
     const hold = new Reservation(this.#budget, this, mayOverdraw);
     this.#holds.add(hold);
     return hold;
@@ -453,6 +500,25 @@ export class ConnectionBudget implements ResponseMemory {
   /** @internal */
   removeHold(hold: Reservation): void {
     this.#holds.delete(hold);
+  }
+}
+
+/** A connection's memory for a caller that reads one page at a time. */
+class PageMemory implements ResponseMemory {
+  readonly begin: () => ResponseReservation;
+  readonly connection: ConnectionBudget;
+
+  constructor(connection: ConnectionBudget, begin: () => ResponseReservation) {
+    this.connection = connection;
+    this.begin = begin;
+  }
+
+  get isExhausted(): boolean {
+    return this.connection.isOverdrawn;
+  }
+
+  get closed(): boolean {
+    return this.connection.closed;
   }
 }
 

@@ -50,10 +50,13 @@ export class TimeSlice {
   }
 }
 
-/** Once the pieces have taken `SHARE_MS`, further ones wait for a later turn, in order. */
+/**
+ * Once the pieces have taken `SHARE_MS`, further ones wait for a later turn. Their owners are served
+ * round-robin, each in order, so that one client's thousands of pieces do not delay another's only one.
+ */
 export class TurnShare {
   readonly #ports: Ports;
-  readonly #waiting: (() => void)[] = [];
+  readonly #waiting = new Map<object | undefined, (() => void)[]>();
   readonly #pausesIfLong: boolean;
   #usedMs = 0;
 
@@ -64,10 +67,12 @@ export class TurnShare {
   }
 
   /** Runs the piece now if the share allows, otherwise in a later turn. */
-  run<T>(piece: () => T): T | Promise<Awaited<T>> {
+  run<T>(piece: () => T, owner?: object): T | Promise<Awaited<T>> {
     if (this.#usedMs < SHARE_MS) return this.#measure(piece);
     return new Promise((resolve, reject) => {
-      this.#waiting.push(() => {
+      const pieces = this.#waiting.get(owner) ?? [];
+      this.#waiting.set(owner, pieces);
+      pieces.push(() => {
         try {
           resolve(this.#measure(piece) as Awaited<T>);
         } catch (error) {
@@ -95,8 +100,12 @@ export class TurnShare {
 
   #startTurn(): void {
     this.#usedMs = 0;
-    let started = 0;
-    while (started < this.#waiting.length && this.#usedMs < SHARE_MS) this.#waiting[started++]!();
-    this.#waiting.splice(0, started);
+    for (const [owner, pieces] of this.#waiting) {
+      if (this.#usedMs >= SHARE_MS) return;
+      const piece = pieces.shift()!;
+      this.#waiting.delete(owner);
+      if (pieces.length > 0) this.#waiting.set(owner, pieces);
+      piece();
+    }
   }
 }

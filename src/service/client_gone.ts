@@ -8,9 +8,9 @@ export function clientGoneError(): KvError {
 
 /**
  * Call it before costly work that has waited in a queue, or an overload would keep the node busy for clients
- * that have given up. A call that has begun to write must not use it, because it would stop half-way.
+ * that have given up.
  * @throws KvError CANCELLED
  */
 export function checkClientPresent(options: CallOptions | undefined): void {
-  if (options?.responseMemory?.closed === true) throw clientGoneError();
+  if (options?.responseMemory?.closed === true && options.outlivesClient !== true) throw clientGoneError();
 }

@@ -65,11 +65,23 @@ export interface ResponseMemory {
   begin(): ResponseReservation;
   /** Whether a response that is sent at once needs no reservation, because memory is ample. */
   hasRoomFor?(bytes: number): boolean;
+  /**
+   * Whether a response of medium size must wait like a large one. If false, it is charged at once. If absent,
+   * it is not counted, because its caller reserves it.
+   */
+  readonly isExhausted?: boolean;
+  /** Returns the memory for the successive pages of one response, which share its place in the queue. */
+  forPages?(): ResponseMemory;
+  /** The same object for all calls of a connection. */
+  readonly connection?: object | undefined;
   /** True once the client has disconnected. */
   readonly closed?: boolean;
   /** A larger page is reserved before it is read. Default: about a megabyte. */
   readonly freePageBytes?: number | undefined;
 }
+
+/** The heap that is counted for each running call covers a response up to this size. */
+export const UNCOUNTED_RESPONSE_BYTES = 1_536;
 
 /** The memory reserved for one response while it is being built. */
 export interface ResponseReservation {
@@ -96,6 +108,8 @@ export interface CallOptions {
   readonly reachedAt?: string | undefined;
   /** The memory budget for large responses. Unlimited if absent. */
   readonly responseMemory?: ResponseMemory | undefined;
+  /** For a step of a request that may write several times, and must not stop half-way. */
+  readonly outlivesClient?: boolean | undefined;
   /** The request id and trace context, if any. */
   readonly request?: RequestContext | undefined;
   /** The rate limits that the request has paid. The calls that share the list are charged once. */

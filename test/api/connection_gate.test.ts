@@ -20,6 +20,8 @@ import { SocketWriter } from '../../src/wire/bytes/socket_writer.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
+import { firstSeed } from '../support/budget.ts';
+import { SeededRandom } from '../support/random.ts';
 import { test } from '../support/suite.ts';
 import { TestTime } from '../support/test_time.ts';
 import { testPorts } from '../support/virtual_time.ts';
@@ -182,19 +184,66 @@ test('refuses connections and further calls by name when the heap of clients is 
   await until(() => clientHeap.heldBytes === idleBytes, 'all is returned');
 });
 
-test('counts the bodies of pipelined HTTP requests while they wait to start', async () => {
+for (const [bodyBytes, count] of [
+  [60_000, 100],
+  [2, 50_000],
+] as const)
+  test(`counts a pipelined body of ${bodyBytes} B while it waits to start, and parses no further`, async () => {
+    const { server: config, limits } = parseConfig({});
+    // No later iteration of the event loop comes, so the requests after the first batch wait.
+    const ports = { ...testPorts, timers: { ...testPorts.timers, afterIo: () => undefined } };
+    const api = new EtcdApi({
+      service: new FakeService(),
+      limits,
+      ports,
+      config,
+      closeTimeoutMs: 100,
+      http1: http1Server,
+    });
+    const address = await api.listen('127.0.0.1:0');
+    const socket = connect(Number(address.split(':')[1]), '127.0.0.1');
+    try {
+      const head = `POST /v3/kv/put HTTP/1.1\r\nhost: ${address}\r\ncontent-length: ${bodyBytes}\r\n\r\n`;
+      socket.write(`${head}${' '.repeat(bodyBytes)}`.repeat(count));
+      await until(() => clientHeap.heldBytes > 60_000, 'the requests are counted');
+      await turns(200);
+      assert.ok(clientHeap.heldBytes < 400_000, `${clientHeap.heldBytes} bytes`);
+    } finally {
+      socket.destroy();
+      await api.close();
+    }
+  });
+
+test('answers thousands of pipelined requests of drawn sizes in order, however they are cut', async () => {
   const { server: config, limits } = parseConfig({});
-  // No later iteration of the event loop comes, so all but the first request wait.
-  const ports = { ...testPorts, timers: { ...testPorts.timers, afterIo: () => undefined } };
-  const api = new EtcdApi({ service: new FakeService(), limits, ports, config, http1: http1Server });
+  const shared = { service: new FakeService(), limits, ports: testPorts };
+  const api = new EtcdApi({
+    ...{ ...shared, config, http1: http1Server, closeTimeoutMs: 100 },
+    moreHttp: (others) => restApi({ ...shared, others, onError: console.error }),
+  });
   const address = await api.listen('127.0.0.1:0');
-  const socket = connect(Number(address.split(':')[1]), '127.0.0.1');
+  const random = new SeededRandom(firstSeed());
+  const ids = Array.from({ length: 1_500 }, (_, at) => `r${at}`);
+  const requests = ids.map((id) => {
+    const rest = `/v1/kv/k HTTP/1.1\r\nhost: ${address}\r\nx-request-id: ${id}\r\n`;
+    const body = 'x\r\n\r\n'.repeat(random.chance(0.005) ? 50_000 : random.pick([0, 1, 300, 4_000]));
+    const isPut = id === 'r0' || random.chance(0.5);
+    return isPut ? `PUT ${rest}content-length: ${body.length}\r\n\r\n${body}` : `GET ${rest}\r\n`;
+  });
   try {
-    const head = `POST /v3/kv/put HTTP/1.1\r\nhost: ${address}\r\ncontent-length: 60000\r\n\r\n`;
-    socket.write(`${head}${' '.repeat(60_000)}`.repeat(100));
-    await until(() => clientHeap.heldBytes > 99 * 60_000, 'the bodies are counted');
+    for (const firstBytes of [10, 100_000]) {
+      let received = '';
+      const socket = connect(Number(address.split(':')[1]), '127.0.0.1');
+      sockets.push(socket.on('data', (part) => (received += part)));
+      for (let text = requests.join(''), bytes = firstBytes; text !== ''; await turns(2)) {
+        socket.write(text.slice(0, bytes));
+        [text, bytes] = [text.slice(bytes), random.pick([1, 700, 200_000])];
+      }
+      await until(() => received.includes(`${ids.at(-1)}\r\n`), 'the last response');
+      assert.equal(received.match(/(?<=x-request-id: )r\d+/gi), ids);
+      assert.not.match(received, /HTTP\/1.1 (?!20|404)/);
+    }
   } finally {
-    socket.destroy();
     await api.close();
   }
 });

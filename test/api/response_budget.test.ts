@@ -317,4 +317,35 @@ test('finishes large reads from many addresses one by one, instead of starting a
   }
 });
 
+test('finishes the first of many long responses before the others have all begun', async () => {
+  const { connect } = setup();
+  let pages = 0;
+  const pagesAtEnd = await Promise.all(
+    Array.from({ length: 40 }, async () => {
+      const memory = connect('10.0.0.1').forPages();
+      for (let page = 0; page < 5; page++, pages++) {
+        const hold = memory.begin();
+        await hold.grow(20 * MIB, DEADLINE_MS);
+        await settled();
+        hold.release();
+      }
+      return pages;
+    }),
+  );
+  assert.ok(Math.min(...pagesAtEnd) < 40, `${pagesAtEnd}`);
+});
+
+test('holds back medium responses on a full connection first, and on all after a large overdraft', () => {
+  const { connect } = setup();
+  const [full, idle] = [connect('10.0.0.1'), connect('10.0.0.1')];
+  const stateAt = (outputBytes: number) => {
+    full.setOutput(outputBytes);
+    return [full.isExhausted, idle.isExhausted, idle.scans.isExhausted, full.refusal?.code, idle.refusal];
+  };
+  assert.equal(stateAt(LIMIT - 1), [false, false, false, undefined, undefined]);
+  assert.equal(stateAt(LIMIT), [true, false, false, undefined, undefined]);
+  assert.equal(stateAt(LIMIT + 64 * MIB), [true, true, true, 'OVERLOADED', undefined]);
+  assert.is(idle.begin().grow(60_000, DEADLINE_MS), undefined, 'a lone get never waits');
+});
+
 test.run();

@@ -1,8 +1,10 @@
 /** Tests that scans which arrive together leave the event loop its turns. */
 import * as assert from 'uvu/assert';
+import { ResponseBudget } from '../../src/api/response_budget.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { TurnShare } from '../../src/foundation/turns.ts';
+import type { CallOptions } from '../../src/service/service.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
@@ -32,6 +34,23 @@ test('spreads many range reads over several event loop turns', async () => {
   }
   await Promise.all(reads);
   assert.ok(Math.max(...perTurn) < READERS, `answers in each turn: ${perTurn}`);
+  await store.close();
+});
+
+test("serves another connection's scan ahead of thousands, and drops those when their client leaves", async () => {
+  const { node, store } = await startSingleNode(new MemoryDisk());
+  await store.batch(Array.from({ length: KEYS }, (_, n) => ({ type: 'put', key: `k${n}`, value: '' })));
+  const budget = new ResponseBudget({ limitBytes: 1e9, ports: realPorts() });
+  const [busy, other] = [1, 2].map(() => budget.connect(undefined, () => undefined));
+  const page = { start: Uint8Array.of(1), end: Uint8Array.of(2), limit: KEYS, maxBytes: 1e5 };
+  const read = { level: 'eventual', revision: 0, minRevision: 0, reverse: false, keysOnly: false } as const;
+  const scan = (options: CallOptions) =>
+    codeOf(Promise.resolve(node.service.scan({ ...page, ...read }, options)));
+  const many = Array.from({ length: 5 * READERS }, () => scan({ responseMemory: busy }));
+  const step = scan({ responseMemory: busy, outlivesClient: true });
+  assert.is(await scan({ responseMemory: other }), 'fine');
+  busy!.close();
+  assert.equal([await many.at(-1), await step], ['CANCELLED', 'fine']);
   await store.close();
 });
 

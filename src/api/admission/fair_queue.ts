@@ -95,7 +95,7 @@ export class FairQueue {
     this.#scheduleResume();
   }
 
-  /** Promises settle between two callbacks, so the second one also measures a request's asynchronous steps. */
+  /** Promises settle between two callbacks, so the second also measures a request's asynchronous steps. */
   #scheduleResume(): void {
     if (this.#scheduledResumes >= Math.min(this.#waitingCount, MAX_RESUMES_PER_ITERATION)) return;
     this.#scheduledResumes++;

@@ -215,7 +215,7 @@ export class EtcdApi {
       heap,
       request: (one, head, end) => {
         const isCall = isGrpc(findHeader(head.fields, 'content-type'));
-        const { refusal } = heap;
+        const refusal = heap.refusal ?? (isCall ? undefined : answers.refusal);
         if (refusal !== undefined) return void (isCall ? refuseCall : refuseExchange)(one, refusal);
         return isCall ? beginCall(host, one, head) : beginExchange(exchanges, one, head, end);
       },

@@ -9,12 +9,10 @@ import {
 } from 'node:http';
 import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import type { Ports, Timers } from '../../foundation/ports.ts';
+import type { Timers } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { AdmittedClient } from '../admission/admission.ts';
-import type { ClientHeap } from '../admission/connection_gate.ts';
 import { earnedMs } from '../admission/request_budget.ts';
-import { PacedRequests } from '../admission/request_pace.ts';
 import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
@@ -28,11 +26,11 @@ import {
   STREAM_HEADERS,
   splitUrl,
 } from './exchange.ts';
+import { PipelinedRequests } from './pipelined_requests.ts';
 import {
   BodyCollector,
   HEAD_TOO_LARGE,
   overloadedProblem,
-  PIPELINE_FULL,
   PROBLEM_TYPE,
   RETRY_SOON,
 } from './request_limits.ts';
@@ -40,8 +38,6 @@ import {
 const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 60_000;
 const KEEP_ALIVE_MS = 60_000;
-/** Node's request and response take this much more than a call of another API. */
-const PIPELINED_BYTES = 3 * 1024;
 const QUEUE_BYTES = 1024 * 1024;
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
 /** With a client certificate, more layers await the close of a socket than Node.js expects by default. */
@@ -130,6 +126,7 @@ class Http1Server implements Http1 {
     stream.setMaxListeners(MAX_SOCKET_LISTENERS);
     this.#outputs.set(stream, new Http1Output(stream, client, this.#batcher));
     this.#server.emit('connection', stream);
+    this.#pipelines.set(stream, new PipelinedRequests(stream, client.heap, this.#options.ports));
   }
 
   closeAfterResponse(stream: ByteStream): void {
@@ -159,7 +156,11 @@ class Http1Server implements Http1 {
 
   #onRequest(request: IncomingMessage, response: ServerResponse): void {
     const output = this.#outputs.get(request.socket);
-    if (output === undefined) throw new TypeError('received a request on an unregistered connection');
+    const pipeline = this.#pipelines.get(request.socket);
+    if (output === undefined || pipeline === undefined)
+      throw new TypeError('received a request on an unregistered connection');
+    // The parser finishes its chunk even if the connection has been closed.
+    if (request.socket.destroyed) return;
     if (this.#closeRequested.has(request.socket)) response.setHeader('connection', 'close');
     // Ignore the error here, because the response is notified too.
     request.on('error', () => undefined);
@@ -172,28 +173,16 @@ class Http1Server implements Http1 {
     const context = this.#options.ids.contextOf(header);
     const answer = this.#wrapResponse(response, output, context.id);
     if (exceedsFieldLimit(request.rawHeaders)) return answer.send(431, PROBLEM_TYPE, HEAD_TOO_LARGE, CLOSE);
-    const pipeline = this.#pipelineOf(request.socket);
-    const { heap, requests: budget } = output.client;
+    const budget = output.client.requests;
     // The connection's own charge covers its first request.
-    if (response.socket === null) {
-      const { refusal } = heap;
-      if (refusal !== undefined || !pipeline.add(response))
-        return answer.send(
-          429,
-          PROBLEM_TYPE,
-          refusal ? overloadedProblem(refusal) : PIPELINE_FULL,
-          RETRY_SOON,
-        );
-      const heldBytes = request.rawHeaders.reduce(
-        (sum, { length }) => sum + length,
-        request.url?.length ?? 0,
-      );
-      heap.beginCall(PIPELINED_BYTES + heldBytes);
-      response.once('close', () => heap.endCall(PIPELINED_BYTES + heldBytes));
-    }
+    const problem = response.socket === null ? pipeline.add(response) : undefined;
+    if (problem !== undefined) return answer.send(429, PROBLEM_TYPE, problem, RETRY_SOON);
     const handle = (body: IncomingRequest['body']): void =>
-      pipeline.start(() => start(body), body instanceof Promise ? 0 : body.length, heap);
+      pipeline.start(() => start(body), body instanceof Promise ? 0 : body.length);
     const start = (body: IncomingRequest['body']): void => {
+      const refusal = response.socket === null ? output.memory.refusal : undefined;
+      if (refusal !== undefined)
+        return answer.send(429, PROBLEM_TYPE, overloadedProblem(refusal), RETRY_SOON);
       this.#options.handler(
         {
           method: request.method ?? '',
@@ -241,15 +230,6 @@ class Http1Server implements Http1 {
     });
   }
 
-  #pipelineOf(socket: Socket): PipelinedRequests {
-    let pipeline = this.#pipelines.get(socket);
-    if (pipeline === undefined) {
-      pipeline = new PipelinedRequests(socket, this.#options.ports);
-      this.#pipelines.set(socket, pipeline);
-    }
-    return pipeline;
-  }
-
   #wrapResponse(response: ServerResponse, output: Http1Output, requestId: string): HttpResponse {
     const { timers } = this.#options.ports;
     return {
@@ -284,6 +264,7 @@ class Http1Server implements Http1 {
           },
           chunk(part) {
             output.memory.writtenBytes += part.length;
+            output.countIfPipelined(response, part.length);
             response.write(part);
             output.reportBacklog();
           },
@@ -318,6 +299,9 @@ class Http1Output {
   readonly #batcher: ResponseBatcher;
   /** Body bytes not yet written to the socket. */
   #waitingBytes = 0;
+  /** What pipelined responses hold until they get the socket: together, and each. */
+  #bufferedBytes = 0;
+  readonly #pipelinedBytes = new WeakMap<ServerResponse, number>();
 
   constructor(socket: Socket, client: AdmittedClient, batcher: ResponseBatcher) {
     this.#socket = socket;
@@ -332,7 +316,10 @@ class Http1Output {
 
   /** False under backpressure: deferrable writes should wait. */
   get hasSpace(): boolean {
-    return this.memory.mayAddTo(this.#unreadBytes);
+    // The response that has the socket must go on, or those behind it would never leave.
+    return (
+      this.memory.mayAddTo(this.#unreadBytes) || (this.#bufferedBytes > 0 && !this.#socket.writableNeedDrain)
+    );
   }
 
   /** Reports the unread output to the budget. Call it after every write. */
@@ -341,19 +328,34 @@ class Http1Output {
   }
 
   get #unreadBytes(): number {
-    return this.#waitingBytes + this.#socket.writableLength;
+    return this.#waitingBytes + this.#bufferedBytes + this.#socket.writableLength;
   }
 
   /** Sends the body and ends a response whose headers are set. */
   sendBody(response: ServerResponse, body: string | Buffer): void {
     this.memory.writtenBytes += body.length;
+    const isWhole = typeof body === 'string' || body.length <= CHUNK_BYTES;
+    if (isWhole) this.countIfPipelined(response, body.length);
     if (body.length <= MAX_BATCHED_BYTES) {
       this.#batcher.end(response, body, () => this.reportBacklog());
       return;
     }
-    if (typeof body === 'string' || body.length <= CHUNK_BYTES) response.end(body);
+    if (isWhole) response.end(body);
     else this.#sendChunks(response, body);
     this.reportBacklog();
+  }
+
+  /** Node buffers what is written to a response behind an earlier one, where the socket does not show it. */
+  countIfPipelined(response: ServerResponse, bytes: number): void {
+    if (response.socket !== null) return;
+    const before = this.#pipelinedBytes.get(response);
+    this.#pipelinedBytes.set(response, (before ?? 0) + bytes);
+    if (before === undefined)
+      response.once('socket', () => {
+        this.#bufferedBytes -= this.#pipelinedBytes.get(response) ?? 0;
+        this.reportBacklog();
+      });
+    this.#bufferedBytes += bytes;
   }
 
   #sendChunks(response: ServerResponse, body: Buffer): void {
@@ -421,45 +423,5 @@ class ResponseBatcher {
       response.end(body, encoding);
       onSent();
     }
-  }
-}
-
-const MAX_WAITING = 4_096;
-
-/**
- * The requests of one HTTP/1.1 connection that wait behind an earlier response. Node neither bounds them nor
- * tells them that their connection has closed, and it would start thousands in one turn of the event loop.
- *
- * Invariant: requests start in the order of their arrival.
- */
-class PipelinedRequests {
-  /** Starts and cancellations. */
-  readonly #steps: PacedRequests;
-  readonly #waiting = new Set<ServerResponse>();
-  #closed = false;
-
-  constructor(socket: Socket, ports: Ports) {
-    this.#steps = new PacedRequests(ports);
-    socket.on('close', () => {
-      this.#closed = true;
-      for (const response of this.#waiting) this.#steps.add(() => response.emit('close'));
-    });
-  }
-
-  /** Returns false if too many wait. */
-  add(response: ServerResponse): boolean {
-    if (this.#waiting.size >= MAX_WAITING) return false;
-    this.#waiting.add(response);
-    response.on('socket', () => this.#waiting.delete(response));
-    return true;
-  }
-
-  /** @param bodyBytes The size of a small body, which has no reservation. It is charged while it waits. */
-  start(run: () => void, bodyBytes: number, heap: ClientHeap): void {
-    heap.add(bodyBytes);
-    this.#steps.add(() => {
-      heap.add(-bodyBytes);
-      if (!this.#closed) run();
-    }, bodyBytes);
   }
 }

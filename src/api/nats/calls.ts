@@ -180,6 +180,9 @@ export class Calls {
   #checkCapacity(): void {
     const limit = maxRunning(this.#options.config);
     if (this.#running - this.#paced.waitingCount > limit)
-      throw new KvError('OVERLOADED', `too many NATS requests in flight on this node: the limit is ${limit}`);
+      throw new KvError(
+        'OVERLOADED',
+        `too many NATS requests in flight on this node: the limit is ${limit} (server.maxRequestsPerConnection)`,
+      );
   }
 }

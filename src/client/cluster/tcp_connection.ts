@@ -534,7 +534,9 @@ const connectionError = (cause: Error): KvError =>
 
 /** A failure before the node's WELCOME often means a wrong port. */
 export function closedError(isGreeted: boolean): KvError {
-  const hint = isGreeted ? '' : ` before the handshake; if this is the peer port, ${USE_CLIENT_PORT}`;
+  const hint = isGreeted
+    ? ''
+    : ` before the handshake; it may have too many connections, or if this is the peer port, ${USE_CLIENT_PORT}`;
   return new KvError('UNAVAILABLE', `the node closed the connection${hint}`);
 }
 

@@ -137,7 +137,8 @@ function problemOf(issue: z.core.$ZodIssue, redacted: unknown): string {
     return describeIssue(issue, redacted, 'configuration');
   const value = fieldsOf(fieldsOf(redacted)[section])[name];
   const unit = name.includes('Bytes') ? ' of bytes' : name.endsWith('Ms') ? ' of milliseconds' : '';
-  const hint = typeof value === 'string' ? ', not a string (only files, flags and variables take units)' : '';
+  const aboutUnits = unit === '' ? '' : ' (only files, flags and variables take units)';
+  const hint = typeof value === 'string' ? `, not a string${aboutUnits}` : '';
   return `${section}.${name} is ${showValue(value)}, allowed: a whole number${unit} from ${setting.min} to ${setting.max}${hint}`;
 }
 

@@ -17,13 +17,17 @@ import type { MaybePromise } from '../../foundation/record.ts';
 import type { Command, CommandResult, WriteId } from '../../kv/model/command.ts';
 import { MAX_CACHED_RESULT_BYTES } from '../../kv/sessions.ts';
 import { writeIdOf } from '../../kv/write_effects.ts';
-import type { CallOptions, ResponseReservation } from '../../service/service.ts';
+import {
+  type CallOptions,
+  type ResponseReservation,
+  UNCOUNTED_RESPONSE_BYTES,
+} from '../../service/service.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type { Admission, Line } from './admission.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { LARGE_PUT_BYTES, type WriteCost, WriteCosts } from './write_costs.ts';
 
-/** Up to this size a cost is small, and a result needs no reservation. */
+/** Up to this size a cost is small, and a result waits only if the memory for responses is exhausted. */
 const SMALL_BYTES = 64 * 1024;
 /** The share of `node.maxPendingBytes` that each pool may hold. */
 const POOL_SHARE = 1 / 4;
@@ -233,9 +237,12 @@ class Hold {
     pool: ByteSemaphore,
     waitOf: () => Wait,
   ): Promise<void> | undefined {
-    if (resultBytes > SMALL_BYTES) {
-      this.#response ??= this.#call?.responseMemory?.begin();
-      const waiting = this.#response?.grow(resultBytes, waitOf().deadlineMs);
+    const memory = resultBytes > UNCOUNTED_RESPONSE_BYTES ? this.#call?.responseMemory : undefined;
+    if (memory !== undefined) {
+      this.#response ??= memory.begin();
+      const mayWait = resultBytes > SMALL_BYTES || memory.isExhausted === true;
+      if (!mayWait) this.#response.charge(resultBytes);
+      const waiting = mayWait ? this.#response.grow(resultBytes, waitOf().deadlineMs) : undefined;
       if (waiting !== undefined) {
         this.releasePool();
         return waiting;

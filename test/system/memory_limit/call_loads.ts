@@ -277,7 +277,7 @@ export const CALL_LOADS: Readonly<Record<Exclude<CallName, 'write'>, Row>> = {
     role: {
       ...HTTP_ONLY,
       values: 'stored',
-      refusals: /limit exceeded: at most \d+ (bytes of users and )?roles/,
+      refusals: /limit exceeded: at most \d+ (bytes of users and )?roles|etcdserver: request is too large/,
       async store({ store }, caller) {
         const role = newName();
         await store.auth.addRole(role);

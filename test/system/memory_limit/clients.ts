@@ -2,7 +2,10 @@
  * Opens one connection of a load, through any API. Large answers are read and dropped, so that one process
  * can play thousands of clients. Every failure becomes an error whose text is `CODE: message`.
  */
+
+import { once } from 'node:events';
 import { Agent, request as httpRequest, type IncomingMessage } from 'node:http';
+import { connect as connectHttp2 } from 'node:http2';
 import { connect as connectNats } from '@nats-io/transport-node';
 import { ETCD_ERRORS } from '../../../src/api/etcd/etcd_errors.ts';
 import { GATEWAY_PATHS } from '../../../src/api/etcd/gateway.ts';
@@ -30,6 +33,7 @@ import type { Api, Caller, EtcdClient, Fields, Recipe, RestClient, StoreClient }
 export const TIMEOUT_MS = 60_000;
 /** A longer answer is not parsed. */
 const SMALL_ANSWER_BYTES = 64 * 1024;
+const STALLED_AFTER_BYTES = 16_000;
 
 const ports = realPorts();
 const ETCD_METHODS = etcdMethods(
@@ -66,8 +70,11 @@ export async function open(
       return (caller) => etcd!(clientOf(caller), caller);
     }
     case 'rest':
+    case 'restHttp2':
     case 'natsJson': {
-      const clientOf = api === 'rest' ? openRest(target) : await openNatsJson(target);
+      const clientOf = await { rest: openRest, restHttp2: openRestHttp2, natsJson: openNatsJson }[api](
+        target,
+      );
       return (caller) => rest!(clientOf(caller), caller);
     }
   }
@@ -185,6 +192,28 @@ function openRest(target: Target): (caller: Caller) => RestClient {
     };
 }
 
+function openRestHttp2({ endpoint, token, signal }: Target): (caller: Caller) => RestClient {
+  // The streams of a broken session report its error. A small window keeps unread answers on the node.
+  const options = { maxSessionMemory: 1_000, settings: { initialWindowSize: STALLED_AFTER_BYTES } };
+  const session = connectHttp2(`http://${endpoint}`, options).on('error', () => undefined);
+  onAbort(signal, () => session.destroy());
+  return (caller) =>
+    async (operationId, input = {}, authorization = bearer(token)) => {
+      const [method, path] = urlOf(operationId, input);
+      const head = { ':method': method, ':path': path, accept: 'application/json', authorization };
+      const stream = session.request(head, { endStream: false }).on('error', () => undefined);
+      stream.end(input.body);
+      const [headers] = await Promise.race([once(stream, 'response'), once(stream, 'close')]);
+      if (headers === undefined) throw Object.assign(new Error('no response'), { code: 'ECONNRESET' });
+      return readAnswer(
+        stream,
+        caller,
+        operationId === 'watch' && headers[':status'] === 200,
+        throwIfProblem,
+      );
+    };
+}
+
 async function openNatsJson({ nats, token, signal }: Target): Promise<(caller: Caller) => RestClient> {
   const connection = await connectNats({ servers: [nats], timeout: TIMEOUT_MS });
   onAbort(signal, () => connection.close());
@@ -229,7 +258,7 @@ async function readAnswer(
       const message = /^(?:data: )?(\{"(?:result":\{"header|error|type|title|code)".*\})\n/m.exec(small)?.[1];
       if (message !== undefined) check(message);
     } else if (bytes <= SMALL_ANSWER_BYTES) text += Buffer.from(chunk).toString();
-    if (isStream || (caller.load.stalls && bytes > SMALL_ANSWER_BYTES)) await caller.received();
+    if (isStream || (caller.load.stalls && bytes >= STALLED_AFTER_BYTES)) await caller.received();
   }
   if (bytes > SMALL_ANSWER_BYTES || !text.startsWith('{')) return {};
   check(text);

@@ -46,7 +46,7 @@ function drawLoad(random: SeededRandom, given: Partial<Load>): Load {
   const isPut = name.startsWith('write:write:put');
   // Any other upload is a transaction of many values, and JSON takes several times its size to write.
   const uploadBytes = isPut ? bytes : Math.min(10e6, STORED_COUNTS.get(bytes)! * (bytes + 200));
-  const isJson = api === 'gateway' || api === 'natsJson' || (api === 'rest' && !isPut);
+  const isJson = api === 'gateway' || api === 'natsJson' || (APIS[api] === 'rest' && !isPut);
   const uploads = MAX_UPLOAD_BYTES / (isJson ? 4 * uploadBytes : uploadBytes);
   const maxCallers = Math.min(MAX_CALLERS, values === 'sends' ? uploads : MAX_CALLERS);
   const connections = given.connections ?? Math.min(random.pick(CONNECTIONS), Math.floor(maxCallers));

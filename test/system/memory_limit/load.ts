@@ -11,6 +11,7 @@ export const APIS = {
   grpc: 'etcd',
   gateway: 'etcd',
   rest: 'rest',
+  restHttp2: 'rest',
   natsJson: 'rest',
 } as const;
 export type Api = keyof typeof APIS;
@@ -79,6 +80,8 @@ export const ROOT = { user: 'root', password: 'a password' };
 export const STORED_COUNTS: ReadonlyMap<number, number> = new Map([
   [10, 2],
   [100, 2_000],
+  // Just below the sizes from which a read or a result always reserves its memory.
+  [60_000, 150],
   [100_000, 150],
   [1_000_000, 15],
   [8_000_000, 8],

@@ -254,9 +254,9 @@ class RoundRun {
       } catch (error) {
         count(0);
         this.#judge(load, error);
+        const isHttp2 = load.api === 'grpc' || load.api === 'restHttp2';
         // A refused stream, and a connection of HTTP/2 that has broken, are not tried again.
-        if (RECIPES.get(load.name)!.staysOpen || (load.api === 'grpc' && BROKEN.test(describeError(error))))
-          return;
+        if (RECIPES.get(load.name)!.staysOpen || (isHttp2 && BROKEN.test(describeError(error)))) return;
         if (!signal.aborted) await sleep(RETRY_MS);
       }
     }

@@ -187,7 +187,9 @@ class KvMethods {
   }
 
   #range(query: RangeToRead, options: CallOptions): Promise<RangeResponse | LargeResponse> {
-    return withRestarts(query, () => this.#readRange(query, options));
+    const responseMemory = query.end && options.responseMemory?.forPages?.();
+    const paged = responseMemory === undefined ? options : { ...options, responseMemory };
+    return withRestarts(query, () => this.#readRange(query, paged));
   }
 
   /** Reads a range. Results up to `MAX_BUFFERED_BYTES` are buffered, and larger ones are streamed. */

@@ -15,6 +15,6 @@ export async function storeAs(
     import('../../../client/store.ts'),
     import('../../service_channel.ts'),
   ]);
-  const channel = wrap(new ServiceChannel(service, { caller: options }));
+  const channel = wrap(new ServiceChannel(service, { caller: { ...options, outlivesClient: true } }));
   return createStore({ channel, limits, ports, maxSessionResults: limits.maxSessionResults });
 }

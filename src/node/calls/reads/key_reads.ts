@@ -18,7 +18,8 @@ import {
 import { isOvertaken, readsLatest } from '../../../foundation/restarted_read.ts';
 import { TurnShare } from '../../../foundation/turns.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
-import type { CallOptions } from '../../../service/service.ts';
+import { checkClientPresent } from '../../../service/client_gone.ts';
+import { type CallOptions, UNCOUNTED_RESPONSE_BYTES } from '../../../service/service.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -58,10 +59,10 @@ interface KeyReadsOptions {
  */
 const MAX_CLOCK_SKEW_MS = 1_000;
 
-/** Smaller values skip the response memory reservation. The limit on the number of responses bounds them. */
+/** Smaller values are read before they are counted, and wait only if the memory is exhausted. */
 const LARGE_VALUE_BYTES = 64 * 1024;
 
-/** Smaller pages skip it too. A larger one that finds no memory is read again as a short page. */
+/** So are smaller pages. A larger one that finds no memory is read again as a short page. */
 const LARGE_PAGE_BYTES = 1024 * 1024;
 const SHORT_PAGE_BYTES = 256 * 1024;
 /** A short page waits only for a value above 1 MiB. The rest is room for that value's key and block. */
@@ -149,8 +150,9 @@ export class KeyReads {
     const { backlog } = this.#options.expiry;
     if (backlog !== undefined) return backlog.then(() => this.scan(request, options));
     const ready = this.#awaitReadable(request, options);
+    const owner = options?.responseMemory?.connection ?? options?.caller;
     const scan = (): MaybePromise<ScanPageResponse> =>
-      this.#scans.run(() => this.#afterInstall(() => this.#scan(request, options), options));
+      this.#scans.run(() => this.#afterInstall(() => this.#scan(request, options), options), owner);
     return ready === undefined ? scan() : ready.then(scan);
   }
 
@@ -265,7 +267,7 @@ export class KeyReads {
     // Fast path for the common case: a small value without a TTL or lease.
     if (
       found === undefined ||
-      (found.expiresAtMs === 0 && found.lease === 0n && found.value.length <= LARGE_VALUE_BYTES)
+      (found.expiresAtMs === 0 && found.lease === 0n && found.value.length <= UNCOUNTED_RESPONSE_BYTES)
     ) {
       memory?.release();
       return answer;
@@ -362,6 +364,7 @@ export class KeyReads {
   #readPage(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
+    checkClientPresent(options);
     const isShort = request.maxBytes <= SHORT_PAGE_BYTES;
     const freeBytes = isShort ? LARGE_SHORT_PAGE_BYTES : LARGE_PAGE_BYTES;
     const memory = this.#memoryOf(options, options?.responseMemory?.freePageBytes ?? freeBytes);

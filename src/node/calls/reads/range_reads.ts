@@ -228,7 +228,7 @@ export class RangeReads {
         },
         // Before its first page the read holds nothing, so that page can wait before it is loaded.
         taken === 0 && hold !== undefined
-          ? { ...options, responseMemory: lend(hold, keysOnly) }
+          ? { ...options, responseMemory: lend(hold, keysOnly, options?.responseMemory?.connection) }
           : pageOptions,
         collector,
         (bytes) => hold?.grow(bytes, deadlineMs),
@@ -288,8 +288,9 @@ export class RangeReads {
  * Lets a page grow the reservation of its range, which the range releases. The range reserves all values that
  * it gets, so a page that is read before it has memory may be read in vain.
  */
-function lend(hold: ResponseReservation, keysOnly: boolean): ResponseMemory {
+function lend(hold: ResponseReservation, keysOnly: boolean, connection: object | undefined): ResponseMemory {
   return {
+    connection,
     freePageBytes: keysOnly ? undefined : FREE_PAGE_BYTES,
     begin: () => ({
       grow: (bytes, deadlineMs) => hold.grow(bytes, deadlineMs),

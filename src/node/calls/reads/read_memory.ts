@@ -6,7 +6,11 @@
  */
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise, ReadMeter } from '../../../foundation/record.ts';
-import type { CallOptions, ResponseReservation } from '../../../service/service.ts';
+import {
+  type CallOptions,
+  type ResponseReservation,
+  UNCOUNTED_RESPONSE_BYTES,
+} from '../../../service/service.ts';
 import type { Uses } from '../../replication/replicator.ts';
 
 /** Unwinds a read that has no memory. `restart` catches it. */
@@ -22,7 +26,7 @@ export class ReadMemory implements ReadMeter {
   #hold: ResponseReservation | undefined;
   #reserved: Promise<void> | undefined;
 
-  /** @param freeBytes Up to this size, a read needs no reservation. */
+  /** @param freeBytes Up to this size, a read waits only if its connection's memory is exhausted. */
   constructor(replicator: Host, options: CallOptions, freeBytes: number) {
     this.#replicator = replicator;
     this.#options = options;
@@ -31,7 +35,10 @@ export class ReadMemory implements ReadMeter {
 
   /** Reserves the largest charge and not their sum, because a read drops what it has only passed. */
   charge(_keys: number, bytes: number): void {
-    if (bytes <= this.#freeBytes) return;
+    if (bytes > this.#freeBytes) this.#reserve(bytes);
+  }
+
+  #reserve(bytes: number): void {
     this.#hold ??= this.#options.responseMemory?.begin();
     if (this.#reserved === undefined) {
       this.#reserved = this.#hold?.grow(bytes, this.#replicator.deadline(this.#options));
@@ -44,8 +51,17 @@ export class ReadMemory implements ReadMeter {
   /** Call it with the size of the answer. Throws as `charge` does. */
   finish(sizeBytes: number): void {
     this.charge(0, sizeBytes);
+    if (this.#hold === undefined && sizeBytes > UNCOUNTED_RESPONSE_BYTES) this.#countMedium(sizeBytes);
     // The listener charges an answer when it writes it, and all reads of one read index finish before that.
     if (this.#hold !== undefined) this.#replicator.ports.timers.soon(() => this.release());
+  }
+
+  #countMedium(sizeBytes: number): void {
+    const memory = this.#options.responseMemory;
+    if (memory?.isExhausted === undefined) return;
+    if (memory.isExhausted) return this.#reserve(sizeBytes);
+    this.#hold = memory.begin();
+    this.#hold.charge(sizeBytes);
   }
 
   release(): void {
@@ -70,7 +86,7 @@ export class ReadMemory implements ReadMeter {
   }
 }
 
-/** A listing up to this size needs no reservation. */
+/** A listing up to this size is built before it is counted. */
 const FREE_LISTING_BYTES = 64 * 1024;
 /** What an item of a listing takes beside its own bytes: its objects, and its text in JSON. */
 export const LISTED_ITEM_BYTES = 128;
@@ -90,8 +106,12 @@ export async function buildListing<T>(
   if (options?.responseMemory === undefined) return unmetered();
   const memory = new ReadMemory(replicator, options, FREE_LISTING_BYTES);
   try {
-    const listing = await build((bytes) => memory.charge(0, bytes));
-    memory.finish(0);
+    let sizeBytes = 0;
+    const listing = await build((bytes) => {
+      sizeBytes = bytes;
+      memory.charge(0, bytes);
+    });
+    memory.finish(sizeBytes);
     return listing;
   } catch (error) {
     return memory.restart(error, unmetered);
