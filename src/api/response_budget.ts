@@ -45,6 +45,7 @@ import type { ResponseMemory, ResponseReservation } from '../service/service.ts'
 const MIN_ALLOWANCE_BYTES = 64 * 1024;
 /** With this much beyond the budget, even a connection's only response waits if it exceeds that allowance. */
 const MAX_OVERDRAFT_BYTES = 64 * 1024 * 1024;
+const MANY_READS = 4;
 const STALL_TIMEOUT_MS = 3_000;
 const STALL_CHECKS = 6;
 /** After this long without a `drain`, the kernel is asked whether the client reads. */
@@ -203,7 +204,7 @@ export class ResponseBudget {
     const { share } = connection;
     const otherBytes = (all: { readonly heldBytes: number }): number => all.heldBytes - hold.bytes;
     const smallBytes = share.limitBytes * SMALL_FRACTION;
-    if (bytes > smallBytes && this.#isInTheWay(hold, bytes, smallBytes)) return false;
+    if (this.#isInTheWay(hold, bytes, smallBytes)) return false;
     // Keep a response small while others are queued ahead: it would only discard more work later.
     const mayBeLarge = isFirst || otherBytes(share) <= smallBytes;
     if ((mayBeLarge || bytes <= smallBytes) && otherBytes(connection) + bytes <= this.allowanceOf(connection))
@@ -221,9 +222,12 @@ export class ResponseBudget {
     if (foremost === undefined || foremost === hold) return false;
     const waitsForOutput =
       this.#total.heldBytes - this.reservedBytes > smallBytes ||
-      foremost.connection.heldBytes - foremost.bytes > MIN_ALLOWANCE_BYTES;
+      foremost.connection.outputBytes > MIN_ALLOWANCE_BYTES;
+    if (waitsForOutput) return false;
+    // The first pages of hundreds of reads are each small, but together they would never leave it room.
+    if (hold.connection.waitingReads >= MANY_READS && bytes > MIN_ALLOWANCE_BYTES) return true;
     const nextBytes = foremost.waiter?.bytes ?? foremost.bytes;
-    return !waitsForOutput && bytes - hold.bytes + nextBytes > freeBytes(this.#total);
+    return bytes > smallBytes && bytes - hold.bytes + nextBytes > freeBytes(this.#total);
   }
 
   /** @internal Others may have waited for it, even if it holds nothing. */
@@ -383,6 +387,10 @@ export class ConnectionBudget implements ResponseMemory {
     this.address = address;
     this.share = share;
     this.closeStalled = closeStalled;
+  }
+
+  get outputBytes(): number {
+    return this.#outputBytes;
   }
 
   get isKnownToRead(): boolean {

@@ -47,10 +47,11 @@ test("serves another connection's scan ahead of thousands, and drops those when 
   const scan = (options: CallOptions) =>
     codeOf(Promise.resolve(node.service.scan({ ...page, ...read }, options)));
   const many = Array.from({ length: 5 * READERS }, () => scan({ responseMemory: busy }));
+  const late = scan({ responseMemory: busy, timeoutMs: 1 });
   const step = scan({ responseMemory: busy, outlivesClient: true });
   assert.is(await scan({ responseMemory: other }), 'fine');
   busy!.close();
-  assert.equal([await many.at(-1), await step], ['CANCELLED', 'fine']);
+  assert.equal([await many.at(-1), await late, await step], ['CANCELLED', 'OVERLOADED', 'fine']);
   await store.close();
 });
 

@@ -38,7 +38,7 @@ export interface EtcdTransport {
  */
 export function grpcTransport(address: string, token?: string, signal?: AbortSignal): EtcdTransport {
   // The streams of a broken session report its error.
-  const session = connect(`http://${address}`).on('error', () => undefined);
+  const session = connect(`http://${address}`, { maxSessionMemory: 1_000 }).on('error', () => undefined);
   signal?.addEventListener('abort', () => session.destroy());
   return {
     name: 'grpc',

@@ -168,7 +168,7 @@ export const COMMAND_LOADS: Readonly<Record<keyof typeof COMMAND_CALLS, Row>> = 
         await call('revokeLease', { path: { lease: String(lease) } });
       },
       // The wait has run out.
-      refusals: /^LOCK/,
+      refusals: /^LOCK|^TIMEOUT: still held by another client/,
     },
   },
   openSession: { only: { rest: (call) => call('openSession') } },

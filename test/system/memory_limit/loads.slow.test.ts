@@ -10,12 +10,13 @@ import { type Draw, runRounds } from './rounds.ts';
 
 const SECONDS = 1;
 
-/** Each of these has ended a node, or taken it beyond its limit. */
+/** Each of these has ended a node, taken it beyond its limit, or got no answer. */
 const FOUND: readonly Partial<Load>[] = [
   { name: 'watch:events', api: 'rest', bytes: 1e6, connections: 1_200, callers: 1 },
   { name: 'write:write:touch', api: 'binary', bytes: 8e6, connections: 64, callers: 1 },
   { name: 'snapshot', api: 'grpc', bytes: 8e6, connections: 300, callers: 16 },
   { name: 'rangePage:whole', api: 'gateway', bytes: 8e6, connections: 32, callers: 1 },
+  { name: 'range:sorted', api: 'grpc', bytes: 6e4, connections: 32, callers: 250 },
   { name: 'get', api: 'grpc', bytes: 6e4, connections: 32, callers: 250 },
   { name: 'scan:pages', api: 'restHttp2', bytes: 6e4, connections: 8, callers: 1_000, stalls: true },
   { name: 'scan:pages', api: 'restHttp2', bytes: 1e6, connections: 600, callers: 1, stalls: true },

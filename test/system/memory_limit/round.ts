@@ -36,6 +36,8 @@ const BROKEN =
   /^(ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_STREAM_PREMATURE_CLOSE):|closed the connection before the handshake|could be reached \(\S+ UNAVAILABLE \w+ ECONNRESET/;
 /** Kvorum's client gives up a node that is silent for two seconds, as on a busy machine. */
 const SILENT = /no data received from the node/;
+/** On a machine that starves their processes, members also answer each other too late. */
+const STARVED = /^(TIMEOUT|UNAVAILABLE):|this node is behind/;
 /** Fewer leave a node enough descriptors. */
 const MANY_CONNECTIONS = 300;
 
@@ -97,7 +99,10 @@ class RoundRun {
     await Promise.all(this.running.map((one) => this.#start(one)));
     const staying = this.running.filter(({ load }) => RECIPES.get(load.name)!.staysOpen);
     // Kvorum's client retries a refused watch in silence, so this also ends when no more are accepted.
+    const lastStartMs = performance.now() + TIMEOUT_MS;
     for (let before = -1, now = 0; now !== before && staying.some((one) => one.unanswered > 0); ) {
+      // The first answers of thousands of watchers may be many gigabytes.
+      if (performance.now() > lastStartMs) break;
       const endMs = performance.now() + 2_000;
       while (performance.now() < endMs && staying.some((one) => one.unanswered > 0)) await sleep(POLL_MS);
       [before, now] = [now, staying.reduce((total, one) => total + one.unanswered, 0)];
@@ -270,6 +275,7 @@ class RoundRun {
       // Kvorum's client repeats a refused call until its timeout.
       /(^|the last attempt failed with )(OVERLOADED|COMPACTED):/.test(text) ||
       (this.#mayBreak && /could be reached \(\S+ OVERLOADED too many connections/.test(text)) ||
+      (this.#wasPaused && this.#cluster.nodes.length > 1 && STARVED.test(text)) ||
       RECIPES.get(name)!.refusals?.test(text) ||
       ((this.#mayBreak || this.#wasPaused) && BROKEN.test(text));
     const kind = text.replace(/\d+/g, 'N').slice(0, 200);

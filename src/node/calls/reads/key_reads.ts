@@ -9,6 +9,7 @@
  */
 
 import { compactedError, hasCode, KvError } from '../../../foundation/errors.ts';
+import { lazy } from '../../../foundation/lazy.ts';
 import {
   type MaybePromise,
   ownedRecord,
@@ -67,6 +68,8 @@ const LARGE_PAGE_BYTES = 1024 * 1024;
 const SHORT_PAGE_BYTES = 256 * 1024;
 /** A short page waits only for a value above 1 MiB. The rest is room for that value's key and block. */
 const LARGE_SHORT_PAGE_BYTES = SHORT_PAGE_BYTES + LARGE_PAGE_BYTES + 128 * 1024;
+
+const busyError = lazy(() => new KvError('OVERLOADED', 'too many scans: this one could not start in time'));
 
 const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
 
@@ -150,10 +153,22 @@ export class KeyReads {
     const { backlog } = this.#options.expiry;
     if (backlog !== undefined) return backlog.then(() => this.scan(request, options));
     const ready = this.#awaitReadable(request, options);
-    const owner = options?.responseMemory?.connection ?? options?.caller;
-    const scan = (): MaybePromise<ScanPageResponse> =>
-      this.#scans.run(() => this.#afterInstall(() => this.#scan(request, options), options), owner);
-    return ready === undefined ? scan() : ready.then(scan);
+    if (ready === undefined) return this.#queueScan(request, options);
+    return ready.then(() => this.#queueScan(request, options));
+  }
+
+  #queueScan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
+    // Later pages name their revision. They do not wait behind the connection's new reads, or none would end.
+    const connection = request.revision === 0 ? options?.responseMemory?.connection : undefined;
+    let deadlineMs: number | undefined;
+    const page = this.#scans.run(() => {
+      // Its client has sent it again by now.
+      if (deadlineMs !== undefined && this.#replicator.clock.monotonicMs() > deadlineMs) throw busyError();
+      return this.#afterInstall(() => this.#scan(request, options), options);
+    }, connection ?? options?.caller);
+    if (page instanceof Promise && connection !== undefined && options?.timeoutMs !== undefined)
+      deadlineMs = this.#replicator.deadline(options);
+    return page;
   }
 
   /** Read barrier: resolves when this node has applied every write acknowledged before the call. */

@@ -138,7 +138,7 @@ export class RangeReads {
     const maxBytes = this.#maxBytesOf(request);
     const hold = options?.responseMemory?.begin();
     try {
-      for (;;) {
+      for (let call = options; ; ) {
         const collector = new RangeCollector(request, maxBytes);
         const counting =
           request.end !== undefined && isCounted(request)
@@ -147,10 +147,12 @@ export class RangeReads {
         try {
           const revision = await (request.end === undefined
             ? this.#oneKey(request, options, collector)
-            : this.#pages(request, request.end, options, collector, counting, deadlineMs, hold));
+            : this.#pages(request, request.end, call, collector, counting, deadlineMs, hold));
           if (typeof revision !== 'number') {
             collector.clear();
             await revision.reserved;
+            // It now holds memory, so it must not queue behind its connection's new reads again.
+            call = { ...options, responseMemory: undefined };
             continue;
           }
           if (collector.overflows) throw tooLarge(maxBytes);
