@@ -24,8 +24,10 @@ export { type Logger, silentLogger } from './foundation/observability/logger.ts'
 export { pinoLogger } from './foundation/observability/pino_logger.ts';
 export type { ConfigInput } from './foundation/settings/config.ts';
 export { connect, open, startServer, startTestCluster } from './lazy_entries.ts';
+export type { Member } from './raft/types.ts';
 export { attachReader } from './readers.ts';
 export type { TlsOptions } from './security/tls/tls_options.ts';
+export type { Founders } from './server/founders.ts';
 export type { Server, ServerOptions } from './server/start_server.ts';
 export type { TestCluster, TestClusterOptions, TestConnectOptions } from './server/testing/cluster_types.ts';
 export type { Middleware, ServiceCall } from './service/pipeline.ts';

@@ -24,7 +24,9 @@ export const open = (async (...args: Parameters<typeof openEmbedded>) =>
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address in use, cluster
  * unreachable)
  */
-export async function startServer(...args: [options: ServerOptions]): Promise<Server> {
+export async function startServer(
+  ...args: [options: ServerOptions<string | readonly string[]>]
+): Promise<Server> {
   return (await import('./server/start_server.ts')).startServer(...args);
 }
 

@@ -37,6 +37,7 @@ export interface HardState {
   readonly commit: number;
 }
 
+/** A node as its cluster lists it. */
 export interface Member {
   readonly id: NodeId;
   /** The HOST:PORT that peers connect to. */

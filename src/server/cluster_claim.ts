@@ -29,7 +29,7 @@ const STANDALONE = 'this node is standalone, and its data is not replicated';
 
 interface ClusterClaimOptions {
   readonly founders?: Founders | undefined;
-  readonly join?: string | undefined;
+  readonly join?: string | readonly string[] | undefined;
   readonly joinAs?: JoinOptions['joinAs'];
   readonly logger: Logger;
 }
@@ -54,7 +54,7 @@ export class ClusterClaim {
     this.#ports = ports;
     const { join, founders } = options;
     const listed = founders === undefined || founders.members.length === 1 ? [] : founders.members;
-    const named = join === undefined ? listed.map(({ clientAddress }) => clientAddress) : [join];
+    const named = join === undefined ? listed.map(({ clientAddress }) => clientAddress) : [join].flat();
     // This node's own record may be out of date.
     const peers = this.#configuration.members.filter(({ id }) => id !== node.identity.nodeId);
     const known = [...ownAddresses, ...peers.map(({ clientAddress }) => clientAddress)];

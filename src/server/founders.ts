@@ -27,12 +27,13 @@ export function checkFounders(members: readonly Member[]): void {
       if (members.length > 1 && isWildcard(address))
         throw new KvError(
           'CONFIG_INVALID',
-          `node ${id} is listed at ${address}, which peers cannot connect to: list its machine's address, and listen on it with --listen and --peer-listen`,
+          `node ${id} is listed at ${address}, which peers cannot connect to: list its machine's address, and listen on it with server.clientListen and server.peerListen (--listen and --peer-listen)`,
         );
     }
   }
 }
 
+/** The initial members of a new cluster. Every one of them must get the same `members`. */
 export interface Founders {
   /** This node's id in the list. Default: the id of the member that has this node's peer address. */
   readonly id?: number | undefined;

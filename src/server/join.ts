@@ -29,8 +29,8 @@ const LEADER_TIMEOUT_MS = 6_000;
 const RETRY_MS = 500;
 
 export interface JoinOptions {
-  /** The client address (HOST:PORT) of any member. */
-  readonly endpoint: string;
+  /** The client addresses (HOST:PORT) of some members. */
+  readonly endpoints: readonly string[];
   /** TLS options, and credentials for a cluster with authentication enabled. */
   readonly joinAs: Pick<ConnectOptions, 'tls' | 'user' | 'password'> | undefined;
   /** The new node's addresses. A wildcard host is replaced by the host that the members see. */
@@ -46,9 +46,9 @@ export interface JoinOptions {
  * members could not reach this node
  */
 export async function joinCluster(options: JoinOptions): Promise<MemberAddResponse> {
-  const { endpoint, joinAs, ports } = options;
+  const { endpoints, joinAs, ports } = options;
   const { tls, ...who } = joinAs ?? {};
-  const admin = connectAdmin({ ...(await resolveTransport({ endpoints: [endpoint], tls })), ports, ...who });
+  const admin = connectAdmin({ ...(await resolveTransport({ endpoints, tls })), ports, ...who });
   try {
     const routes = await routesToMembers(admin, options);
     return await admin.memberAdd(advertisedAddresses(routes, options));

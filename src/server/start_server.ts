@@ -79,7 +79,8 @@ import {
 } from './security/server_security.ts';
 import { configWithTransport, TRANSPORT } from './transport_option.ts';
 
-export interface ServerOptions {
+/** `Join` is the type of `join`. `startServer` takes a string or a list. */
+export interface ServerOptions<Join = string> {
   readonly path: string;
   readonly config?: ConfigInput | undefined;
   /** Receives the log messages. By default, errors and weighty warnings become process warnings. */
@@ -94,12 +95,12 @@ export interface ServerOptions {
    * unless `server.peerListen` is set too.
    */
   readonly transport?: PeerTransport | undefined;
-  /** Joins a running cluster through the client address (HOST:PORT) of a member. Overrides `founders`. */
-  readonly join?: string | undefined;
   /**
-   * Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are
-   * in any case.
+   * Joins a running cluster through the client address (HOST:PORT) of a member, or through any of a list.
+   * Overrides `founders`.
    */
+  readonly join?: Join | undefined;
+  /** A further address for etcd's clients. It is skipped if it is in use, or `server.etcdListen` is set. */
   readonly etcdListenIfFree?: string | undefined;
   /**
    * Credentials and TLS options for joining. If authentication is enabled, the user needs the `members`
@@ -116,9 +117,10 @@ export interface ServerOptions {
   readonly strict?: boolean | undefined;
 }
 
-export type CheckedOptions = ServerOptions & { readonly logger: Logger };
+type GivenOptions = ServerOptions<string | readonly string[]>;
+export type CheckedOptions = GivenOptions & { readonly logger: Logger };
 
-const SERVER_OPTIONS = new KnownOptions<ServerOptions>(
+const SERVER_OPTIONS = new KnownOptions<GivenOptions>(
   'startServer',
   {
     path: ANY,
@@ -141,7 +143,7 @@ const FOUNDER = new KnownOptions('a founder', ['id', 'peerAddress', 'clientAddre
 const JOIN_AS = new KnownOptions('joinAs', ['tls', 'user', 'password'], ['security']);
 
 /** @throws KvError INVALID_ARGUMENT */
-function checkedOptions(given: ServerOptions, extra: unknown): CheckedOptions {
+function checkedOptions(given: GivenOptions, extra: unknown): CheckedOptions {
   const options = SERVER_OPTIONS.check(given, given?.strict, extra);
   const { strict } = options;
   if (typeof options.path !== 'string')
@@ -161,7 +163,7 @@ function checkedOptions(given: ServerOptions, extra: unknown): CheckedOptions {
   };
 }
 
-export interface Server {
+export interface Server extends AsyncDisposable {
   readonly nodeId: number;
   readonly clusterId: string;
   readonly clientAddress: string;
@@ -179,7 +181,9 @@ export interface Server {
    * cluster.
    */
   readonly ended: Promise<KvError | undefined>;
+  /** Resolves once this member knows a leader. */
   whenLed(timeoutMs: number): Promise<void>;
+  /** Hands over the leadership, and closes the server. `await using` calls it. */
   stop(): Promise<void>;
 }
 
@@ -187,7 +191,7 @@ export interface Server {
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address taken, cluster to join not
  * reachable)
  */
-export async function startServer(given: ServerOptions, extra?: never): Promise<Server> {
+export async function startServer(given: GivenOptions, extra?: never): Promise<Server> {
   const options = checkedOptions(given, extra);
   const { server } = await startServerOn({ ports: realPorts(), disk: new NodeDisk() }, options);
   warnIfReadable(resolve(options.path), options.logger);
@@ -403,6 +407,7 @@ async function startNodeAndListeners(
       await probes.drain(node);
       await close();
     },
+    [Symbol.asyncDispose]: () => server.stop(),
   };
   return { server, node, kill };
 }
@@ -417,12 +422,15 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
   const natsName = config.nats.node ?? natsNameIn(addresses.peerAdvertise) ?? defaultName;
   const own = ownAddressesOf(options, founders?.id, base, bus === undefined ? undefined : natsName);
   if (join !== undefined) {
+    const endpoints = [join].flat();
+    if (endpoints.length === 0)
+      throw new KvError('CONFIG_INVALID', 'join is an empty list: name the client address of a member');
     const connectors = peerConnectors(base, natsName);
     try {
       // A custom transport dials only while it listens. Peers retry until the node has started.
       for (const one of connectors)
         if (one instanceof DuplexConnector) await one.listen({ accept: (socket) => socket.destroy() });
-      const added = await joinCluster({ endpoint: join, joinAs, own, connectors, ports, logger });
+      const added = await joinCluster({ endpoints, joinAs, own, connectors, ports, logger });
       const { clusterId, id: nodeId } = added;
       return {
         clusterId,
@@ -436,7 +444,7 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
     }
   }
   if (founders === undefined && learner === true)
-    throw new KvError('CONFIG_INVALID', 'a learner needs a cluster to join: use --join');
+    throw new KvError('CONFIG_INVALID', 'a learner needs a cluster to join: set join (--join)');
   // The wait for former peers (fork_check.ts) counts only while they can reach this node.
   if (bus !== undefined && (founders?.members.length ?? 1) === 1) await awaitFirstAttempt(bus, ports);
   if (founders === undefined) return singleNodeIdentity(ports.random, own, tree);
@@ -452,7 +460,7 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
  * listen addresses.
  */
 function ownAddressesOf(
-  { founders }: ServerOptions,
+  { founders }: GivenOptions,
   nodeId: number | undefined,
   base: NetworkOptions,
   natsName: string | undefined,
@@ -467,7 +475,7 @@ function ownAddressesOf(
 }
 
 /** False if the node's only peer address is a port that the system has just chosen. */
-function hasKnownAddress({ config, bus, custom }: NetworkOptions, { founders }: ServerOptions): boolean {
+function hasKnownAddress({ config, bus, custom }: NetworkOptions, { founders }: GivenOptions): boolean {
   const { peerListen, peerAdvertise } = config.server;
   if ((peerAdvertise ?? founders ?? bus ?? custom) !== undefined) return true;
   return parseAddress(peerListen).port !== 0;
