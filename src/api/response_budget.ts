@@ -45,6 +45,7 @@ import type { ResponseMemory, ResponseReservation } from '../service/service.ts'
 const MIN_ALLOWANCE_BYTES = 64 * 1024;
 /** With this much beyond the budget, even a connection's only response waits if it exceeds that allowance. */
 const MAX_OVERDRAFT_BYTES = 64 * 1024 * 1024;
+/** A connection with this many waiting reads starts no further one beside the read that goes first. */
 const MANY_READS = 4;
 const STALL_TIMEOUT_MS = 3_000;
 const STALL_CHECKS = 6;
@@ -255,7 +256,7 @@ export class ResponseBudget {
       const dequeue = (): void => {
         timer?.cancel();
         share.waiting[kind]--;
-        hold.connection.waitingReads--;
+        if (timer !== undefined) hold.connection.waitingReads--;
         this.#waiting.delete(hold);
         if (this.#waiting.size === 0) this.#stallTimer?.cancel();
       };
@@ -285,7 +286,7 @@ export class ResponseBudget {
       else this.foremost ??= hold;
       this.#waiting.add(hold);
       share.waiting[kind]++;
-      hold.connection.waitingReads++;
+      if (timer !== undefined) hold.connection.waitingReads++;
       // The memory that this response just released may be enough to admit a waiter.
       this.#admitSoon();
     });
@@ -361,6 +362,7 @@ export class ConnectionBudget implements ResponseMemory {
   readonly scans: ResponseMemory = new PageMemory(this, () => this.#begin(true));
   /** Bytes held by responses being built and by unsent output. */
   heldBytes = 0;
+  /** Without watches: one whose stream is not read may wait for ever, and must not stop the client's gets. */
   waitingReads = 0;
   readonly connection = this;
   /** Total bytes written to the client. */

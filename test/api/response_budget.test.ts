@@ -348,4 +348,16 @@ test('holds back medium responses on a full connection first, and on all after a
   assert.is(idle.begin().grow(60_000, DEADLINE_MS), undefined, 'a lone get never waits');
 });
 
+test('holds back medium responses for a waiting read, but not for a watch that may wait for ever', async () => {
+  const connection = setup().connect('10.0.0.1');
+  connection.setOutput(20 * MIB);
+  const waits = [connection.begin().grow(MIB, Number.POSITIVE_INFINITY)];
+  assert.not(connection.isExhausted);
+  waits.push(connection.begin().grow(MIB, DEADLINE_MS));
+  assert.ok(connection.isExhausted);
+  connection.setOutput(0);
+  await Promise.all(waits);
+  assert.not(connection.isExhausted);
+});
+
 test.run();
