@@ -204,6 +204,7 @@ export class EtcdApi {
       maxBodyBytes: 2 * this.#maxMessageBytes,
       budget,
       ids: this.#ids,
+      timers: this.#options.ports.timers,
       reachedAt: stream.localAddress,
       remote: stream,
       responseMemory: answers,

@@ -61,7 +61,10 @@ export interface HttpResponse {
   send(status: number, contentType: string, body: string | Buffer, headers?: HttpHeaders): void;
   /** Starts a streaming response, as an alternative to `send`. */
   begin(status: number, contentType: string, headers?: HttpHeaders): HttpBodyStream;
-  /** Registers a callback for when the client disconnects. */
+  /**
+   * Adds a callback for when the client disconnects. It also runs, after this call has returned, if the
+   * client has left already, as it may while its token is checked.
+   */
   onAborted(run: () => void): void;
   /** Registers a callback for when backpressure ends. */
   onDrain(run: () => void): void;

@@ -232,6 +232,8 @@ class Http1Server implements Http1 {
 
   #wrapResponse(response: ServerResponse, output: Http1Output, requestId: string): HttpResponse {
     const { timers } = this.#options.ports;
+    const onAborted = (run: () => void): void =>
+      output.isClosed ? timers.soon(run) : void response.on('close', run);
     return {
       requestId,
       send(status, contentType, body, headers) {
@@ -272,12 +274,12 @@ class Http1Server implements Http1 {
           abort: () => void response.destroy(),
         };
       },
-      onAborted: (run) => void response.on('close', run),
+      onAborted,
       // A socket that accepts everything drains within the turn, so a fast reader would hold the event loop.
       onDrain: (run) => void response.on('drain', () => timers.afterIo(run)),
       onGoingAway: (run) => {
         this.#shutdownCallbacks.set(run, response.req.socket);
-        response.on('close', () => this.#shutdownCallbacks.delete(run));
+        onAborted(() => this.#shutdownCallbacks.delete(run));
       },
     };
   }
@@ -312,6 +314,10 @@ class Http1Output {
       this.memory.recordProgress();
       this.reportBacklog();
     });
+  }
+
+  get isClosed(): boolean {
+    return this.#socket.destroyed;
   }
 
   /** False under backpressure: deferrable writes should wait. */

@@ -1,4 +1,5 @@
 /** Serves the gateway's non-gRPC requests over HTTP/2. */
+import type { Timers } from '../../foundation/ports.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { ResponseMemory } from '../../service/service.ts';
 import { REASON } from '../http2/frames.ts';
@@ -17,6 +18,7 @@ import {
 export interface Http2GatewayOptions extends BodyLimits {
   readonly handler: HttpHandler;
   readonly ids: RequestIds;
+  readonly timers: Timers;
   /** The local address that the client connected to. */
   readonly reachedAt?: string | undefined;
   readonly remote: RemoteEnd;
@@ -63,7 +65,8 @@ class Exchange implements StreamReceiver {
   #hasEnded = false;
   /** Sends a response that was ready before the request had ended. */
   #respondLate: (() => void) | undefined;
-  #onAborted: (() => void) | undefined;
+  /** Undefined once the client has left. */
+  #onAborted: (() => void)[] | undefined = [];
   #onDrain: (() => void) | undefined;
   #onGoingAway: (() => void) | undefined;
 
@@ -74,7 +77,7 @@ class Exchange implements StreamReceiver {
     const { method, path } = head;
     const header = (name: string): string | undefined => headerOf(head, name);
     const context = ids.contextOf(header);
-    const response = this.#createResponse(context.id);
+    const response = this.#createResponse(context.id, options.timers);
     // An early response resets the stream, and curl then reports the reset instead of the response.
     const patient: HttpResponse = {
       ...response,
@@ -105,7 +108,9 @@ class Exchange implements StreamReceiver {
 
   aborted(): void {
     this.#body.release();
-    this.#onAborted?.();
+    const callbacks = this.#onAborted ?? [];
+    this.#onAborted = undefined;
+    for (const run of callbacks) run();
   }
 
   onDrain(): void {
@@ -116,7 +121,7 @@ class Exchange implements StreamReceiver {
     this.#onGoingAway?.();
   }
 
-  #createResponse(requestId: string): HttpResponse {
+  #createResponse(requestId: string, timers: Timers): HttpResponse {
     const stream = this.#stream;
     const isHead = this.#head.method === 'HEAD';
     let headersSent = false;
@@ -166,7 +171,8 @@ class Exchange implements StreamReceiver {
         };
       },
       onAborted: (run) => {
-        this.#onAborted = run;
+        if (this.#onAborted === undefined) timers.soon(run);
+        else this.#onAborted.push(run);
       },
       onDrain: (run) => {
         this.#onDrain = run;
