@@ -6,9 +6,10 @@
 
 import type { Ports } from '../foundation/ports.ts';
 import type { StorageConfig } from '../foundation/settings/config.ts';
-import { TABLE_MEMORY_BYTES } from '../foundation/settings/memory_budget.ts';
+import { SPARE_SCAN_SHARE, TABLE_MEMORY_BYTES } from '../foundation/settings/memory_budget.ts';
 import type { Disk } from './disk/disk.ts';
 import { NodeDisk } from './disk/node_disk.ts';
+import { memoryLimit } from './memory_limit.ts';
 import { largestMemtableBytes, StoreMemory } from './process_memory.ts';
 import { InlineRunner } from './tables/jobs/job_runner.ts';
 import { SharedRunner } from './tables/jobs/shared_runner.ts';
@@ -20,7 +21,7 @@ import type { Tree } from './tree.ts';
 export const ROCKSDB_ENTRY = /^(CURRENT(\.tmp)?|rocksdb-\d+)$/;
 
 /** The scans of all stores take their memory from one pool. */
-const scanMemories = newScanMemories();
+const scanMemories = newScanMemories('release', memoryLimit().limitBytes * SPARE_SCAN_SHARE);
 
 /** @throws KvError TREE_UNAVAILABLE, CORRUPT, STORAGE_FAILED, UNAVAILABLE; DiskError */
 export async function openTree(

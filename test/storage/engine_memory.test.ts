@@ -115,6 +115,29 @@ test('frees all memtables when it sheds, however full they are, losing no data',
   }
 });
 
+test('keeps no more spare memtables than its part when large values have overfilled them', () => {
+  for (const [valueMib, pooled] of [
+    [0, 4],
+    [2, 1],
+    [8, 1],
+  ] as const) {
+    const pool = new MemtablePool({ sizeBytes: MIB }, 4);
+    const memtables = Array.from({ length: 5 }, () => pool.acquire());
+    for (const one of memtables) one.put(keyOf(1), new Uint8Array(valueMib * MIB), 1, 1, 1, 0, 0, 0n, 0);
+    for (const one of memtables.slice(1)) pool.release(one);
+    assert.is(pool.pooled, pooled, `values of ${valueMib} MiB`);
+  }
+});
+
+test('retains no flushed memtable that a large value has overfilled', async () => {
+  const { engine, pool, write } = await createFixture(MIB);
+  engine.put(keyOf(0), new Uint8Array(3 * MIB), 1, 1, 1, 0, 0, 0n, 0);
+  await write(1 / 16, 1);
+  await write(1 / 16, 1);
+  assert.is(pool.pooled, 1);
+  await engine.close();
+});
+
 test('stalls entries while the stores of the process wait for memory', async () => {
   const { engine, write } = await createFixture(4 * MIB);
   let resume = (): void => undefined;

@@ -45,6 +45,9 @@ export const MIN_CACHE_BYTES = 8 * MIB;
 export const MIN_SHARE_BYTES = MIB / 2;
 /** The stores of a process get one flush thread for this much of the memory limit. */
 export const LIMIT_BYTES_PER_THREAD = 512 * MIB;
+/** The shares of the memory limit that the scans of a process, and each flush thread, keep between uses. */
+export const SPARE_SCAN_SHARE = 1 / 16;
+export const SPARE_MERGE_SHARE = 1 / 32;
 /** A cache asks for this much at a time. */
 export const CACHE_STEP_BYTES = 2 * MIB;
 /** Up to this size, a cache also grows for the lookups of writes, and while the machine's memory is short. */

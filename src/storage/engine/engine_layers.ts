@@ -201,7 +201,13 @@ export class Layers {
     this.#drop(used);
   }
 
-  #retainOnly(count: number): void {
+  /** Keeps the newest retained memtables, up to a total weight. */
+  #retainOnly(maxWeight: number): void {
+    let count = 0;
+    for (let weight = 0; count < this.#retained.length; count++) {
+      weight += this.#retained[count]!.memtable.weight;
+      if (weight > maxWeight) break;
+    }
     const dropped = this.#retained.splice(count);
     this.#rebuildList();
     for (const layer of dropped) this.#drop(layer);

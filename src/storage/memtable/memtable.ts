@@ -8,6 +8,7 @@
  * - A put that throws changes nothing.
  */
 import { KvError } from '../../foundation/errors.ts';
+import { SPARE_MEMTABLES } from '../../foundation/settings/memory_budget.ts';
 import type { Run } from '../tree.ts';
 import { reportUnusedMemory, type WasmBuild, type WasmMemory } from '../wasm_module.ts';
 import { MemtableMemory, SLOT_BYTES } from './memtable_memory.ts';
@@ -106,6 +107,10 @@ export class Memtable extends MemtableReads implements Run {
   /** The most that was ever in use. A reset does not return those pages. */
   get touchedBytes(): number {
     return Math.max(this.peakBytes, this.usedBytes);
+  }
+  /** How many memtables' memory it has taken. Large values can fill a small one several times over. */
+  get weight(): number {
+    return Math.max(1, Math.round(this.touchedBytes / this.fullBytes));
   }
   /** Records that another thread maps all of its pages. */
   markTouched(): void {
@@ -206,7 +211,7 @@ const MAX_POOLED_EXTRA_BYTES = 20 * 1024 * 1024;
  *
  * Invariants:
  * - `acquire` returns an empty memtable.
- * - At most `maxPooled` memtables are idle.
+ * - At most `maxPooled` memtables are idle, and only one if all together weigh more than a store's part.
  * - A memtable that grew far beyond its soft size is dropped, so that one large entry does not pin memory
  *   forever.
  * - Callers hold no views into a memtable after releasing it.
@@ -282,13 +287,19 @@ export class MemtablePool {
       memtable.fullBytes + MAX_POOLED_EXTRA_BYTES,
     );
     const fits = memtable.sizeBytes === this.options.sizeBytes && memtable.memoryBytes <= maxPooledBytes;
-    if (this.free.length >= this.maxPooled || !fits || !this.keepsIdle) {
+    if (!fits || !this.keepsIdle || !this.hasRoomFor(memtable)) {
       this.onDropped(memtable);
       if (this.keepsIdle) reportUnusedMemory(memtable.memoryBytes);
       return;
     }
     memtable.reset();
     this.free.push(memtable);
+  }
+
+  private hasRoomFor(memtable: Memtable): boolean {
+    if (this.free.length >= this.maxPooled) return false;
+    const weight = [memtable, ...this.inUse, ...this.free].reduce((sum, one) => sum + one.weight, 0);
+    return this.free.length === 0 || weight <= 1 + Math.max(SPARE_MEMTABLES, this.maxPooled);
   }
 
   /** Discards the idle memtables. */

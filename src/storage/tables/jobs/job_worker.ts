@@ -8,7 +8,7 @@
  *   flushes and cancellations.
  */
 import './thread_output.ts';
-import { parentPort } from 'node:worker_threads';
+import { parentPort, workerData } from 'node:worker_threads';
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
@@ -60,7 +60,8 @@ class MergeControlProxy implements MergeControl {
 
 const port = parentPort;
 if (port === null) throw new KvError('INTERNAL', 'job_worker.ts must run as a worker thread');
-const memories = new MergeMemoryPool(MAX_POOLED_BYTES);
+/** `workerData` is the memory that this thread may keep between merges. */
+const memories = new MergeMemoryPool(Number(workerData));
 const runner = new InlineRunner({ disk: new NodeDisk(), blocking: true, memories });
 /** This thread's heap is small, so a collection costs little. */
 const unused = new UnusedMemory(16 * 1024 * 1024);

@@ -17,9 +17,11 @@ import { devNull } from 'node:os';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { KvError, messageOf } from '../../../foundation/errors.ts';
+import { SPARE_MERGE_SHARE } from '../../../foundation/settings/memory_budget.ts';
 import { emitWarning } from '../../../foundation/warnings.ts';
 import { workerFile } from '../../../foundation/worker_file.ts';
 import { NodeDisk, retryOnShortage } from '../../disk/node_disk.ts';
+import { memoryLimit } from '../../memory_limit.ts';
 import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import type { TableInfo } from '../format/format.ts';
 import { deserializeError, type FromWorker, type ToWorker } from './job_messages.ts';
@@ -27,6 +29,7 @@ import {
   type FlushJob,
   InlineRunner,
   type JobRunner,
+  MAX_POOLED_BYTES,
   type MergeControl,
   type MergeJob,
 } from './job_runner.ts';
@@ -158,6 +161,7 @@ export class WorkerRunner implements JobRunner {
     const worker = new Worker(this.#script ?? bundledCode ?? '', {
       eval: this.#script === undefined,
       name: 'kvorum tables',
+      workerData: Math.min(MAX_POOLED_BYTES, memoryLimit().limitBytes * SPARE_MERGE_SHARE),
       // Do not inherit the application's flags. --input-type prevents running a file, and a --require path
       // may no longer resolve from the current directory.
       execArgv: [],

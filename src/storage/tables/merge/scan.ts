@@ -66,8 +66,8 @@ interface TableScannerOptions {
   readonly memories?: MergeMemoryPool | undefined;
 }
 
-export const newScanMemories = (build?: WasmBuild): MergeMemoryPool =>
-  new MergeMemoryPool(MAX_POOLED_BYTES, build);
+export const newScanMemories = (build?: WasmBuild, maxBytes = MAX_POOLED_BYTES): MergeMemoryPool =>
+  new MergeMemoryPool(Math.min(maxBytes, MAX_POOLED_BYTES), build);
 
 export class TableScanner {
   readonly #tables: ScanTables;
