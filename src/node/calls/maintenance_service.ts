@@ -1,10 +1,12 @@
 /**
  * The node's maintenance service: compaction, local and cluster-wide keyspace hashes, and alarms.
  *
- * Invariant: at most `MAX_HASHES` hashes run concurrently, because each reads the whole store.
+ * Invariant: at most `MAX_HASHES` hashes run concurrently, because each reads the whole store. Only one of
+ * them holds a page at a time.
  */
 
 import * as z from 'zod';
+import { ByteSemaphore } from '../../foundation/byte_semaphore.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import type { Alarm, AlarmCommand, CommandResult } from '../../kv/model/command.ts';
@@ -67,6 +69,7 @@ export class MaintenanceService {
   readonly #replicator: Host;
   readonly #options: MaintenanceOptions;
   #activeHashes = 0;
+  readonly #hashPages = new ByteSemaphore(1);
 
   constructor(replicator: Host, options: MaintenanceOptions) {
     this.#replicator = replicator;
@@ -144,7 +147,8 @@ export class MaintenanceService {
     };
     try {
       const range = { start: USER_SPACE_START, end: USER_SPACE_END, revision, compactRevision };
-      const hash = await hashRange({ engine, stateMachine, timers, pendingInstall, check }, range);
+      const pages = this.#hashPages;
+      const hash = await hashRange({ engine, stateMachine, timers, pendingInstall, check, pages }, range);
       return { revision, compactRevision, ...hash };
     } finally {
       this.#activeHashes--;

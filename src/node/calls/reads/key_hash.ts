@@ -14,6 +14,7 @@
  * - The scan fails if compaction overtakes it.
  */
 import { createHash, type Hash } from 'node:crypto';
+import type { ByteSemaphore } from '../../../foundation/byte_semaphore.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Timers } from '../../../foundation/ports.ts';
 import {
@@ -40,6 +41,8 @@ export interface KeyHashOptions {
   readonly check: () => void;
   /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
   readonly pendingInstall: () => Promise<void> | undefined;
+  /** Counts the pages of concurrent hashes, each of which may hold several values of the greatest size. */
+  readonly pages?: ByteSemaphore;
 }
 
 interface HashedRange extends KeyRange {
@@ -62,7 +65,8 @@ export async function hashRange(
   const { engine, stateMachine, timers, check } = options;
   const walk = new VersionHasher(compactRevision);
   let after: { key: Uint8Array; modRevision: number } | undefined;
-  for (let pages = 1; ; pages++) {
+  /** Returns the position after the page, or undefined after the last one. */
+  const hashPage = async (): Promise<typeof after> => {
     for (let wait = options.pendingInstall(); wait !== undefined; wait = options.pendingInstall()) await wait;
     check();
     const page = await engine.versions(
@@ -83,11 +87,15 @@ export async function hashRange(
     if (stateMachine.compactRevision > compactRevision)
       throw compactedError(compactRevision, stateMachine.compactRevision);
     const last = page.records.at(-1);
-    if (!page.more || last === undefined) return walk.finish();
-    if (pages >= maxPages) return { ...walk.finish(), next: keyAfter(last.key) };
+    if (!page.more || last === undefined) return undefined;
     // The hash ignores a key's older versions below the compact revision, so skip them unread.
     const modRevision = last.modRevision <= compactRevision ? 1 : last.modRevision;
-    after = { key: new Uint8Array(last.key), modRevision };
+    return { key: new Uint8Array(last.key), modRevision };
+  };
+  for (let pages = 1; ; pages++) {
+    after = await (options.pages?.run(1, hashPage) ?? hashPage());
+    if (after === undefined) return walk.finish();
+    if (pages >= maxPages) return { ...walk.finish(), next: keyAfter(after.key) };
     await nextTurn(timers);
   }
 }
