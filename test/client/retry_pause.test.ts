@@ -23,6 +23,14 @@ test('increases the retry backoff up to a limit during a long outage or overload
   );
 });
 
+test('waits longer before it sends a large request again that was refused, but not after an election', () => {
+  const pauses = (code: ErrorCode, resendMs: number): number[] =>
+    [1, 2, 4, 9].map((attempts) => retryPauseMs(new KvError(code, 'x'), attempts, () => 1, resendMs));
+  assert.equal(pauses('OVERLOADED', 8_000), [1_000, 2_000, 8_000, 8_000]);
+  assert.equal(pauses('OVERLOADED', 100), [50, 100, 400, 400]);
+  assert.equal(pauses('NO_LEADER', 8_000), [50, 50, 50, 50]);
+});
+
 test('adds jitter to the retry backoff', () => {
   assert.is(
     retryPauseMs(new KvError('OVERLOADED', 'x'), 4, () => 0.25),

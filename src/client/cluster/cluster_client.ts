@@ -31,6 +31,7 @@ import {
   plainCall,
   type RetryState,
   type Route,
+  transferMs,
 } from './call.ts';
 import { ClientCredentials, type LoginOptions, type Reauthentication } from './credentials.ts';
 import { type AddressOf, Endpoints } from './endpoints.ts';
@@ -290,7 +291,9 @@ export class ClusterClient implements CallOwner {
     // Skip the backoff after a leader redirect, or if the first attempt lost its connection.
     const redirected = leaderless && this.endpoints.leaderKnown && call.attempts <= MAX_REDIRECTS;
     const immediate = redirected || (connection.ended && call.attempts === 1);
-    const pauseMs = immediate ? 0 : retryPauseMs(error, call.attempts, () => this.ports.random.next());
+    const resendMs = Math.min(transferMs(call.request.sizeBytes), (call.deadlineMs - nowMs) / 2);
+    const random = (): number => this.ports.random.next();
+    const pauseMs = immediate ? 0 : retryPauseMs(error, call.attempts, random, resendMs);
     call.notBeforeMs = nowMs + pauseMs + (error.code === 'TIMEOUT' ? SURVEY_WAIT_MS : 0);
     if (redirected) call.avoid = undefined;
     this.#enqueue(call);

@@ -39,10 +39,14 @@ const ELECTION_ATTEMPTS = 16;
  * - Delays are jittered, so clients that fail together do not retry together.
  * - Delays stay short during a possible election, which takes under a second. They grow if a node is
  *   overloaded or an outage persists.
+ * - They grow further for a large request that is refused. A node must read it to its end even then, so quick
+ *   retries would take the bandwidth of the requests that it has admitted.
  *
  * @param attempts The number of attempts so far, at least 1.
+ * @param resendMs The longest delay for the request's size.
  */
-export function retryPauseMs({ code }: KvError, attempts: number, random: () => number): number {
+export function retryPauseMs({ code }: KvError, attempts: number, random: () => number, resendMs = 0): number {
   const doublings = ELECTION_ERRORS.has(code) ? Math.max(1, attempts - ELECTION_ATTEMPTS) : attempts;
-  return backoffMs(FIRST_PAUSE_MS, MAX_PAUSE_MS, doublings) * random();
+  const scale = code === 'OVERLOADED' ? Math.max(1, resendMs / MAX_PAUSE_MS) : 1;
+  return scale * backoffMs(FIRST_PAUSE_MS, MAX_PAUSE_MS, doublings) * random();
 }
