@@ -12,6 +12,7 @@
  *   of the share is reserved for them.
  * - Responses of medium size wait only once the whole budget is used, and at first only on connections
  *   that hold others. Thousands of concurrent gets are thus bounded, and a client's only get never waits.
+ * - That holds for hundreds of connections with unread output. Among more, only small responses are assured.
  * - One connection at a time may overdraw all limits by one page of a scan. Up to 0.5.0 those pages never
  *   waited, so a slow download must not make them time out.
  *
@@ -41,8 +42,11 @@ import { isSocket } from '../foundation/streams/net_streams.ts';
 import { clientGoneError } from '../service/client_gone.ts';
 import type { ResponseMemory, ResponseReservation } from '../service/service.ts';
 
-/** A connection may always hold this much. */
+/** A connection may hold this much even if the budget is used up. */
 const MIN_ALLOWANCE_BYTES = 64 * 1024;
+/** Once all connections hold this much within those allowances, each is assured only the smaller one. */
+const MAX_ASSURED_BYTES = 32 * 1024 * 1024;
+const CROWDED_ALLOWANCE_BYTES = 4 * 1024;
 /** With this much beyond the budget, even a connection's only response waits if it exceeds that allowance. */
 const MAX_OVERDRAFT_BYTES = 64 * 1024 * 1024;
 /** A connection with this many waiting reads starts no further one beside the read that goes first. */
@@ -95,11 +99,13 @@ export class ResponseBudget {
   readonly #shares = new ChurnMap<string, AddressShare>();
   readonly #waiting = new Set<Reservation>();
   #turns = 0;
+  /** What the connections hold within `MIN_ALLOWANCE_BYTES` each. */
+  #assuredBytes = 0;
   /** @internal The part of the total that responses hold while they are built. The rest is unread output. */
   reservedBytes = 0;
   /** @internal The read that goes first. */
   foremost: Reservation | undefined;
-  /** Connections with a large backlog of unread output. */
+  /** Connections with a backlog of unread output. */
   readonly #backlogged = new LinkedMap<ConnectionBudget, true>();
   #stallTimer: TimerHandle | undefined;
   #checkedAtMs = 0;
@@ -122,6 +128,11 @@ export class ResponseBudget {
   /** @internal Negative while a part of the budget is free. */
   get overdraftBytes(): number {
     return -freeBytes(this.#total);
+  }
+
+  /** @internal What a connection may hold now even if the budget is used up. */
+  get minAllowanceBytes(): number {
+    return this.#assuredBytes < MAX_ASSURED_BYTES ? MIN_ALLOWANCE_BYTES : CROWDED_ALLOWANCE_BYTES;
   }
 
   /** Number of reads waiting for memory. */
@@ -174,7 +185,7 @@ export class ResponseBudget {
   /** @internal Returns a connection's limit: it may hold as much as it leaves free. */
   allowanceOf({ share, heldBytes }: ConnectionBudget): number {
     const free = Math.min(freeBytes(this.#total), freeBytes(share));
-    return Math.max(MIN_ALLOWANCE_BYTES, (free + heldBytes) / 2);
+    return Math.max(this.minAllowanceBytes, (free + heldBytes) / 2);
   }
 
   /** @internal Whether `bytes` are at most half of what is free, in the total and in the address's share. */
@@ -188,6 +199,8 @@ export class ResponseBudget {
     // Cap the charge, so that an oversized response leaves part of the share for smaller ones.
     const capBytes = share.limitBytes * UNPROVEN_FRACTION;
     share.heldBytes += Math.min(capBytes, heldBytes + bytes) - Math.min(capBytes, heldBytes);
+    this.#assuredBytes +=
+      Math.min(MIN_ALLOWANCE_BYTES, heldBytes + bytes) - Math.min(MIN_ALLOWANCE_BYTES, heldBytes);
     connection.heldBytes += bytes;
     this.#total.heldBytes += bytes;
     if (bytes < 0) this.#admitSoon();
@@ -328,8 +341,11 @@ export class ResponseBudget {
     // While this process stands still it sends nothing, which is no client's fault.
     const pausedMs = now - this.#checkedAtMs - 2 * SUSPECT_MS;
     this.#checkedAtMs = now;
+    const manyBytes = Math.min(MAX_ASSURED_BYTES, this.#total.limitBytes) / 2;
     for (const connection of this.#backlogged.keys()) {
       if (pausedMs > 0) connection.excuse(pausedMs, now);
+      // A backlog within its allowance matters only among many others.
+      if (connection.outputBytes < MIN_ALLOWANCE_BYTES && this.#assuredBytes < manyBytes) continue;
       if (now - connection.lastProgressMs < SUSPECT_MS || !this.#blocksOthers(connection)) continue;
       connection.lookForProgress(unsent, now);
       const stalledMs = now - connection.lastProgressMs;
@@ -367,7 +383,7 @@ export class ConnectionBudget implements ResponseMemory {
   readonly connection = this;
   /** Total bytes written to the client. */
   writtenBytes = 0;
-  /** When the client last read output. Valid only while it has a large backlog. */
+  /** When the client last read output. Valid only while it has a backlog. */
   lastProgressMs = 0;
   readonly #stream: ByteStream | undefined;
   /** What the kernel had yet to send at the last look, and the last progress that was known then. */
@@ -401,7 +417,8 @@ export class ConnectionBudget implements ResponseMemory {
 
   /** It stays true while reads wait, or later ones would take all memory that becomes free. */
   get isExhausted(): boolean {
-    if (this.heldBytes <= MIN_ALLOWANCE_BYTES) return this.isOverdrawn;
+    if (this.heldBytes <= MIN_ALLOWANCE_BYTES)
+      return this.isOverdrawn || this.#budget.minAllowanceBytes < MIN_ALLOWANCE_BYTES;
     return this.waitingReads > 0 || this.#budget.overdraftBytes >= 0;
   }
 
@@ -433,7 +450,7 @@ export class ConnectionBudget implements ResponseMemory {
   }
 
   hasRoomFor(bytes: number): boolean {
-    return this.heldBytes + bytes <= MIN_ALLOWANCE_BYTES || this.#budget.hasRoomFor(this, bytes);
+    return this.heldBytes + bytes <= this.#budget.minAllowanceBytes || this.#budget.hasRoomFor(this, bytes);
   }
 
   /** Bytes that may be added to the output now, at least `MIN_ALLOWANCE_BYTES`. */
@@ -447,14 +464,15 @@ export class ConnectionBudget implements ResponseMemory {
     const before = this.#outputBytes;
     this.#outputBytes = bytes;
     this.#budget.add(this, bytes - before);
-    if (bytes >= MIN_ALLOWANCE_BYTES === before >= MIN_ALLOWANCE_BYTES) return;
+    const crosses = (limitBytes: number): boolean => bytes >= limitBytes !== before >= limitBytes;
+    if (!crosses(CROWDED_ALLOWANCE_BYTES) && !crosses(MIN_ALLOWANCE_BYTES)) return;
     this.lastProgressMs = this.#budget.nowMs();
-    this.#budget.setBacklogged(this, bytes >= MIN_ALLOWANCE_BYTES);
+    this.#budget.setBacklogged(this, bytes >= CROWDED_ALLOWANCE_BYTES);
   }
 
   /** Records that the client read part of its backlog. Returns the ms since its previous progress. */
   recordProgress(): number {
-    if (this.#outputBytes < MIN_ALLOWANCE_BYTES) return 0;
+    if (this.#outputBytes < CROWDED_ALLOWANCE_BYTES) return 0;
     const beforeMs = this.lastProgressMs;
     this.lastProgressMs = this.#budget.nowMs();
     return this.lastProgressMs - beforeMs;
@@ -570,8 +588,8 @@ class Reservation implements ResponseReservation {
       return undefined;
     }
     this.#releaseBytes();
-    // The response will keep growing. Request double, so that the read does not restart many times.
-    return this.#budget.wait(this, 2 * bytes, deadlineMs);
+    // A large response will keep growing. Request double, so that the read does not restart many times.
+    return this.#budget.wait(this, bytes > MIN_ALLOWANCE_BYTES ? 2 * bytes : bytes, deadlineMs);
   }
 
   charge(bytes: number): void {

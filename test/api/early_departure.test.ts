@@ -25,7 +25,8 @@ const CALLS: readonly Call[] = [
 /** Each sends a request, and returns the function that drops its connection. */
 const CLIENTS: Record<string, (call: Call) => () => void> = {
   'HTTP/1.1': (call) => sendHttp1('', call),
-  'HTTP/1.1 behind another request': (call) => sendHttp1('GET /v1/watch HTTP/1.1\r\nhost: localhost\r\n\r\n', call),
+  'HTTP/1.1 behind another request': (call) =>
+    sendHttp1('GET /v1/watch HTTP/1.1\r\nhost: localhost\r\n\r\n', call),
   'HTTP/2'([method, path, body]) {
     const session = connectHttp2(`http://${lab.etcd}`);
     session
@@ -54,7 +55,9 @@ test.before.each(async () => {
 test.after.each(() => lab.stop());
 
 async function held(): Promise<string[]> {
-  const metrics = await (await fetch(`http://${lab.etcd}/metrics`, { headers: { connection: 'close' } })).text();
+  const metrics = await (
+    await fetch(`http://${lab.etcd}/metrics`, { headers: { connection: 'close' } })
+  ).text();
   const account = /^kvorum_(watches|calls_running|memory_held_bytes\{part="(snapshots|responses)"\}).* [1-9]/;
   return metrics.split('\n').filter((line) => account.test(line));
 }

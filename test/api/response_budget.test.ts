@@ -360,4 +360,17 @@ test('holds back medium responses for a waiting read, but not for a watch that m
   assert.not(connection.isExhausted);
 });
 
+test('bounds what thousands of connections hold within their allowances, and closes those that stall', async () => {
+  const { time, budget, connect, closed } = setup(24 * MIB);
+  const sizeBytes = 60_000;
+  const connections = Array.from({ length: 2_000 }, (_, at) => connect('10.0.0.1', `${at}`));
+  for (const connection of connections) if (connection.hasRoomFor(sizeBytes)) connection.setOutput(sizeBytes);
+  assert.ok(budget.heldBytes > 24 * MIB && budget.heldBytes < 33 * MIB, `${budget.heldBytes}`);
+  const [small, medium] = [1_000, sizeBytes].map((bytes) => new SimulatedRead(connect('10.0.0.2'), bytes));
+  assert.equal([small!.outcome, medium!.outcome], ['made', 'waits']);
+  await time.advance(5_000);
+  assert.is(medium!.outcome, 'made');
+  assert.ok(closed.length > 0);
+});
+
 test.run();

@@ -12,6 +12,7 @@
 import { KvError } from '../errors.ts';
 import type { Timers } from '../ports.ts';
 import { StreamEvents } from '../streams/byte_stream.ts';
+import type { BusWindow } from './bus_window.ts';
 import {
   allocDataPacket,
   DATA,
@@ -27,6 +28,8 @@ import {
 
 /** Larger packets would delay other streams on the same connection. */
 const MAX_DATA_BYTES = 256 * 1024;
+/** While the bus's window is full, a stream may still send this much for each flush, such as a renewal. */
+const ASSURED_BYTES = 4 * 1024;
 
 export interface BusStreamOptions {
   readonly id: number;
@@ -35,6 +38,8 @@ export interface BusStreamOptions {
   readonly timers: Timers;
   /** Receive window: the maximum bytes in flight to this end. */
   readonly windowBytes: number;
+  /** Shared by all streams of the bus. */
+  readonly busWindow: BusWindow;
   /** Returns the maximum packet size. */
   readonly maxPacketBytes: () => number;
   /** Sends a packet to the other end. */
@@ -57,6 +62,9 @@ export class BusStream extends StreamEvents {
   #sendWindowBytes = 0;
   #sentBytes = 0;
   #peerAckedBytes = 0;
+  /** What was sent while the bus's window was full, since the flush with this number. */
+  #assured = { flushes: 0, bytes: 0 };
+  readonly #resumeSending = (): void => this.#send();
   #endCallback: (() => void) | undefined;
   #ended = false;
   #receivedBytes = 0;
@@ -184,7 +192,6 @@ export class BusStream extends StreamEvents {
           this.#remoteEnded = true;
           this.#endIfRead();
           // The reader may be paused until the output drains. The peer is gone, so discard the output.
-          this.#sendWindowBytes = Number.POSITIVE_INFINITY;
           this.#send();
         } else this.fail(new KvError('UNAVAILABLE', packet.reason), false);
     }
@@ -224,16 +231,19 @@ export class BusStream extends StreamEvents {
   }
 
   #send(): void {
-    const { id, maxPacketBytes } = this.#options;
+    const { id, maxPacketBytes, busWindow } = this.#options;
+    if (this.#remoteClosed) [this.#queue, this.#queuedBytes] = [[], 0];
     while (!this.#corked && !this.#destroyed && this.#queuedBytes > 0) {
       const creditBytes = this.#sendWindowBytes - (this.#sentBytes - this.#peerAckedBytes);
       const maxDataBytes = Math.min(maxPacketBytes() - DATA_HEADER_BYTES, MAX_DATA_BYTES);
       const sizeBytes = Math.min(creditBytes, maxDataBytes, this.#queuedBytes);
       if (sizeBytes <= 0) return;
+      if (busWindow.isFull && !this.#takeAssured(sizeBytes)) return busWindow.wait(this.#resumeSending);
       const packet = allocDataPacket(id, this.#sentBytes, sizeBytes);
       this.#fillPacket(packet);
       this.#sentBytes += sizeBytes;
       this.#sendPacket(packet);
+      busWindow.add(sizeBytes);
     }
     if (this.#queuedBytes > 0 || this.#destroyed) return;
     if (this.#needsDrain) {
@@ -243,9 +253,17 @@ export class BusStream extends StreamEvents {
     this.#sendEnd();
   }
 
+  #takeAssured(sizeBytes: number): boolean {
+    const { flushes } = this.#options.busWindow;
+    const bytes = sizeBytes + (this.#assured.flushes === flushes ? this.#assured.bytes : 0);
+    if (bytes > ASSURED_BYTES) return false;
+    this.#assured = { flushes, bytes };
+    return true;
+  }
+
   #sendEnd(): void {
-    if (this.#endCallback === undefined || this.#ended || this.#destroyed || this.#sendWindowBytes === 0)
-      return;
+    if (this.#endCallback === undefined || this.#ended || this.#destroyed) return;
+    if (this.#sendWindowBytes === 0 && !this.#remoteClosed) return;
     this.#ended = true;
     this.#sendPacket(encodeOffset(END, this.#options.id, this.#sentBytes));
     this.#endCallback();

@@ -13,6 +13,7 @@ import { KvError } from '../errors.ts';
 import type { Ports } from '../ports.ts';
 import { type Bus, type BusMessage, disconnectedMessage, isNoResponders } from './bus.ts';
 import { BusStream } from './bus_stream.ts';
+import { BusWindow } from './bus_window.ts';
 import {
   decodePacket,
   encodeOpen,
@@ -24,6 +25,9 @@ import {
   STREAM_VERSION,
   streamIdOf,
 } from './packet.ts';
+
+/** All streams together may have this much that the server has not yet read. */
+const BUS_WINDOW_BYTES = 8 * 1024 * 1024;
 
 export interface StreamRoute {
   /** The peer's subject. */
@@ -45,6 +49,7 @@ export class BusStreams {
   readonly #bus: Bus;
   readonly #ports: Ports;
   readonly #windowBytes: number;
+  readonly #busWindow: BusWindow;
   readonly #streams = new Map<number, StreamEntry>();
   readonly #unsubscribe: () => void;
 
@@ -52,6 +57,7 @@ export class BusStreams {
     this.#bus = bus;
     this.#ports = ports;
     this.#windowBytes = windowBytes;
+    this.#busWindow = new BusWindow(bus, BUS_WINDOW_BYTES);
     this.#unsubscribe = bus.onChange((connected) => {
       if (!connected) this.#failAll('the connection to the NATS server was lost');
     });
@@ -134,6 +140,7 @@ export class BusStreams {
       remoteAddress: route.remote,
       timers: this.#ports.timers,
       windowBytes: this.#windowBytes,
+      busWindow: this.#busWindow,
       maxPacketBytes: () => this.#bus.maxPayloadBytes,
       send: (packet) => this.#publish(route, packet),
       onClosed: () => this.#streams.delete(id),

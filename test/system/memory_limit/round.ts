@@ -9,6 +9,7 @@ import { setMaxListeners } from 'node:events';
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 import type { Store } from '../../../src/client/types/store_types.ts';
+import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import { RECIPES } from './call_loads.ts';
 import { describeError, open, openStore, type Target, TIMEOUT_MS } from './clients.ts';
 import type { Round } from './draw.ts';
@@ -31,6 +32,8 @@ const POLL_MS = 25;
 const GROWTH_MIB = 8;
 const LONG_PAUSE_NS = 2e9;
 const RETRY_MS = 200;
+/** Only `server.idleTimeoutMs` ends a NATS client whose goodbye was lost. */
+const SETTLE_MS = parseConfig({}).server.idleTimeoutMs + 15_000;
 /** A node that is short of descriptors, or whose answers are not read, closes connections. */
 const BROKEN =
   /^(ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_STREAM_PREMATURE_CLOSE):|closed the connection before the handshake|could be reached \(\S+ UNAVAILABLE \w+ ECONNRESET/;
@@ -311,7 +314,7 @@ async function settle(
   run: RoundRun,
   idle: ReadonlyMap<string, number>,
 ): Promise<void> {
-  const endMs = performance.now() + TIMEOUT_MS;
+  const endMs = performance.now() + SETTLE_MS;
   let { token } = run;
   for (let polls = 0; !run.hasFailed(); polls++) {
     // A call that was on its way may leave a lease behind a clean-up.
