@@ -23,6 +23,11 @@ const MOUNT = '/sys/fs/cgroup';
 /** V8 gives its heap half of the memory that Node reports, and a little more for new objects. */
 const HEAP_SHARE = 131 / 256;
 const MIN_HEAP_BYTES = 259 * MIB;
+/** The objects of an idle server. */
+const IDLE_HEAP_BYTES = 28 * MIB;
+/** The shares of the heap are chosen for the smallest default heap, whose old generation has 256 MiB. */
+const HEAP_PER_FREE_BYTE = MIN_HEAP_BYTES / (256 * MIB - IDLE_HEAP_BYTES);
+const MIN_FREE_HEAP_BYTES = 4 * MIB;
 
 export interface Machine {
   readonly totalBytes: number;
@@ -30,7 +35,7 @@ export interface Machine {
   readonly constrainedBytes: number | undefined;
   /** V8's limit of the heap. */
   readonly heapBytes: number;
-  /** Node's flags, from the command line and the environment. */
+  /** Node's flags, from the environment and then from the command line. */
   readonly flags: string;
   exists(path: string): boolean;
   /** Returns an empty text if the file cannot be read. */
@@ -42,6 +47,11 @@ export interface MemoryLimit {
   readonly limitBytes: number;
   /** V8's limit, or less if V8 has sized its heap for more memory than there is. */
   readonly heapBytes: number;
+  /**
+   * The heap from which long-lived objects take their shares. It is less than `heapBytes` after a small
+   * `--max-old-space-size`, because V8's limit also counts the young generation.
+   */
+  readonly lastingHeapBytes: number;
 }
 
 let ofProcess: MemoryLimit | undefined;
@@ -51,7 +61,7 @@ export function memoryLimit(): MemoryLimit {
     totalBytes: totalmem(),
     constrainedBytes: process.constrainedMemory(),
     heapBytes: getHeapStatistics().heap_size_limit,
-    flags: `${process.execArgv.join(' ')} ${process.env['NODE_OPTIONS'] ?? ''}`,
+    flags: `${process.env['NODE_OPTIONS'] ?? ''} ${process.execArgv.join(' ')}`,
     // A sandbox or Node's permission model may hide the files. The limit that Node reports then counts.
     exists: (path) => process.platform === 'linux' && unlessFailed(() => existsSync(path)) === true,
     read: (path) => unlessFailed(() => readFileSync(path, 'latin1')) ?? '',
@@ -64,9 +74,17 @@ export function findLimit(machine: Machine): MemoryLimit {
   const reportedBytes = Math.min(machine.totalBytes, machine.constrainedBytes || Number.POSITIVE_INFINITY);
   const limitBytes = Math.min(soft.includes(reportedBytes) ? machine.totalBytes : reportedBytes, ...hard);
   const isHeapSet = /--max.(old.space|heap).size/.test(machine.flags);
-  if (limitBytes >= reportedBytes || isHeapSet) return { limitBytes, heapBytes: machine.heapBytes };
   const fittingBytes = Math.max(MIN_HEAP_BYTES, Math.floor(limitBytes * HEAP_SHARE));
-  return { limitBytes, heapBytes: Math.min(machine.heapBytes, fittingBytes) };
+  const heapBytes =
+    limitBytes >= reportedBytes || isHeapSet ? machine.heapBytes : Math.min(machine.heapBytes, fittingBytes);
+  // The last flag counts, and 0 means none.
+  const oldMib = Number([...machine.flags.matchAll(/--max.old.space.size[= ](\d+)/g)].at(-1)?.[1]);
+  const freeBytes = Math.max(
+    MIN_FREE_HEAP_BYTES,
+    (oldMib || Number.POSITIVE_INFINITY) * MIB - IDLE_HEAP_BYTES,
+  );
+  const lastingHeapBytes = Math.min(heapBytes, Math.round(freeBytes * HEAP_PER_FREE_BYTE));
+  return { limitBytes, heapBytes, lastingHeapBytes };
 }
 
 function limitsOfGroups(machine: Machine): { hard: number[]; soft: number[] } {

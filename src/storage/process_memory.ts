@@ -51,8 +51,12 @@ export function processMemory(): ProcessMemory {
 
 export const heapLimitBytes = (): number => memoryLimit().heapBytes;
 
-export const heapShareBytes = (share: keyof typeof HEAP_SHARES): number =>
-  Math.floor(heapLimitBytes() * HEAP_SHARES[share]);
+export function heapShareBytes(share: keyof typeof HEAP_SHARES): number {
+  const { heapBytes, lastingHeapBytes } = memoryLimit();
+  return Math.floor(
+    (share === 'clients' || share === 'watches' ? lastingHeapBytes : heapBytes) * HEAP_SHARES[share],
+  );
+}
 
 /** The heap that running calls have reserved, in all stores. */
 export const callHeap = { limitBytes: heapShareBytes('calls'), heldBytes: 0 };

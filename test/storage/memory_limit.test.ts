@@ -94,4 +94,18 @@ test('warns a program without a logger of a budget above the limit', async () =>
   assert.equal(warned, [limitBytes + MIB]);
 });
 
+test('leaves watches and connections only what a small old generation has free', () => {
+  const lastingMib = (flags: string, oldMib: number): number => {
+    const files = { exists: () => false, read: () => '' };
+    const machine = { totalBytes: 8192 * MIB, constrainedBytes: 0, heapBytes: (oldMib + 48) * MIB, flags };
+    return Math.round(findLimit({ ...machine, ...files }).lastingHeapBytes / MIB);
+  };
+  assert.is(lastingMib('', 4096), 4144);
+  assert.is(lastingMib('--max-old-space-size=0', 4096), 4144);
+  assert.is(lastingMib('--max-old-space-size=2048', 2048), 2096);
+  assert.is(lastingMib('--max-old-space-size=256', 256), 259);
+  assert.is(lastingMib('--max-old-space-size=2048 --max_old_space_size=64', 64), 41);
+  assert.is(lastingMib('--max-old-space-size=16', 16), 5);
+});
+
 test.run();
