@@ -26,7 +26,8 @@
  *   reads that have too little time left, and none would succeed.
  * - Reads and watches take turns. Watches wait without a deadline, so reads would time out behind them.
  * - A connection stalled for `STALL_TIMEOUT_MS` is closed if other reads are waiting for its memory. One
- *   whose bytes leave the kernel's buffer is not stalled.
+ *   whose bytes leave the kernel's buffer is not stalled. Watchers are judged while they wait, or each
+ *   stalled one would first have to block the budget for that long.
  */
 
 import { addressLimitKey } from '../foundation/address.ts';
@@ -348,16 +349,26 @@ export class ResponseBudget {
       if (connection.outputBytes < MIN_ALLOWANCE_BYTES && this.#assuredBytes < manyBytes) continue;
       if (now - connection.lastProgressMs < SUSPECT_MS || !this.#blocksOthers(connection)) continue;
       connection.lookForProgress(unsent, now);
-      const stalledMs = now - connection.lastProgressMs;
-      if (stalledMs < STALL_TIMEOUT_MS) continue;
-      const { address, heldBytes } = connection;
-      this.#log?.('disconnected a slow client to free the memory of its unread responses', {
-        address,
-        heldBytes,
-        stalledMs: Math.round(stalledMs),
-      });
-      connection.closeStalled('slow client: too many unread responses');
+      this.#closeIfStalled(connection, now - connection.lastProgressMs);
     }
+    for (const { connection, waiter } of [...this.#waiting]) {
+      if (waiter?.hasDeadline !== false || connection.outputBytes >= MIN_ALLOWANCE_BYTES) continue;
+      const unsentBytes = connection.unsentBytes(unsent);
+      if (!unsentBytes || unsentBytes !== waiter.unsent?.bytes)
+        waiter.unsent = { bytes: unsentBytes, sinceMs: now };
+      else if (this.#blocksOthers(connection)) this.#closeIfStalled(connection, now - waiter.unsent.sinceMs);
+    }
+  }
+
+  #closeIfStalled(connection: ConnectionBudget, stalledMs: number): void {
+    if (stalledMs < STALL_TIMEOUT_MS) return;
+    const { address, heldBytes } = connection;
+    this.#log?.('disconnected a slow client to free the memory of its unread responses', {
+      address,
+      heldBytes,
+      stalledMs: Math.round(stalledMs),
+    });
+    connection.closeStalled('slow client: too many unread responses');
   }
 
   #blocksOthers(connection: ConnectionBudget): boolean {
@@ -483,9 +494,7 @@ export class ConnectionBudget implements ResponseMemory {
    * A client that reads 100 kB a second thus shows its progress only in the kernel's own figures.
    */
   lookForProgress(unsent: () => ReadonlyMap<string, number>, nowMs: number): void {
-    const stream = this.#stream;
-    if (!isSocket(stream)) return;
-    const unsentBytes = unsent().get(`${stream.localPort}:${stream.remotePort}`);
+    const unsentBytes = this.unsentBytes(unsent);
     if (unsentBytes === undefined) return;
     const before = this.#lastLook;
     // The first look has nothing to compare with, so the time before it hardly counts.
@@ -493,6 +502,12 @@ export class ConnectionBudget implements ResponseMemory {
       this.lastProgressMs = Math.max(this.lastProgressMs, nowMs - SUSPECT_MS);
     else if (before.unsentBytes !== unsentBytes) this.lastProgressMs = nowMs;
     this.#lastLook = { unsentBytes, progressMs: this.lastProgressMs };
+  }
+
+  /** @internal What the kernel has yet to send. Undefined if it has nothing, or if that is unknown. */
+  unsentBytes(unsent: () => ReadonlyMap<string, number>): number | undefined {
+    const stream = this.#stream;
+    return isSocket(stream) ? unsent().get(`${stream.localPort}:${stream.remotePort}`) : undefined;
   }
 
   /** @internal Subtracts `ms` from the time since the client last read. */
@@ -563,6 +578,8 @@ class Reservation implements ResponseReservation {
         readonly isKnownToRead: boolean;
         readonly hasDeadline: boolean;
         readonly halfTimeMs: number;
+        /** For a watcher: what the kernel has yet to send on its connection, and since when. */
+        unsent?: { readonly bytes: number | undefined; readonly sinceMs: number };
         admit(): void;
         refuse(error: KvError): void;
       }

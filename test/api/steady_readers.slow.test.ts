@@ -1,7 +1,7 @@
 /** Tests that a client which reads slowly but steadily keeps its connection while others wait for memory. */
 // waits: for the time after which a client counts as stalled
 import { once } from 'node:events';
-import { connect } from 'node:net';
+import { type AddressInfo, connect, createServer } from 'node:net';
 import * as assert from 'uvu/assert';
 import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
@@ -74,6 +74,36 @@ test('closes a client that reads nothing while others wait, but not one that rea
     (['binary', 'HTTP'] as const).map((protocol) => isClosedWhileReading(protocol, stepBytes)),
   );
   assert.equal(await Promise.all(cases), [false, false, true, true]);
+});
+
+test('closes all waiting watchers whose sockets stand still at once, and no other', async () => {
+  if (process.platform !== 'linux') return skip("needs the kernel's figures of unsent bytes");
+  const closed: string[] = [];
+  const answers = new ResponseBudget({ limitBytes: 4 * MIB, ports: realPorts() });
+  const server = createServer().listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const hog = answers.connect('127.0.0.1', () => undefined);
+  hog.begin().charge(4 * MIB);
+  const ends: (() => void)[] = [() => server.close(), () => hog.close()];
+  for (const name of ['stalled', 'healthy', 'stalled', 'stalled']) {
+    const client = connect((server.address() as AddressInfo).port, '127.0.0.1');
+    const [socket] = await once(server, 'connection');
+    if (name === 'healthy') client.resume();
+    socket.write(Buffer.alloc(16 * MIB));
+    const end = (): void => void [watcher.close(), socket.destroy(), client.destroy()];
+    const watcher = answers.connect('127.0.0.1', () => void [closed.push(name), end()], socket);
+    watcher
+      .begin()
+      .grow(MIB, Number.POSITIVE_INFINITY)
+      ?.catch(() => undefined);
+    ends.push(end);
+  }
+  try {
+    await until(() => closed.length >= 3, 'the stalled watchers are closed');
+    assert.equal(closed, ['stalled', 'stalled', 'stalled']);
+  } finally {
+    for (const end of ends) end();
+  }
 });
 
 test.run();
