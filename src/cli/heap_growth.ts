@@ -22,6 +22,8 @@ export function tuneCollector(): void {
   const collect = runInNewContext('globalThis.gc');
   if (collect !== undefined) {
     const { limitBytes, heapBytes } = memoryLimit();
+    // A busy machine delays the thread that frees dead buffers, and new ones would take further memory.
+    if (limitBytes < MIN_MEMORY_BYTES) setFlagsFromString('--no-concurrent-array-buffer-sweeping');
     const after = (delayMs: number, run: () => void): unknown => setTimeout(run, delayMs).unref();
     collectBuffers({ bufferBytes: () => getHeapStatistics().external_memory, collect }, limitBytes, after);
     const usedBytes = (): number => getHeapStatistics().used_heap_size;

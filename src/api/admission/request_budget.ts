@@ -75,6 +75,8 @@ export interface RequestSource {
   readonly holdsUp?: 'calls' | 'renewals';
   /** True if the caller is known to have a login, or to need none. */
   readonly isSignedIn?: boolean;
+  /** True if its requests arrive whole. They wait all the same, because parsing multiplies their size. */
+  readonly isWhole?: boolean;
   /** What it goes on buffering during the wait. */
   readonly pausedBytes?: number | undefined;
 }
@@ -312,7 +314,7 @@ export class Reservation implements Claim {
   #start(): boolean {
     const { source } = this;
     const budget = this.#budget;
-    const waits = this.isArriving && budget.mayWait(source);
+    const waits = (this.isArriving || source?.isWhole === true) && budget.mayWait(source);
     const use = this.#state === 'shrunk' && (waits || !this.isArriving) ? 'inTransit' : 'large';
     if (!waits && this.#hold(use, this.sizeBytes)) this.#become('reserved');
     else if (budget.hasQueue && budget.claims.acquire(this)) this.granted();

@@ -17,7 +17,7 @@ import type { Service } from '../../service/service.ts';
 import { ByteReader } from '../../wire/bytes/varint.ts';
 import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
 import { ClientHeap } from '../admission/connection_gate.ts';
-import { type RequestBudget, tooManyUploads } from '../admission/request_budget.ts';
+import { type RequestBudget, type RequestSource, tooManyUploads } from '../admission/request_budget.ts';
 import { PacedRequests } from '../admission/request_pace.ts';
 import type { ResponseBudget } from '../response_budget.ts';
 import { maxRunning } from '../tcp/connection.ts';
@@ -44,6 +44,18 @@ export interface CallsOptions {
   readonly requests: RequestBudget;
   /** The timeout of a request that states none. Default: it may wait for any time before it starts. */
   readonly requestTimeoutMs?: number | undefined;
+}
+
+/** A large request, which waits to be parsed until the request budget resumes it. */
+class WholeRequest implements RequestSource {
+  readonly isWhole = true;
+  readonly holdsUp = 'calls';
+  resume: () => void = () => undefined;
+  readonly resumed = new Promise<void>((resolve) => (this.resume = resolve));
+
+  pause(): void {}
+
+  extendTimeout(): void {}
 }
 
 export class Calls {
@@ -122,14 +134,18 @@ export class Calls {
     const startedMs = clock.monotonicMs();
     const sizeBytes = message.data.length;
     this.#running++;
-    // Requests cannot wait in the NATS connection, which all clients share.
-    const reservation = sizeBytes > SMALL_REQUEST_BYTES ? this.#options.requests.begin() : undefined;
+    // Requests cannot wait in the NATS connection, which all clients share, so a large one waits here.
+    const source = sizeBytes > SMALL_REQUEST_BYTES ? new WholeRequest() : undefined;
+    const reservation = source && this.#options.requests.begin(source);
     const heapBytes = reservation === undefined ? sizeBytes : 0;
     this.#heap.beginCall(heapBytes);
     let form = BINARY_FORMAT;
     try {
       if (isJsonRequest(call)) form = JSON_FORMAT;
-      if (reservation?.update(sizeBytes, sizeBytes) === false) throw tooManyUploads();
+      // The library gathers a large message in a buffer that doubles.
+      const heldBytes = Math.min(2 * sizeBytes, message.data.buffer.byteLength);
+      if (reservation?.update(heldBytes, heldBytes) === false) throw tooManyUploads();
+      if (reservation?.isWaiting) await source?.resumed;
       const { refusal } = this.#heap;
       if (refusal !== undefined) throw refusal;
       // A large request counts as a short one here, or the short ones would wait for all its work.

@@ -2,6 +2,7 @@
 
 import * as z from 'zod';
 import { Counters } from '../../client/increment.ts';
+import { bufferOf } from '../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { quoteNumbers } from '../../foundation/json_numbers.ts';
 import type { BusMessage } from '../../foundation/nats/bus.ts';
@@ -301,7 +302,7 @@ function fieldText(name: string, value: unknown): string {
  * @throws KvError INVALID_ARGUMENT, HttpProblem
  */
 function bodyOf({ data }: BusMessage, inPath: readonly string[], params: Map<string, string>): Buffer {
-  const body = Buffer.from(data.length === 0 ? '{}' : data);
+  const body = data.length === 0 ? Buffer.from('{}') : bufferOf(data);
   if (inPath.length === 0) return body;
   const rest = { ...jsonBody(body, OBJECT) };
   const exact = withDigits({ ...rest }, body);
