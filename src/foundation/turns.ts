@@ -20,10 +20,13 @@ const PAUSE_MS = 5;
 export const nextTurn = (timers: Pick<Timers, 'afterIo'>): Promise<void> =>
   new Promise((resolve) => timers.afterIo(resolve));
 
-/** Lets the event loop run freely for a moment, if the step that began at `startedMs` was long. */
+/** Lets the event loop run freely for a moment. */
+export const pause = (timers: Timers): Promise<void> =>
+  new Promise((resolve) => void timers.after(PAUSE_MS, resolve));
+
+/** Pauses if the step that began at `startedMs` was long. */
 export function pauseIfLong({ clock, timers }: Ports, startedMs: number): Promise<void> | undefined {
-  if (clock.monotonicMs() - startedMs < LONG_STEP_MS) return undefined;
-  return new Promise((resolve) => void timers.after(PAUSE_MS, resolve));
+  return clock.monotonicMs() - startedMs < LONG_STEP_MS ? undefined : pause(timers);
 }
 
 /** A slice lasts about `SLICE_MS`, and at most `MAX_CHECKS` calls to `isExpired`. */

@@ -118,6 +118,8 @@ export interface CallOptions {
   readonly onLeaving?: ((listener: () => void) => () => void) | undefined;
   /** For a login: throws if failed logins have locked the caller out since the call began. */
   readonly checkLockout?: (() => void) | undefined;
+  /** For `scan`: the page continues a request, so it does not queue behind its connection's new reads. */
+  readonly isLaterPage?: boolean;
   /** For `auth.identify`: accepts a token that has expired. The identity must serve only to renew leases. */
   readonly acceptsExpired?: boolean | undefined;
   /** For `leases.list` and `keepAlive`: the caller needs permission on the leases' keys, as in etcd. */

@@ -389,7 +389,10 @@ export class ListenerConnection implements StreamOutput {
         throw new KvError('PROTOCOL', `request ID ${requestId} is in use by an open stream`);
       const limit = this.context.config.maxRequestsPerConnection;
       if (this.streams.size >= limit)
-        throw new KvError('OVERLOADED', `too many streams on this connection: the limit is ${limit}`);
+        throw new KvError(
+          'OVERLOADED',
+          `too many streams on this connection: the limit is ${limit} (server.maxRequestsPerConnection)`,
+        );
       this.startStream(requestId, openStream(this, requestId, reader));
     } catch (error) {
       this.writeError(OPCODE.ERROR, requestId, asKvError(error));

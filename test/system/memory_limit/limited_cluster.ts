@@ -183,7 +183,9 @@ export class LimitedCluster {
       const ofPeers = socketsOfPorts(this.#peerPorts);
       const all = open.filter((one) => !ofPeers.has(one));
       const files = new Set(all.filter((one) => !/^socket:|[(]deleted[)]$/.test(one)));
-      accounts.set(`node ${at + 1}: sockets and spare descriptors`, all.length - files.size);
+      const sockets = all.filter((one) => one.startsWith('socket:')).length;
+      accounts.set(`node ${at + 1}: sockets`, sockets);
+      accounts.set(`node ${at + 1}: files that are deleted or open twice`, all.length - sockets - files.size);
     }
     return accounts;
   }

@@ -20,6 +20,9 @@ const FOUND: readonly Partial<Load>[] = [
   { name: 'get', api: 'grpc', bytes: 6e4, connections: 32, callers: 250 },
   { name: 'scan:pages', api: 'restHttp2', bytes: 6e4, connections: 8, callers: 1_000, stalls: true },
   { name: 'scan:pages', api: 'restHttp2', bytes: 1e6, connections: 600, callers: 1, stalls: true },
+  { name: 'write:txn:puts', api: 'natsJson', bytes: 8e6, connections: 16, callers: 1 },
+  { name: 'scan:search', api: 'restHttp2', bytes: 1e5, connections: 32, callers: 250 },
+  { name: 'leases.list', api: 'restHttp2', bytes: 1e6, connections: 2_000, callers: 4 },
 ];
 
 async function check(members: number, draws: readonly Draw[]): Promise<void> {

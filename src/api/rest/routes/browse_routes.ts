@@ -124,7 +124,8 @@ async function walk(
         limit: pageRecords,
       };
       const read = { level, minRevision, revision: 0, maxBytes: SCAN_BYTES } as const;
-      const page = await (async () => service.scan({ ...request, ...read }, options))().catch((error) => {
+      const call = { ...options, isLaterPage: examined > 0 };
+      const page = await (async () => service.scan({ ...request, ...read }, call))().catch((error) => {
         // Starting again would meet the same quota's rate at the same place.
         if (examined > 0 && hasCode(error, 'RATE_LIMITED')) return undefined;
         throw error;

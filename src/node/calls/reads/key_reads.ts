@@ -158,8 +158,9 @@ export class KeyReads {
   }
 
   #queueScan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
-    // Later pages name their revision. They do not wait behind the connection's new reads, or none would end.
-    const connection = request.revision === 0 ? options?.responseMemory?.connection : undefined;
+    // Later pages do not wait behind the connection's new reads, or none would end. Most name their revision.
+    const isFirstPage = request.revision === 0 && options?.isLaterPage !== true;
+    const connection = isFirstPage ? options?.responseMemory?.connection : undefined;
     let deadlineMs: number | undefined;
     const page = this.#scans.run(() => {
       // Its client has sent it again by now.

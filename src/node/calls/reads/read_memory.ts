@@ -6,6 +6,8 @@
  */
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise, ReadMeter } from '../../../foundation/record.ts';
+import { pause } from '../../../foundation/turns.ts';
+import { checkClientPresent } from '../../../service/client_gone.ts';
 import {
   type CallOptions,
   type ResponseReservation,
@@ -48,6 +50,12 @@ export class ReadMemory implements ReadMeter {
     if (this.#reserved !== undefined) throw MUST_WAIT;
   }
 
+  /** Unwinds a read that has its memory, as if it had to wait. */
+  unwind(): never {
+    this.#reserved ??= Promise.resolve();
+    throw MUST_WAIT;
+  }
+
   /** Call it with the size of the answer. Throws as `charge` does. */
   finish(sizeBytes: number): void {
     this.charge(0, sizeBytes);
@@ -88,12 +96,17 @@ export class ReadMemory implements ReadMeter {
 
 /** A listing up to this size is built before it is counted. */
 const FREE_LISTING_BYTES = 64 * 1024;
+/** A larger listing takes tens of milliseconds in one step. */
+const LONG_LISTING_BYTES = 2 * 1024 * 1024;
 /** What an item of a listing takes beside its own bytes: its objects, and its text in JSON. */
 export const LISTED_ITEM_BYTES = 128;
 
 /**
  * Builds a listing, such as all leases, within the response budget. One read barrier releases many calls at
  * once, and each would otherwise build its own copy.
+ *
+ * A long listing is built after a pause. Node accepts one connection in each iteration of the event loop, and
+ * sees only in a later one that its client has left, so a queue of such connections would cost a listing each.
  * @param build Calls `reserve` with the listing's size before it builds it. It may run twice.
  * @throws KvError OVERLOADED if the call times out while it waits for memory
  */
@@ -105,15 +118,20 @@ export async function buildListing<T>(
   const unmetered = (): MaybePromise<T> => build(() => undefined);
   if (options?.responseMemory === undefined) return unmetered();
   const memory = new ReadMemory(replicator, options, FREE_LISTING_BYTES);
+  let sizeBytes = 0;
   try {
-    let sizeBytes = 0;
     const listing = await build((bytes) => {
       sizeBytes = bytes;
       memory.charge(0, bytes);
+      if (bytes > LONG_LISTING_BYTES) memory.unwind();
     });
     memory.finish(sizeBytes);
     return listing;
   } catch (error) {
-    return memory.restart(error, unmetered);
+    return memory.restart(error, async () => {
+      if (sizeBytes > LONG_LISTING_BYTES) await pause(replicator.ports.timers);
+      checkClientPresent(options);
+      return unmetered();
+    });
   }
 }
