@@ -9,6 +9,7 @@
  * - Queued calls are sent in call order. Only a read may be overtaken during its backoff (write_line.ts).
  */
 
+import { REPLY_MS } from '../../foundation/byte_semaphore.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { MAX_TIMER_MS } from '../../foundation/ports.ts';
@@ -282,7 +283,9 @@ export class ClusterClient implements CallOwner {
       call.fail(error);
       return;
     }
-    call.lastError = error;
+    // An attempt that the deadline has cut short says less than the refusal before it, which names a limit.
+    const isCutShort = error.code === 'TIMEOUT' && nowMs >= call.deadlineMs - REPLY_MS;
+    if (!isCutShort || call.lastError?.code !== 'OVERLOADED') call.lastError = error;
     if (nowMs >= call.deadlineMs) {
       call.fail(this.#deadlineError(call));
       return;
