@@ -140,7 +140,10 @@ export class KvorumNode {
       'pending_writes',
       config.node.maxPendingBytes,
       () =>
-        proposals.pendingBytes + this.#submitter.admission.waitingBytes + this.#submitter.memory.heldBytes,
+        proposals.pendingBytes +
+        this.#forwarding.pendingBytes +
+        this.#submitter.admission.waitingBytes +
+        this.#submitter.memory.heldBytes,
     );
     memory.track('uncommitted_writes', config.raft.maxUncommittedBytes, () => raft.status().uncommittedBytes);
     memory.track('backlog', memory.plan.backlogBytes, () => replicator.applier.backlogBytes);

@@ -193,6 +193,23 @@ test('refuses a write that waits too long, and those of its session that would o
   }
 });
 
+test('counts the writes that a follower has forwarded as pending, and refuses those beyond the limit', async () => {
+  const lab = await ClusterLab.start(3, CONFIG);
+  try {
+    const leader = await lab.leader();
+    const { node } = lab.follower(leader);
+    const codes = await Promise.all(times(20, (at) => codeOf(send(node, write(put(`k${at}`, LARGE))))));
+    assert.is(codes.filter((code) => code === 'OVERLOADED').length, 11);
+    assert.is(node.parts.forwarding.failedWrites, 0, 'they never left the follower');
+    assert.is(pendingBytes(node), 0);
+    const sent = send(node, write(put('k', LARGE)));
+    assert.ok(pendingBytes(node) > VALUE_BYTES);
+    await sent;
+  } finally {
+    await lab.stop();
+  }
+});
+
 test('gives a costly write an entry of its own when the memory admits many', async () => {
   const config = { node: { maxPendingBytes: 1024 * 1024 * KIB }, storage: { durability: 'fsync' } } as const;
   const { store, node } = await startSingleNode(new MemoryDisk(), config, 'io', { ports: testPorts });

@@ -142,7 +142,7 @@ const statusSchema = lazy(() =>
   }),
 );
 
-type Host = Uses<'health' | 'raft' | 'stateMachine' | 'tracer' | 'waiters'>;
+type Host = Uses<'health' | 'proposals' | 'raft' | 'stateMachine' | 'tracer' | 'waiters'>;
 
 /** The local service that handles calls forwarded by peers. */
 interface ForwardTarget extends Service {
@@ -167,15 +167,25 @@ export class Forwarding {
   /** Number of forwarded writes in flight, and number that have failed since startup. */
   pendingWrites = 0;
   failedWrites = 0;
+  /** The size of those in flight. */
+  pendingBytes = 0;
 
   constructor(replicator: Host, rpc: PeerRpc) {
     this.#replicator = replicator;
     this.#rpc = rpc;
   }
 
+  /** @throws KvError OVERLOADED beyond `node.maxPendingBytes`, or any error of the leader */
   async write(command: Uint8Array, deadlineMs: number, call?: CallOptions): Promise<CommandResult> {
+    const overload = this.#replicator.proposals.overloadBy(
+      command.length,
+      this.pendingBytes,
+      'forwarded writes',
+    );
+    if (overload !== undefined) throw overload;
     let body: Uint8Array;
     this.pendingWrites++;
+    this.pendingBytes += command.length;
     try {
       body = await this.#toLeader(PEER_WRITE, command, deadlineMs, call?.request?.span?.context);
     } catch (error) {
@@ -183,6 +193,7 @@ export class Forwarding {
       throw error;
     } finally {
       this.pendingWrites--;
+      this.pendingBytes -= command.length;
     }
     const result = decodeWriteResponse(new ByteReader(body));
     if (result.revision > this.#replicator.stateMachine.revision) await this.#awaitApplied(result.revision);

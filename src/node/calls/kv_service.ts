@@ -85,6 +85,7 @@ type Host = Uses<
   | 'health'
   | 'isSingleNode'
   | 'pendingInstall'
+  | 'proposals'
   | 'raft'
   | 'readyLoop'
   | 'stateMachine'

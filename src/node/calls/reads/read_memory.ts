@@ -106,7 +106,7 @@ export const LISTED_ITEM_BYTES = 128;
  * once, and each would otherwise build its own copy.
  *
  * A long listing is built after a pause. Node accepts one connection in each iteration of the event loop, and
- * sees only in a later one that its client has left, so a queue of such connections would cost a listing each.
+ * sees only in a later one that its client has left. A queue of such connections would cost a listing each.
  * @param build Calls `reserve` with the listing's size before it builds it. It may run twice.
  * @throws KvError OVERLOADED if the call times out while it waits for memory
  */
