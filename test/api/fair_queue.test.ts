@@ -16,7 +16,7 @@ import { firstSeed } from '../support/budget.ts';
 import { SeededRandom } from '../support/random.ts';
 import { test } from '../support/suite.ts';
 import { settled, TestTime } from '../support/test_time.ts';
-import { until } from '../support/waiting.ts';
+import { turns, until } from '../support/waiting.ts';
 import { times } from '../system/largest_requests/structures.ts';
 import * as h2 from './etcd/h2_server.ts';
 import { FakeService } from './fake_service.ts';
@@ -92,6 +92,15 @@ for (const [count, bytes, ms] of [
       assert.is(requests.heldBytes, 0);
     }));
 }
+
+test('lets work of many iterations, such as a flush, finish within a few shares of a full queue', () =>
+  withCrowd(30, 10, 1, async ({ work }) => {
+    await until(() => work.started > 0, 'the first put');
+    const before = work.started;
+    await turns(50);
+    assert.ok(work.started - before <= 2 * MOST_MS, `${work.started - before} puts came first`);
+    assert.ok(work.started < 30 * CONNECTIONS, 'the queue was full');
+  }));
 
 test('answers a lone get after a pong ahead of large puts, and frees the requests of clients that leave', () =>
   withCrowd(1, 200_000, 50, async ({ work, clients, other, requests }) => {

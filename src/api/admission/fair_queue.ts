@@ -6,16 +6,21 @@
  * iterations resume them one by one. Each waits in the lane of its expected cost, and all lanes get the same
  * time. So a get waits only for other cheap requests, and cheap requests cannot starve a large transaction.
  *
+ * After a used-up share, the loop runs freely for a moment. A flush or a new connection needs dozens of
+ * iterations, and would take seconds if each of them were long. The node would then refuse nearly all writes.
+ *
  * Invariants:
  * - No request starts ahead of the queue, so an iteration does not grow with the number of connections.
  * - A resumed connection may start at least one request.
  * - A node that keeps up reads the clock only once for `REQUESTS_PER_READING` requests.
  */
 import type { Ports, Timers } from '../../foundation/ports.ts';
+import { nextTurn } from '../../foundation/turns.ts';
 
 const SHARE_MS = 50;
-/** If other work has taken longer than `SHARE_MS` of an iteration, the queue gets as much, up to this. */
-const MAX_SHARE_MS = 250;
+/** More than a flush needs. They take about a millisecond if the node has nothing else to do. */
+const FREE_ITERATIONS = 64;
+const MAX_REST_MS = 100;
 const REQUESTS_PER_READING = 32;
 /** The waiting connections divide the share, but each may go on for at least this long. */
 const MIN_QUANTUM_MS = 1;
@@ -49,9 +54,8 @@ export class FairQueue {
   #running: { connection: QueuedConnection; lane: Lane; startedMs: number; hasStarted: boolean } | undefined;
   /** The `usedMs` of the lane that ran last, before it ran. An empty lane saves up no time beyond it. */
   #leastUsedMs = 0;
-  /** Set from an iteration's first reading of the clock until its end. */
+  /** Set from an iteration's first reading of the clock until the next share begins. */
   #shareEndsMs: number | undefined;
-  #shareMs = SHARE_MS;
   #isShareUsed = false;
   #lastReadingMs = 0;
   #requestsSinceReading = 0;
@@ -73,7 +77,7 @@ export class FairQueue {
   admits(connection: QueuedConnection, requests: number): boolean {
     const running = this.#running;
     if (running?.connection === connection) {
-      const quantumMs = Math.max(MIN_QUANTUM_MS, this.#shareMs / (this.#waitingCount + 1));
+      const quantumMs = Math.max(MIN_QUANTUM_MS, SHARE_MS / (this.#waitingCount + 1));
       const isFirst = !running.hasStarted;
       running.hasStarted = true;
       if (isFirst || (this.#readClock() - running.startedMs < quantumMs && !this.#isShareUsed)) return true;
@@ -97,6 +101,7 @@ export class FairQueue {
 
   /** Promises settle between two callbacks, so the second also measures a request's asynchronous steps. */
   #scheduleResume(): void {
+    if (this.#isShareUsed) return;
     if (this.#scheduledResumes >= Math.min(this.#waitingCount, MAX_RESUMES_PER_ITERATION)) return;
     this.#scheduledResumes++;
     this.#ports.timers.afterIo(this.#resumeNext);
@@ -128,18 +133,31 @@ export class FairQueue {
 
   #readClock(): number {
     const nowMs = this.#ports.clock.monotonicMs();
-    if (this.#shareEndsMs === undefined) this.#ports.timers.afterIo(this.#renewShare);
-    this.#shareEndsMs ??= nowMs + this.#shareMs;
+    if (this.#shareEndsMs === undefined) this.#ports.timers.afterIo(this.#endIteration);
+    this.#shareEndsMs ??= nowMs + SHARE_MS;
     this.#isShareUsed = nowMs >= this.#shareEndsMs;
     this.#requestsSinceReading = 0;
     this.#lastReadingMs = nowMs;
     return nowMs;
   }
 
+  readonly #endIteration = (): void => {
+    if (this.#isShareUsed && this.#waitingCount > 0) void this.#rest().then(this.#renewShare);
+    else this.#renewShare();
+  };
+
+  /** Lets the loop run without new requests for `FREE_ITERATIONS`, or for `MAX_REST_MS` if those are long. */
+  async #rest(): Promise<void> {
+    const { clock, timers } = this.#ports;
+    const endMs = clock.monotonicMs() + MAX_REST_MS;
+    for (let count = 0; count < FREE_ITERATIONS && clock.monotonicMs() < endMs; count++)
+      await nextTurn(timers);
+  }
+
   readonly #renewShare = (): void => {
-    const otherMs = this.#waitingCount === 0 ? 0 : this.#ports.clock.monotonicMs() - this.#lastReadingMs;
-    this.#shareMs = Math.max(SHARE_MS, Math.min(MAX_SHARE_MS, otherMs));
     this.#shareEndsMs = undefined;
     this.#isShareUsed = false;
+    for (let count = Math.min(this.#waitingCount, MAX_RESUMES_PER_ITERATION); count > 0; count--)
+      this.#scheduleResume();
   };
 }
