@@ -49,7 +49,7 @@ export interface Target {
   /** Breaks the connection, as the end of a client's process does. */
   readonly signal: AbortSignal;
   /** Gets the write sessions that the connection opens, which outlive it. */
-  readonly sessions: Set<number>;
+  readonly sessions: { add(session: number): unknown };
 }
 
 /** Opens a connection, and returns the function that makes the recipe's call on it. */

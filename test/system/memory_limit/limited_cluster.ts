@@ -17,6 +17,7 @@ import { openStore, TIMEOUT_MS } from './clients.ts';
 import { storedKeyOf } from './command_loads.ts';
 import { canShowLimit, type LimitedNode, showLimit, startLimitedNode } from './limited_node.ts';
 import { inBatches, OWN_PREFIX, QUEUE, ROOT, STORED_COUNTS, type StoreClient } from './load.ts';
+import { Probes } from './probes.ts';
 
 export interface ClusterOptions {
   readonly members: number;
@@ -65,6 +66,7 @@ export class LimitedCluster {
   readonly nats: NatsServer;
   /** The write sessions of all clients, which outlive them until `cleanUp`. */
   readonly sessions = new Set<number>();
+  readonly probes = new Probes();
   readonly #directory = mkdtempSync(join(tmpdir(), 'kvorum-limit-'));
   readonly #storedSizes = new Set<number>();
   #peerPorts: number[] = [];
@@ -104,7 +106,7 @@ export class LimitedCluster {
   }
 
   async stop(): Promise<void> {
-    await Promise.all([...this.nodes.map((node) => node.stop()), this.nats.stop()]);
+    await Promise.all([...this.nodes.map((node) => node.stop()), this.nats.stop(), this.probes.stop()]);
     rmSync(this.#directory, { recursive: true, force: true });
   }
 

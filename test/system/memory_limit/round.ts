@@ -15,7 +15,7 @@ import { describeError, open, openStore, type Target, TIMEOUT_MS } from './clien
 import type { Round } from './draw.ts';
 import { type LimitedCluster, valueOfSize } from './limited_cluster.ts';
 import { IS_VERBOSE } from './limited_node.ts';
-import { type Caller, type Load, OWN_PREFIX } from './load.ts';
+import type { Caller, Load } from './load.ts';
 
 export interface Outcome {
   /** Of the node that took most. */
@@ -89,16 +89,22 @@ class RoundRun {
     });
     // These connect first: a node that is out of descriptors may turn new clients away.
     const connect = async (node: number): Promise<Store> => (await openStore(this.#target(node))).store;
-    const probes = await Promise.all(cluster.nodes.map((_, node) => connect(node)));
+    const addresses = cluster.endpoints.map((endpoint) => ({
+      endpoint,
+      nats: cluster.nats.address,
+      token: this.token,
+    }));
+    const pauseMs = seconds === 0 ? 0 : POLL_MS;
+    const probed = await cluster.probes.start(
+      addresses,
+      pauseMs,
+      this.#newSignal(),
+      ({ session, problem }) => {
+        if (session !== undefined) cluster.sessions.add(session);
+        if (problem !== undefined) this.problems.add(problem);
+      },
+    );
     const feeders = await Promise.all(this.running.map(() => connect(0)));
-    const probed = probes.map(() => 0);
-    for (const [node, store] of probes.entries())
-      void this.#repeat(`the small calls on node ${node + 1}`, async () => {
-        await store.put(`${OWN_PREFIX}probe`, 'small');
-        await store.get(`${OWN_PREFIX}probe`);
-        probed[node]!++;
-        await sleep(seconds === 0 ? 0 : POLL_MS);
-      });
     await Promise.all(this.running.map((one) => this.#start(one)));
     const staying = this.running.filter(({ load }) => RECIPES.get(load.name)!.staysOpen);
     // Kvorum's client retries a refused watch in silence, so this also ends when no more are accepted.
