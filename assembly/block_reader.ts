@@ -25,6 +25,25 @@ export const FOUND: i32 = 1;
 /** Every record in the block sorts before the search target. */
 export const PAST_BLOCK_END: i32 = 2;
 
+/** A processor fetches cache lines in pairs. */
+const PREFETCH_STEP_BYTES: u32 = 128;
+/** Longer intervals hold large values, most of whose lines no search reads. */
+const MAX_PREFETCH_BYTES: u32 = 2560;
+/** Takes the result of the loads, which a compiler might otherwise drop. */
+export let prefetched: u32 = 0;
+
+/**
+ * Loads the cache lines of some entries at once, because WebAssembly has no prefetch instruction. Each entry
+ * gives the address of the next, so a walk would wait for its lines one after another. Does nothing if `end`
+ * is before `at`, as in a malformed block.
+ */
+function prefetch(at: u32, end: u32): void {
+  if (end - at > MAX_PREFETCH_BYTES) return;
+  let sum: u32 = 0;
+  for (; at < end; at += PREFETCH_STEP_BYTES) sum += load<u8>(at);
+  prefetched = sum;
+}
+
 /** Returns the number of restart points, or 0 if the payload is malformed. */
 export function restartCount(payload: u32, length: u32): u32 {
   if (length < 16) return 0;
@@ -88,6 +107,7 @@ export function decodeBlock(payload: u32, length: u32, descriptors: u32, keys: u
 /** Like `decodeBlock`, for the entries between two results of `restartAt`. */
 export function decodeEntries(at: u32, end: u32, descriptors: u32, keys: u32, keysBytes: u32): i32 {
   if (at == 0) return MALFORMED;
+  prefetch(at, end);
   const keysEnd = keys + keysBytes - 8;
   let count: u32 = 0;
   let key: u32 = 0;
@@ -235,6 +255,7 @@ export function seekInBlock(
   const end = restartAt(payload, length, restarts, restarts);
   let at = restartAt(payload, length, restarts, restart);
   if (at >= end) return MALFORMED;
+  prefetch(at, restartAt(payload, length, restarts, restart + 1));
   let previousLength: u32 = 0;
   /** Length of the common prefix of the search key and the previous entry, which sorts before the target. */
   let common: u32 = 0;
