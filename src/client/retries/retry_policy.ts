@@ -45,7 +45,12 @@ const ELECTION_ATTEMPTS = 16;
  * @param attempts The number of attempts so far, at least 1.
  * @param resendMs The longest delay for the request's size.
  */
-export function retryPauseMs({ code }: KvError, attempts: number, random: () => number, resendMs = 0): number {
+export function retryPauseMs(
+  { code }: KvError,
+  attempts: number,
+  random: () => number,
+  resendMs = 0,
+): number {
   const doublings = ELECTION_ERRORS.has(code) ? Math.max(1, attempts - ELECTION_ATTEMPTS) : attempts;
   const scale = code === 'OVERLOADED' ? Math.max(1, resendMs / MAX_PAUSE_MS) : 1;
   return scale * backoffMs(FIRST_PAUSE_MS, MAX_PAUSE_MS, doublings) * random();
