@@ -5,7 +5,7 @@
  *   node build/bench/cases/catch_up.js [--away SECONDS] [--limit SECONDS] [--keys N] [--callers N]
  *       [--progress]
  *
- * The nodes take their settings from the environment. The follower is level once it has applied what the
+ * The nodes take their settings from the environment. The follower is caught up once it has applied what the
  * leader had committed one poll earlier. Exits with 1 if it is not level within the limit or a lease is lost.
  */
 import { randomBytes } from 'node:crypto';
@@ -25,7 +25,7 @@ const NODES = 3;
 const NODE_OPTIONS = { args: ['--log-level', 'info', '--etcd-listen', 'none', '--durability', 'fsync'] };
 const TIMEOUT_MS = 30_000;
 const POLL_MS = 500;
-/** The length of the load before the follower is killed, and after it is level. */
+/** The length of the load before the follower is killed, and after it is caught up. */
 const MARGIN_MS = 10_000;
 const LEASES = 8;
 const LEASE_TTL_MS = 2_000;
@@ -128,20 +128,20 @@ await phase('before', (_nodes, ms) => ms >= MARGIN_MS);
 cluster.member(followerId).node!.child.kill('SIGKILL');
 await phase('away', (_nodes, ms) => ms >= Number(flags.away) * 1_000);
 await cluster.start(followerId, NODE_OPTIONS);
-let isLevel = false;
+let isCaughtUp = false;
 let committed = Number.POSITIVE_INFINITY;
 await phase('catching up', (nodes, ms) => {
-  isLevel = nodes.some(({ id, appliedIndex }) => id === followerId && appliedIndex >= committed);
+  isCaughtUp = nodes.some(({ id, appliedIndex }) => id === followerId && appliedIndex >= committed);
   committed = nodes.find(({ role }) => role === 'leader')?.commitIndex ?? Number.POSITIVE_INFINITY;
-  return isLevel || ms >= Number(flags.limit) * 1_000;
+  return isCaughtUp || ms >= Number(flags.limit) * 1_000;
 });
-if (isLevel) await phase('level', (_nodes, ms) => ms >= MARGIN_MS);
+if (isCaughtUp) await phase('level', (_nodes, ms) => ms >= MARGIN_MS);
 
 for (const line of logLines(/snapshot|"msg":"role"|catch/).sort()) progress(line);
 const count = (pattern: RegExp): number => logLines(pattern).length;
 console.log(
-  `${isLevel ? 'level' : 'NOT level'}; snapshots: ${count(/created a snapshot/)} created, ` +
+  `${isCaughtUp ? 'level' : 'NOT level'}; snapshots: ${count(/created a snapshot/)} created, ` +
     `${count(/installed a snapshot/)} installed; ${count(/"role":"leader"/) - 1} leader changes; ` +
     `${totals.lostLeases} leases lost`,
 );
-process.exit(isLevel && totals.lostLeases === 0 ? 0 : 1);
+process.exit(isCaughtUp && totals.lostLeases === 0 ? 0 : 1);

@@ -25,7 +25,7 @@
  * - A read that has waited half of its time goes behind the others. Otherwise a long queue would admit only
  *   reads that have too little time left, and none would succeed.
  * - Reads and watches take turns. Watches wait without a deadline, so reads would time out behind them.
- * - A connection stalled for `STALL_TIMEOUT_MS` is closed if other reads are waiting for its memory. One
+ * - A connection stalled for `STUCK_MS` is closed if other reads are waiting for its memory. One
  *   whose bytes leave the kernel's buffer is not stalled. Watchers are judged while they wait, or each
  *   stalled one would first have to block the budget for that long.
  */
@@ -52,10 +52,10 @@ const CROWDED_ALLOWANCE_BYTES = 4 * 1024;
 const MAX_OVERDRAFT_BYTES = 64 * 1024 * 1024;
 /** A connection with this many waiting reads starts no further one beside the read that goes first. */
 const MANY_READS = 4;
-const STALL_TIMEOUT_MS = 3_000;
-const STALL_CHECKS = 6;
+const STUCK_MS = 3_000;
+const STUCK_CHECKS = 6;
 /** After this long without a `drain`, the kernel is asked whether the client reads. */
-const SUSPECT_MS = STALL_TIMEOUT_MS / STALL_CHECKS;
+const SUSPECT_MS = STUCK_MS / STUCK_CHECKS;
 /** Responses within this fraction of a limit bypass the queue, and usage within it blocks no read. */
 const SMALL_FRACTION = 1 / 16;
 /** Fraction of an address's share available to large responses for clients not yet proven to read. */
@@ -90,7 +90,7 @@ interface AddressShare extends MemoryUsage {
   /** The response admitted from the queue and now being built. Other large responses wait for it. */
   admitted: Reservation | undefined;
   /** Sequence number of the last response to this address, for round-robin order. */
-  lastTurn: number;
+  lastServed: number;
 }
 
 export class ResponseBudget {
@@ -99,7 +99,7 @@ export class ResponseBudget {
   readonly #total: MemoryUsage;
   readonly #shares = new ChurnMap<string, AddressShare>();
   readonly #waiting = new Set<Reservation>();
-  #turns = 0;
+  #tickets = 0;
   /** What the connections hold within `MIN_ALLOWANCE_BYTES` each. */
   #assuredBytes = 0;
   /** @internal The part of the total that responses hold while they are built. The rest is unread output. */
@@ -108,7 +108,7 @@ export class ResponseBudget {
   foremost: Reservation | undefined;
   /** Connections with a backlog of unread output. */
   readonly #backlogged = new LinkedMap<ConnectionBudget, true>();
-  #stallTimer: TimerHandle | undefined;
+  #stuckTimer: TimerHandle | undefined;
   #checkedAtMs = 0;
   #admitting = false;
   #lastHadDeadline = false;
@@ -143,11 +143,11 @@ export class ResponseBudget {
 
   /**
    * Registers a connection, which must call `close` when it ends. If the client stalls, the budget calls
-   * `closeStalled` to close the stalled streams or the whole connection.
+   * `closeStuck` to close the stalled streams or the whole connection.
    */
   connect(
     remoteAddress: string | undefined,
-    closeStalled: (reason: string) => void,
+    closeStuck: (reason: string) => void,
     stream?: ByteStream,
   ): ConnectionBudget {
     const address = remoteAddress === undefined ? undefined : addressLimitKey(remoteAddress);
@@ -158,11 +158,11 @@ export class ResponseBudget {
       connections: 0,
       waiting: { known: 0, others: 0 },
       admitted: undefined,
-      lastTurn: 0,
+      lastServed: 0,
     };
     share.connections++;
     if (address !== undefined) this.#shares.set(address, share);
-    return new ConnectionBudget(this, address, share, closeStalled, stream);
+    return new ConnectionBudget(this, address, share, closeStuck, stream);
   }
 
   /** @internal */
@@ -179,8 +179,8 @@ export class ResponseBudget {
   }
 
   /** @internal */
-  nextTurn(): number {
-    return ++this.#turns;
+  nextTicket(): number {
+    return ++this.#tickets;
   }
 
   /** @internal Returns a connection's limit: it may hold as much as it leaves free. */
@@ -272,7 +272,7 @@ export class ResponseBudget {
         share.waiting[kind]--;
         if (timer !== undefined) hold.connection.waitingReads--;
         this.#waiting.delete(hold);
-        if (this.#waiting.size === 0) this.#stallTimer?.cancel();
+        if (this.#waiting.size === 0) this.#stuckTimer?.cancel();
       };
       hold.waiter = {
         bytes,
@@ -291,12 +291,10 @@ export class ResponseBudget {
       };
       if (this.#waiting.size === 0) {
         this.#checkedAtMs = this.nowMs();
-        this.#stallTimer = this.#ports.timers.every(STALL_TIMEOUT_MS / STALL_CHECKS, () =>
-          this.#closeStalledClients(),
-        );
+        this.#stuckTimer = this.#ports.timers.every(STUCK_MS / STUCK_CHECKS, () => this.#closeStuckClients());
       }
       // A response that has to wait again keeps its queue position.
-      if (hold.ticket === 0) hold.ticket = this.nextTurn();
+      if (hold.ticket === 0) hold.ticket = this.nextTicket();
       else this.foremost ??= hold;
       this.#waiting.add(hold);
       share.waiting[kind]++;
@@ -312,7 +310,7 @@ export class ResponseBudget {
     this.#admitting = true;
     this.#ports.timers.afterIo(() => {
       this.#admitting = false;
-      const hadTurn = ({ waiter }: Reservation): number =>
+      const wasServed = ({ waiter }: Reservation): number =>
         Number(waiter?.hasDeadline === this.#lastHadDeadline);
       const nowMs = this.nowMs();
       const isLate = ({ waiter }: Reservation): number => Number(nowMs > (waiter?.halfTimeMs ?? nowMs));
@@ -320,8 +318,8 @@ export class ResponseBudget {
         (a, b) =>
           Number(b === this.foremost) - Number(a === this.foremost) ||
           Number(b.waiter?.isKnownToRead) - Number(a.waiter?.isKnownToRead) ||
-          a.connection.share.lastTurn - b.connection.share.lastTurn ||
-          hadTurn(a) - hadTurn(b) ||
+          a.connection.share.lastServed - b.connection.share.lastServed ||
+          wasServed(a) - wasServed(b) ||
           isLate(a) - isLate(b) ||
           a.ticket - b.ticket,
       );
@@ -336,7 +334,7 @@ export class ResponseBudget {
   }
 
   /** Closes stalled connections that hold memory other reads are waiting for. */
-  #closeStalledClients(): void {
+  #closeStuckClients(): void {
     const now = this.nowMs();
     const unsent = lazy(unsentBytesByPorts);
     // While this process stands still it sends nothing, which is no client's fault.
@@ -349,26 +347,26 @@ export class ResponseBudget {
       if (connection.outputBytes < MIN_ALLOWANCE_BYTES && this.#assuredBytes < manyBytes) continue;
       if (now - connection.lastProgressMs < SUSPECT_MS || !this.#blocksOthers(connection)) continue;
       connection.lookForProgress(unsent, now);
-      this.#closeIfStalled(connection, now - connection.lastProgressMs);
+      this.#closeIfStuck(connection, now - connection.lastProgressMs);
     }
     for (const { connection, waiter } of [...this.#waiting]) {
       if (waiter?.hasDeadline !== false || connection.outputBytes >= MIN_ALLOWANCE_BYTES) continue;
       const unsentBytes = connection.unsentBytes(unsent);
       if (!unsentBytes || unsentBytes !== waiter.unsent?.bytes)
         waiter.unsent = { bytes: unsentBytes, sinceMs: now };
-      else if (this.#blocksOthers(connection)) this.#closeIfStalled(connection, now - waiter.unsent.sinceMs);
+      else if (this.#blocksOthers(connection)) this.#closeIfStuck(connection, now - waiter.unsent.sinceMs);
     }
   }
 
-  #closeIfStalled(connection: ConnectionBudget, stalledMs: number): void {
-    if (stalledMs < STALL_TIMEOUT_MS) return;
+  #closeIfStuck(connection: ConnectionBudget, stalledMs: number): void {
+    if (stalledMs < STUCK_MS) return;
     const { address, heldBytes } = connection;
     this.#log?.('disconnected a slow client to free the memory of its unread responses', {
       address,
       heldBytes,
       stalledMs: Math.round(stalledMs),
     });
-    connection.closeStalled('slow client: too many unread responses');
+    connection.closeStuck('slow client: too many unread responses');
   }
 
   #blocksOthers(connection: ConnectionBudget): boolean {
@@ -384,7 +382,7 @@ export class ResponseBudget {
 export class ConnectionBudget implements ResponseMemory {
   readonly address: string | undefined;
   readonly share: AddressShare;
-  readonly closeStalled: (reason: string) => void;
+  readonly closeStuck: (reason: string) => void;
   /** Reserves memory for the pages of scans, which may exceed the limits one at a time. */
   readonly scans: ResponseMemory = new PageMemory(this, () => this.#begin(true));
   /** Bytes held by responses being built and by unsent output. */
@@ -408,14 +406,14 @@ export class ConnectionBudget implements ResponseMemory {
     budget: ResponseBudget,
     address: string | undefined,
     share: AddressShare,
-    closeStalled: (reason: string) => void,
+    closeStuck: (reason: string) => void,
     stream: ByteStream | undefined,
   ) {
     this.#budget = budget;
     this.#stream = stream;
     this.address = address;
     this.share = share;
-    this.closeStalled = closeStalled;
+    this.closeStuck = closeStuck;
   }
 
   get outputBytes(): number {
@@ -616,7 +614,7 @@ class Reservation implements ResponseReservation {
   release(): void {
     if (this.waiter !== undefined) return this.abort(clientGoneError());
     this.connection.removeHold(this);
-    if (this.bytes > 0) this.connection.share.lastTurn = this.#budget.nextTurn();
+    if (this.bytes > 0) this.connection.share.lastServed = this.#budget.nextTicket();
     if (this.#budget.foremost === this) this.#budget.endForemost();
     this.#releaseBytes();
   }

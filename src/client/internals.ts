@@ -52,8 +52,8 @@ export interface CommitGuard {
 export interface TransactionInternals {
   /** Set it to have the next attempt checked for calls that were not given the transaction. */
   hasCollections: boolean;
-  /** Precedes the keys on which its calls take turns, so that they wait only for each other. */
-  turnPrefix: string | undefined;
+  /** Precedes the keys on which its calls take tickets, so that they wait only for each other. */
+  orderPrefix: string | undefined;
   /** @throws KvError CLOSED */
   checkOpen(): void;
   readonly writes: { find(key: Uint8Array): PutOp | DeleteOp | undefined };

@@ -367,7 +367,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
           const root = new KvStore(core, BYTES, core.limits, userKey);
           const store: CounterStore = {
             getEntry: (counter) => root.getEntry(counter),
-            txn: (request) => root.txn(request, core.order.inTurn),
+            txn: (request) => root.txn(request, core.order.hasTicket),
           };
           return withSignalAndTimeout(left, true, core.ports.timers, () =>
             counters.compareAndSet(store, operation),

@@ -35,7 +35,7 @@ const MAX_REUSED_BUFFER_BYTES = 256 * 1024;
 /** An asynchronous write's buffer is reused from this size on. Below it, the extra promise costs more. */
 const MIN_AWAITED_BUFFER_BYTES = 8 * 1024;
 /** A client that closes gives up its pending calls once they have sent nothing for this long. */
-const CLOSE_STALL_MS = 1_000;
+const CLOSE_NO_PROGRESS_MS = 1_000;
 const DEFAULT_TIMEOUT_MS = 5_000;
 
 export interface StoreOptions extends SessionOptions {
@@ -157,7 +157,7 @@ export class StoreCore implements ReadSource {
   /** Sends a plain write, after the earlier plain writes, and the earlier calls for one of its keys. */
   writeInOrder(command: Command, options: CallOptions): MaybePromise<CommandResult> {
     const { order } = this;
-    if (!order.isIdle && options !== order.inTurn) {
+    if (!order.isIdle && options !== order.hasTicket) {
       const operations =
         command.type === 'write' ? [command.operation] : command.type === 'txn' ? [command] : [];
       const scope = scopeOf(operations, PLAIN);
@@ -257,7 +257,7 @@ export class StoreCore implements ReadSource {
         timer.cancel();
         resolve();
       };
-      const timer = this.ports.timers.every(CLOSE_STALL_MS, () => {
+      const timer = this.ports.timers.every(CLOSE_NO_PROGRESS_MS, () => {
         if (!this.hasWritten) end();
         this.hasWritten = false;
       });

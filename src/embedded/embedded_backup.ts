@@ -3,7 +3,7 @@
  *
  * Invariants:
  * - It does not keep the process alive.
- * - `stop` archives every write made before it, or reports an error: at a failure, or after `STALL_MS`
+ * - `stop` archives every write made before it, or reports an error: at a failure, or after `NO_PROGRESS_MS`
  *   without progress.
  * - `stop` also completes the work that was overdue at the start, because every run may be as short.
  */
@@ -28,7 +28,7 @@ import type { KvorumNode } from '../node/node.ts';
 import { INTERNAL_IDENTITY } from '../service/identity.ts';
 import type { BackupOptions, OpenSettings } from './open_options.ts';
 
-const STALL_MS = 30_000;
+const NO_PROGRESS_MS = 30_000;
 const POLL_MS = 10;
 const PREPARE_RETRY_MS = 1_000;
 const TRUSTED = { identity: INTERNAL_IDENTITY };
@@ -81,10 +81,10 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
   let unusable = await prepareTarget(target);
   if (unusable !== undefined)
     logger.warn(`the backup location is unusable, so nothing is archived yet: ${unusable.message}`);
-  /** Returns when `isDone` holds, or when `position` has not changed for `STALL_MS`. */
+  /** Returns when `isDone` holds, or when `position` has not changed for `NO_PROGRESS_MS`. */
   const whileProgressing = async (isDone: () => boolean, position: () => number): Promise<void> => {
     let last = { position: position(), atMs: ports.clock.monotonicMs() };
-    while (!isDone() && ports.clock.monotonicMs() < last.atMs + STALL_MS) {
+    while (!isDone() && ports.clock.monotonicMs() < last.atMs + NO_PROGRESS_MS) {
       await sleep(ports, POLL_MS, stopping.signal);
       if (position() !== last.position) last = { position: position(), atMs: ports.clock.monotonicMs() };
     }

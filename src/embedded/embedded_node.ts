@@ -22,7 +22,7 @@ import type { EmbeddedBackup } from './embedded_backup.ts';
 import type { OpenSettings } from './open_options.ts';
 
 /** `open` fails after this long without progress. */
-export const OPEN_STALL_MS = 60_000;
+export const OPEN_NO_PROGRESS_MS = 60_000;
 const ADDRESS = 'embedded:0';
 
 export interface EmbeddedNodeOptions {
@@ -69,7 +69,7 @@ export async function startEmbeddedNode(options: EmbeddedNodeOptions): Promise<K
   });
   try {
     if (options.refusesMember) await replayAlone(node);
-    await node.whenApplied(OPEN_STALL_MS);
+    await node.whenApplied(OPEN_NO_PROGRESS_MS);
     await node.beginExpiry();
     // Reader threads read the tables directly, and would see the expired keys.
     if (publisher !== undefined) await node.expiryBacklog;
@@ -90,6 +90,6 @@ export async function backupOf(settings: OpenSettings): Promise<EmbeddedBackup |
 /** Resolves when the node has replayed its log alone. The log may add members, so this checks throughout. */
 async function replayAlone(node: KvorumNode): Promise<void> {
   const { raft } = node.parts.replication;
-  await node.whenApplied(OPEN_STALL_MS, () => !hasNoPeers(raft.status().configuration, raft.id));
+  await node.whenApplied(OPEN_NO_PROGRESS_MS, () => !hasNoPeers(raft.status().configuration, raft.id));
   refuseMember(raft.status().configuration, raft.id, hasNoPeers);
 }

@@ -78,7 +78,7 @@ const MIN_RETRY_MS = 50;
 const MAX_RETRY_MS = 1_000;
 /** An error that needs a remedy is retried seldom, because each attempt loads the prefix. */
 const MAX_FAILED_RETRY_MS = 30_000;
-const MIN_STALL_MS = 1_000;
+const MIN_PATIENCE_MS = 1_000;
 const BURST_READS = 64;
 const BURST_MS = 1;
 const RAW: Codec<Uint8Array> = { encode: (bytes) => bytes, decode: (bytes) => bytes };
@@ -427,21 +427,21 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   async #probeForever(): Promise<void> {
     const { clock } = this.#ports;
     const intervalMs = this.#maxStaleMs / 4;
-    const minStallMs = Math.max(2 * intervalMs, MIN_STALL_MS);
-    let stallMs = minStallMs;
+    const minStallMs = Math.max(2 * intervalMs, MIN_PATIENCE_MS);
+    let patienceMs = minStallMs;
     let keptUpMs = clock.monotonicMs();
     while (!this.#signal.aborted) {
       const sentMs = clock.monotonicMs();
       const wasBehind = this.#probes.length > 0;
       const isAnswered = await this.#probe();
-      if (!wasBehind || this.#lastUpdateMs > keptUpMs) stallMs = minStallMs;
+      if (!wasBehind || this.#lastUpdateMs > keptUpMs) patienceMs = minStallMs;
       if (!wasBehind || this.#lastUpdateMs > keptUpMs || this.#needsLoad) keptUpMs = clock.monotonicMs();
-      else if (isAnswered && sentMs - keptUpMs > stallMs) {
+      else if (isAnswered && sentMs - keptUpMs > patienceMs) {
         // The store advances but the watch does not: its node may be cut off. It may also be reading a long
         // history, so each new watch gets more time.
         this.#watch.abort();
         keptUpMs = clock.monotonicMs();
-        stallMs = Math.min(2 * stallMs, MAX_FAILED_RETRY_MS);
+        patienceMs = Math.min(2 * patienceMs, MAX_FAILED_RETRY_MS);
       }
       await sleep(this.#ports, Math.max(1, sentMs + intervalMs - clock.monotonicMs()), this.#signal);
     }

@@ -153,8 +153,8 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     list: async (given) => reads.list(context, exact(OPTIONS.list, given ?? {})),
     cancel: async (id) =>
       mayExist(id) &&
-      context.inTurn(id, (turn) => context.transaction(turn, (tx) => admin.cancelIn(context, tx, id))),
-    runNow: async (id) => mayExist(id) && context.inTurn(id, (turn) => admin.runNow(context, id, turn)),
+      context.inOrder(id, (ticket) => context.transaction(ticket, (tx) => admin.cancelIn(context, tx, id))),
+    runNow: async (id) => mayExist(id) && context.inOrder(id, (ticket) => admin.runNow(context, id, ticket)),
     clear: async (given = {}) => admin.clear(context, exact(OPTIONS.clear, given)),
     pause: async () => void (await view.put(['paused'], true)),
     resume: async () => void (await view.delete(['paused'])),
@@ -170,9 +170,9 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     },
     rules: async () => rulesOf(await view.get(['rules'])),
     deadLetters: async (given = {}) => reads.deadLetters(context, checked(OPTIONS.deadLetters, given)),
-    retryDead: async (id) => mayExist(id) && context.inTurn(id, () => admin.retryDead(context, id)),
+    retryDead: async (id) => mayExist(id) && context.inOrder(id, () => admin.retryDead(context, id)),
     retryAllDead: () => admin.retryAllDead(context),
-    deleteDead: async (id) => mayExist(id) && context.inTurn(id, () => admin.deleteDead(context, id)),
+    deleteDead: async (id) => mayExist(id) && context.inOrder(id, () => admin.deleteDead(context, id)),
     schedule: async (name, payload, given) =>
       schedule(context, name, payload, exact(OPTIONS.schedule, withoutStatus(given ?? {}))),
     unschedule: async (name) => mayExist(name, 'the name of a schedule') && unschedule(context, name),

@@ -29,7 +29,7 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
   const { hashIntervalMs } = config.node;
   const isAlive = (): boolean => health.condition.life !== 'failed';
   const leads = (): boolean => raft.role === 'leader' && isAlive();
-  const reclaims = (): boolean => health.condition.space === 'reclaiming';
+  const isFreeingSpace = (): boolean => health.condition.space === 'reclaiming';
   const isRefusing = (): boolean => health.facts.hasRefusedWrite && isAlive();
   const each = (everyMs: number, when: Job['when'], run: Job['run'], more?: Partial<Job>): Job => ({
     everyMs,
@@ -41,10 +41,10 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     each(SAMPLE_MS, leads, run, { isGuarded: true, ...more });
   return [
     each(tickMs, undefined, node.tick),
-    // Writes wait while the store reclaims space, so its steps follow each other at once.
-    each(tickMs, reclaims, () => snapshots.freeSpace()),
-    each(tickMs, reclaims, () => gauge.run()),
-    each(tickMs, () => reclaims() || housekeeping.isDueEarly, node.keepHouse),
+    // Writes wait while the store frees space, so its steps follow each other at once.
+    each(tickMs, isFreeingSpace, () => snapshots.freeSpace()),
+    each(tickMs, isFreeingSpace, () => gauge.run()),
+    each(tickMs, () => isFreeingSpace() || housekeeping.isDueEarly, node.keepHouse),
 
     each(SWEEP_MS, undefined, node.sweep),
     each(SWEEP_MS, undefined, () => pinReports.run()),

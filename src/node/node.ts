@@ -85,7 +85,7 @@ export class KvorumNode {
   readonly #reclaims: () => Promise<ReclaimService>;
   #tasks: PeriodicTasks | undefined;
   /** Counts gaps between ticks longer than an election timeout (process paused or overloaded). */
-  #stallCount = 0;
+  #pauseCount = 0;
   /** The revision when `whenApplied` first resolved. */
   #replayedRevision: number | undefined;
   #stopping: Promise<void> | undefined;
@@ -205,7 +205,7 @@ export class KvorumNode {
     const keyReads = new KeyReads(replicator, {
       gate,
       expiry: duties.expiry,
-      stallCount: () => this.#stallCount,
+      pauseCount: () => this.#pauseCount,
     });
     const submitter = new CommandSubmitter(replicator, {
       forwarding,
@@ -369,7 +369,7 @@ export class KvorumNode {
   #tick(): void {
     const { readyLoop, electionTimeoutMs } = this.#replicator;
     if (!this.#checks.start.passed) return;
-    if (readyLoop.hasStalledFor(electionTimeoutMs)) this.#stallCount++;
+    if (readyLoop.wasPausedFor(electionTimeoutMs)) this.#pauseCount++;
     readyLoop.tick();
   }
 
@@ -401,19 +401,19 @@ export class KvorumNode {
   /**
    * Resolves when a leader is known and the log is applied through the first entry of its term, or when
    * `isPointless` holds.
-   * @throws KvError TIMEOUT or NO_LEADER after `stallMs` without progress
+   * @throws KvError TIMEOUT or NO_LEADER after `patienceMs` without progress
    */
-  async whenApplied(stallMs: number, isPointless = (): boolean => false): Promise<void> {
+  async whenApplied(patienceMs: number, isPointless = (): boolean => false): Promise<void> {
     const { applier, raft } = this.#replicator;
     const error = (): KvError =>
       raft.leader === 0
-        ? this.#noLeaderError(stallMs)
+        ? this.#noLeaderError(patienceMs)
         : new KvError(
             'TIMEOUT',
-            `log replay made no progress for ${stallMs} ms at entry ${applier.appliedIndex}`,
+            `log replay made no progress for ${patienceMs} ms at entry ${applier.appliedIndex}`,
           );
     const isDone = (): boolean => isPointless() || (raft.leader !== 0 && applier.appliedTerm === raft.term);
-    await this.#whileProgressing(isDone, stallMs, error);
+    await this.#whileProgressing(isDone, patienceMs, error);
     this.#replayedRevision ??= this.#storage.stateMachine.revision;
   }
 
@@ -421,10 +421,10 @@ export class KvorumNode {
    * Waits for as long as entries are applied, or wait for a disk that has space. It counts checks, not
    * time, so that a pause of the process is no stall.
    */
-  async #whileProgressing(isDone: () => boolean, stallMs: number, error: () => KvError): Promise<void> {
+  async #whileProgressing(isDone: () => boolean, patienceMs: number, error: () => KvError): Promise<void> {
     const { waiters, applier, readyLoop, logRoom, clock, pendingInstall } = this.#replicator;
-    for (let stalledMs = 0; !isDone(); ) {
-      if (stalledMs >= stallMs) throw error();
+    for (let stuckMs = 0; !isDone(); ) {
+      if (stuckMs >= patienceMs) throw error();
       const { appliedIndex } = applier;
       const checkAtMs = clock.monotonicMs() + PROGRESS_CHECK_MS;
       await waiters.until(
@@ -434,7 +434,7 @@ export class KvorumNode {
       );
       const isBlocked = logRoom.isFull || pendingInstall() !== undefined;
       const isWorking = !isBlocked && (applier.backlogBytes > 0 || !readyLoop.idle);
-      stalledMs = isWorking || applier.appliedIndex > appliedIndex ? 0 : stalledMs + PROGRESS_CHECK_MS;
+      stuckMs = isWorking || applier.appliedIndex > appliedIndex ? 0 : stuckMs + PROGRESS_CHECK_MS;
     }
   }
 

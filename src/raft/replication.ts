@@ -133,8 +133,8 @@ export function sendHeartbeats(state: RaftState): void {
  */
 export function recoverLostAppends(state: RaftState): void {
   for (const progress of state.followers) {
-    const stalled = progress.respondedSinceHeartbeat && progress.match === progress.matchAtHeartbeat;
-    if (stalled && progress.match < state.view.lastIndex) {
+    const isStuck = progress.respondedSinceHeartbeat && progress.match === progress.matchAtHeartbeat;
+    if (isStuck && progress.match < state.view.lastIndex) {
       // The follower may only be slow to persist. An empty append checks this cheaply, without resending
       // entries.
       if (progress.state === REPLICATE || progress.probeSent) sendEmptyAppend(state, progress);

@@ -95,7 +95,7 @@ export class ScryptPasswords implements Passwords {
 
   async verify(password: string, hash: Uint8Array | undefined, beforeHash?: () => void): Promise<boolean> {
     if (hash !== undefined && isBcryptHash(hash) && !isInvalidPassword(password))
-      return this.#inTurn(beforeHash, () => matchesBcrypt(password, hash));
+      return this.#queued(beforeHash, () => matchesBcrypt(password, hash));
     const known = hash === undefined ? undefined : parseHash(hash);
     const targetHash =
       known === undefined || isInvalidPassword(password) ? this.#dummyHash : (hash as Uint8Array);
@@ -112,7 +112,7 @@ export class ScryptPasswords implements Passwords {
   ): Promise<Uint8Array> {
     const options = { N: 2 ** cost.logN, r: cost.r, p: cost.p, maxmem: MAX_MEMORY_BYTES };
     if (this.#onThisThread) return scryptSync(password, salt, KEY_BYTES, options);
-    return this.#inTurn(
+    return this.#queued(
       beforeHash,
       () =>
         new Promise((resolve, reject) => {
@@ -123,7 +123,7 @@ export class ScryptPasswords implements Passwords {
     );
   }
 
-  async #inTurn<T>(beforeHash: (() => void) | undefined, hash: () => Promise<T>): Promise<T> {
+  async #queued<T>(beforeHash: (() => void) | undefined, hash: () => Promise<T>): Promise<T> {
     await this.#acquireSlot();
     try {
       beforeHash?.();

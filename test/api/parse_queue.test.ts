@@ -5,7 +5,7 @@ import { connect, constants } from 'node:http2';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
-import { parseInTurn } from '../../src/api/admission/parse_queue.ts';
+import { queueParse } from '../../src/api/admission/parse_queue.ts';
 import { RequestBudget } from '../../src/api/admission/request_budget.ts';
 import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
 import { PutRequest } from '../../src/api/etcd/messages/kv.ts';
@@ -33,7 +33,7 @@ test('yields after each slow parse step, without starting the next request in be
     return steps.push(name);
   };
   const results = ['a', 'b'].map((name) =>
-    parseInTurn(ports, { decode: long(`decode ${name}`), parse: long(`parse ${name}`) }),
+    queueParse(ports, { decode: long(`decode ${name}`), parse: long(`parse ${name}`) }),
   );
   for (let count = 1; count <= 4; count++) {
     await settled();
@@ -47,7 +47,7 @@ test('yields after each slow parse step, without starting the next request in be
 test('parses one small request per event loop turn, even after a failing or long-running one', async () => {
   const ports = new TestTime().ports();
   let begun = 0;
-  const queue = (parse: () => unknown) => parseInTurn(ports, { decode: () => begun++, parse });
+  const queue = (parse: () => unknown) => queueParse(ports, { decode: () => begun++, parse });
   const failed = queue(() => JSON.parse('{')).catch((error: Error) => error.name);
   void queue(() => new Promise(() => undefined));
   const last = queue(() => 'last');
@@ -61,10 +61,10 @@ test('parses one small request per event loop turn, even after a failing or long
 test('drops a request from the parse queue as soon as its client disconnects', async () => {
   const time = new TestTime();
   const ports = time.ports();
-  await parseInTurn(ports, { decode: Date.now, parse: () => (time.nowMs += 500) });
+  await queueParse(ports, { decode: Date.now, parse: () => (time.nowMs += 500) });
   let abort = (): void => undefined;
   const queued = new WeakRef({ decode: () => assert.unreachable('it was decoded'), parse: () => 0 });
-  const result = parseInTurn(ports, queued.deref()!, { onAborted: (run) => (abort = run) });
+  const result = queueParse(ports, queued.deref()!, { onAborted: (run) => (abort = run) });
   abort();
   assert.is(await codeOf(result), 'CANCELLED');
   await turns(1);
@@ -101,7 +101,7 @@ test('queues large REST, gateway and gRPC requests for parsing, but not small on
       post('/v3/kv/put', { key: btoa('k'), value }),
       overGrpc(value),
     ]);
-  const holdQueue = () => parseInTurn(ports, { decode: Date.now, parse: () => (time.nowMs += 500) });
+  const holdQueue = () => queueParse(ports, { decode: Date.now, parse: () => (time.nowMs += 500) });
   try {
     await holdQueue();
     const before = service.store.revision;

@@ -3,7 +3,7 @@
  * deleting the same key again and again, and starting an iteration to find the oldest entry.
  */
 import * as assert from 'uvu/assert';
-import { LocalTurns } from '../../src/client/locks/local_turns.ts';
+import { LocalWaiters } from '../../src/client/locks/local_waiters.ts';
 import { ChurnMap } from '../../src/foundation/churn_map.ts';
 import { LinkedMap } from '../../src/foundation/linked_map.ts';
 import { MirrorCopy } from '../../src/layers/mirror_copy.ts';
@@ -116,7 +116,7 @@ test('a full cache of verified tokens evicts without iterating', async () => {
 });
 
 test('a long line for a lock finds its next taker without iterating', async () => {
-  const turns = new LocalTurns(testPorts.timers);
+  const turns = new LocalWaiters(testPorts.timers);
   const { signal } = new AbortController();
   const lease = { id: 1n, ttlMs: 1, signal, close() {}, [Symbol.dispose]() {} };
   const takers = Array.from({ length: 500 }, () => turns.take(new Uint8Array(1), lease, signal, signal));

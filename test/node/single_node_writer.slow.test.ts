@@ -298,7 +298,7 @@ test('applies a log entry once the records it needs have been read from disk', a
       isFull: false,
       timeoutError: () => new KvError('NO_SPACE', 'full'),
       hasSpace: () => true,
-      isStalled: () => false,
+      stopsWrites: () => false,
       spaceError: (message) => new KvError('NO_SPACE', message),
     },
     clock: { monotonicMs: () => 0, wallMs: () => 0 },

@@ -33,7 +33,7 @@ function proposals(log: { term: number; index: number }): Proposals {
       isFull: false,
       timeoutError: () => new KvError('NO_SPACE', 'full'),
       hasSpace: () => true,
-      isStalled: () => false,
+      stopsWrites: () => false,
       spaceError: (message) => new KvError('NO_SPACE', message),
     },
     clock: { monotonicMs: () => 0, wallMs: () => 0 },

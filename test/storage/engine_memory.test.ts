@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
-import { IDLE_MS } from '../../src/storage/engine/engine_layers.ts';
+import { IDLE_MS } from '../../src/storage/engine/memtables.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
 import type { MemoryTail } from '../../src/storage/memtable/touch_pages.ts';
 import { InlineRunner } from '../../src/storage/tables/jobs/job_runner.ts';

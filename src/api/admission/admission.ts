@@ -62,7 +62,7 @@ export interface AdmittedClient {
   readonly answers: ConnectionBudget;
   readonly rejections: RejectionLog;
   /** Called if the client reads nothing while others wait for its memory. Default: close the connection. */
-  onStalled: (reason: string) => void;
+  onStuck: (reason: string) => void;
 }
 
 export class Admission {
@@ -90,13 +90,13 @@ export class Admission {
   admit(stream: ByteStream): AdmittedClient | undefined {
     const heap = this.#gate.admit(stream);
     if (heap === undefined) return undefined;
-    const answers = this.#answers.connect(stream.remoteAddress, (reason) => client.onStalled(reason), stream);
+    const answers = this.#answers.connect(stream.remoteAddress, (reason) => client.onStuck(reason), stream);
     const client: AdmittedClient = {
       heap,
       answers,
       requests: this.#requests,
       rejections: this.rejections,
-      onStalled: () => void stream.destroy(),
+      onStuck: () => void stream.destroy(),
     };
     stream.on('close', () => answers.close());
     return client;

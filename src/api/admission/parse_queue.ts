@@ -25,7 +25,7 @@ const queueEnds = new WeakMap<Timers, Promise<unknown>>();
  * The queue does not wait for a promise that `parse` returns.
  * @throws KvError CANCELLED if the client goes away first
  */
-export function parseInTurn<Decoded, Result>(
+export function queueParse<Decoded, Result>(
   ports: Ports,
   request: Steps<Decoded, Result>,
   client?: { onAborted(run: () => void): void },

@@ -35,7 +35,7 @@ const SLOW_SHARE = 3 / 4;
 const CHECK_MS = 250;
 /** A request delays the others for at most this many checks. */
 const CLAIM_CHECKS = 16;
-const STALL_CHECKS = 8;
+const STUCK_CHECKS = 8;
 /** A request overtakes only if it is this many times smaller than a slow one. */
 const OVERTAKING_RATIO = 4;
 /** 2 MiB a second, for all requests together: on a full link, more of them would only be slower. */
@@ -136,12 +136,12 @@ export class RequestBudget {
   /** @internal */
   mayWait(source: RequestSource | undefined): source is RequestSource {
     if (source === undefined || !this.hasQueue) return false;
-    return source.holdsUp === undefined || (source.holdsUp === 'calls' && !this.#isStalled);
+    return source.holdsUp === undefined || (source.holdsUp === 'calls' && !this.#isStuck);
   }
 
   /** True if no admitted request has ended for two seconds of waiting, as without a quorum. */
-  get #isStalled(): boolean {
-    return this.checksSinceAnswer >= STALL_CHECKS;
+  get #isStuck(): boolean {
+    return this.checksSinceAnswer >= STUCK_CHECKS;
   }
 
   /** @internal Whether `moreBytes` fit beside the part for requests in progress. */
@@ -185,7 +185,7 @@ export class RequestBudget {
       if (upload.source?.holdsUp === 'renewals') upload.stopWaiting();
       else upload.source?.extendTimeout(CHECK_MS);
     }
-    if (!this.#isStalled) return;
+    if (!this.#isStuck) return;
     // An upload that has stopped, and finds no room to step aside, may keep its place for many minutes.
     const isBlocked =
       !hasArrivals && [...this.#uploads].some((one) => !one.isWaiting && one.isArriving && one.checks > 1);

@@ -184,7 +184,7 @@ export class EtcdApi {
   #acceptHttp2(stream: ByteStream, client: AdmittedClient): void {
     const running = new RunningCalls(this.#http2Limits.maxStreams);
     const { answers, heap, requests: budget } = client;
-    client.onStalled = (reason) => connection.closeStalled(reason);
+    client.onStuck = (reason) => connection.closeStuck(reason);
     const caller = callerOf('grpc', stream);
     const host = {
       caller,

@@ -17,7 +17,7 @@ import { type Caller, callerOf } from '../../service/caller.ts';
 import { conditionOf, isDamaged, lacksSpace } from '../../service/condition.ts';
 import type { RequestContext, ResponseMemory, Service } from '../../service/service.ts';
 import { measureJson } from '../../wire/bytes/request_size.ts';
-import { parseInTurn } from '../admission/parse_queue.ts';
+import { queueParse } from '../admission/parse_queue.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
 import type { HttpBodyStream, HttpHandler, HttpHead, HttpResponse } from '../http/exchange.ts';
 import { isLargeJson } from '../http/packed_text.ts';
@@ -103,7 +103,7 @@ export function gateway(options: GatewayOptions): HttpHandler {
       admitCaller(options.service, context)
         .then(() => body)
         .then((bytes) =>
-          parseInTurn(options.ports, { decode: () => measuredText(options, bytes), parse: begin }, reply),
+          queueParse(options.ports, { decode: () => measuredText(options, bytes), parse: begin }, reply),
         )
         .catch((error: unknown) => fail(options, reply, error));
     } catch (error) {

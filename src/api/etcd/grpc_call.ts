@@ -10,7 +10,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { RequestContext, ResponseMemory } from '../../service/service.ts';
 import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
-import { parseInTurn } from '../admission/parse_queue.ts';
+import { queueParse } from '../admission/parse_queue.ts';
 import { type RequestBudget, type Reservation, tooManyUploads } from '../admission/request_budget.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
 import { findHeader, type RequestHead } from '../http2/request_head.ts';
@@ -290,7 +290,7 @@ class UnaryCall implements StreamReceiver {
       this.#reserve(bytes.length);
       this.#run(bytes);
     };
-    await parseInTurn(
+    await queueParse(
       this.#host.ports,
       { decode: () => bytesOf(message), parse },
       { onAborted: (run) => (this.#leaveParseQueue = run) },

@@ -223,7 +223,7 @@ export class Http2Connection implements StreamHost {
    * Handles a stalled client. Closes the connection if the socket is blocked, and otherwise resets the
    * streams blocked by flow control.
    */
-  closeStalled(reason: string): void {
+  closeStuck(reason: string): void {
     if (this.sender.socketBytes > 0) {
       this.destroy(reason);
       return;

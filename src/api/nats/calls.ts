@@ -84,7 +84,7 @@ export class Calls {
       budget: answers,
       maxBytes: config.maxQueuedBytesPerConnection,
       onDrain: () => streams.onDrain(),
-      onStalled: (reason) => streams.stopAll(new KvError('OVERLOADED', reason)),
+      onStuck: (reason) => streams.stopAll(new KvError('OVERLOADED', reason)),
     });
     this.#deps = { service, limits, ports, output, streams };
     this.#json = new JsonCalls(this.#deps);

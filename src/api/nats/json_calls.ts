@@ -11,7 +11,7 @@ import { showValue } from '../../foundation/schema_issues.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeWatch } from '../../wire/client/client_codec.ts';
 import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';
-import { parseInTurn } from '../admission/parse_queue.ts';
+import { queueParse } from '../admission/parse_queue.ts';
 import { decodeBase64 } from '../base64.ts';
 import type { HttpHead, HttpHeaders, HttpResponse } from '../http/exchange.ts';
 import { requestContextOf } from '../request_contexts.ts';
@@ -205,7 +205,7 @@ export function jsonRequest(
   return {
     head,
     isLarge,
-    parse: isLarge ? () => parseInTurn(ports, { decode: () => undefined, parse: parseNow }) : parseNow,
+    parse: isLarge ? () => queueParse(ports, { decode: () => undefined, parse: parseNow }) : parseNow,
   };
 }
 

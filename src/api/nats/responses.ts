@@ -105,7 +105,7 @@ interface ResponseOutputOptions {
   /** Called when the backlog has drained. */
   readonly onDrain: () => void;
   /** Called when the server has stopped reading while other reads wait for memory. */
-  readonly onStalled: (reason: string) => void;
+  readonly onStuck: (reason: string) => void;
 }
 
 /**
@@ -122,7 +122,7 @@ export class ResponseOutput {
 
   constructor(options: ResponseOutputOptions) {
     this.#options = options;
-    this.memory = options.budget.connect(undefined, options.onStalled);
+    this.memory = options.budget.connect(undefined, options.onStuck);
   }
 
   get maxPayloadBytes(): number {

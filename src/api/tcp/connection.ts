@@ -122,7 +122,7 @@ export class ListenerConnection implements StreamOutput {
     this.caller = callerOf(context.door, socket);
     this.answers = client.answers;
     this.heap = client.heap;
-    client.onStalled = (reason) => this.destroy(reason);
+    client.onStuck = (reason) => this.destroy(reason);
     this.output = new ConnectionOutput(socket, client, context.config.maxQueuedBytesPerConnection);
     this.out = this.output.frames;
     this.incoming = new IncomingFrames(this.frames, context.service, client, this);

@@ -66,7 +66,7 @@ export class ArchiveAudit {
   /** The markers written so far. The session and an audit may find the same object at once. */
   readonly #markers = new Set<string>();
   #markings = 0;
-  #isLiveTurn = false;
+  #isLiveNext = false;
   #findings = 0;
 
   constructor(options: AuditOptions) {
@@ -193,8 +193,8 @@ export class ArchiveAudit {
     const roundBytes = perDay === undefined ? ROUND_BYTES : (perDay * AUDIT_INTERVAL_MS) / DAY_MS;
     this.#budgetBytes = Math.min(0, this.#budgetBytes) + roundBytes;
     for (let count = 0; count < ROUND_OBJECTS && this.#budgetBytes > 0 && !signal.aborted; count++) {
-      this.#isLiveTurn = !this.#isLiveTurn;
-      const object = this.#isLiveTurn ? (live.shift() ?? others.shift()) : (others.shift() ?? live.shift());
+      this.#isLiveNext = !this.#isLiveNext;
+      const object = this.#isLiveNext ? (live.shift() ?? others.shift()) : (others.shift() ?? live.shift());
       if (object === undefined) return;
       this.#budgetBytes -= object.sizeBytes;
       await this.#read(archive, object, false);

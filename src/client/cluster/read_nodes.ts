@@ -52,7 +52,7 @@ export class ReadNodes {
   readonly #cluster: ClusterClient;
   #nodes: ReadNode[] = [];
   #nearest: ReadNode | undefined;
-  #turn = 0;
+  #next = 0;
   #newestRevision = 0;
 
   constructor(cluster: ClusterClient) {
@@ -80,7 +80,7 @@ export class ReadNodes {
   /** Picks the fit node with the fewest calls in flight, so that a slow node gets fewer. Ties take turns. */
   leastBusy(isWanted: (connection: TcpConnection) => boolean): TcpConnection | undefined {
     const nodes = this.#nodes;
-    const first = this.#turn;
+    const first = this.#next;
     let best: TcpConnection | undefined;
     for (let i = 0; i < nodes.length; i++) {
       const at = (first + i) % nodes.length;
@@ -88,7 +88,7 @@ export class ReadNodes {
       if (!isFit || !connection.hasSpace || !isWanted(connection)) continue;
       if (best !== undefined && best.pendingCalls <= connection.pendingCalls) continue;
       best = connection;
-      this.#turn = at + 1;
+      this.#next = at + 1;
     }
     return best;
   }

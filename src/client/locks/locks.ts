@@ -4,7 +4,7 @@
  * Invariants:
  * - A failed attempt removes its queue entry, or leaves one that expires with a lease that is no longer
  *   renewed. With the caller's lease, the removal is retried until the store is reachable.
- * - No two holders of one store have the same entry, unless a new keeper has adopted it (local_turns.ts).
+ * - No two holders of one store have the same entry, unless a new keeper has adopted it (local_waiters.ts).
  * - The holder is notified of a loss before the store can grant the lock to another client, unless this
  *   process is paused. The fencing token covers that case.
  */
@@ -53,7 +53,7 @@ import type {
   Lock,
 } from '../types/lease_types.ts';
 import type { CallOptions, Key } from '../types/store_types.ts';
-import { LocalTurns, type Turn } from './local_turns.ts';
+import { LocalWaiters, type Permit } from './local_waiters.ts';
 
 /** The length of the key suffix after the name: a slash and a signed hexadecimal lease id. */
 const ENTRY_SUFFIX_BYTES = 18;
@@ -163,12 +163,12 @@ const MIN_GRANT_TIMEOUT_MS = 750;
 /** For cleaning up after a failure. */
 const CLEANUP: CallOptions = { timeoutMs: 2_000 };
 
-const localTurns = new WeakMap<StoreCore, LocalTurns>();
+const localWaiters = new WeakMap<StoreCore, LocalWaiters>();
 
-function turnsOf(core: StoreCore): LocalTurns {
-  const turns = localTurns.get(core) ?? new LocalTurns(core.ports.timers);
-  localTurns.set(core, turns);
-  return turns;
+function waitersOf(core: StoreCore): LocalWaiters {
+  const waiters = localWaiters.get(core) ?? new LocalWaiters(core.ports.timers);
+  localWaiters.set(core, waiters);
+  return waiters;
 }
 
 /**
@@ -198,28 +198,28 @@ async function contend(
       lease.signal,
       answers.signal,
     ]);
-    // A lease of its own needs a turn too: the holder may pass `lock.lease` on to other takers.
-    const turn = await turnsOf(core).take(queueEntryKey(queue, lease.id), lease, signal, deadline.signal);
+    // A lease of its own needs a permit too: the holder may pass `lock.lease` on to other takers.
+    const permit = await waitersOf(core).take(queueEntryKey(queue, lease.id), lease, signal, deadline.signal);
     answers.restart();
     const contention = new AcquireAttempt(queue, lease.id);
-    const releaser = new EntryReleaser(core, contention, turn, lease, options.lease === undefined);
+    const releaser = new EntryReleaser(core, contention, permit, lease, options.lease === undefined);
     const store = withWaitDeadline(
       answers.wrap(recipeStore(core, { signal })),
       deadline.signal,
-      turn.setHeld,
+      permit.setHeld,
     );
     try {
-      if (turn.leftover !== undefined) await dequeue(store, turn.leftover);
+      if (permit.leftover !== undefined) await dequeue(store, permit.leftover);
       const { place, revision } = await contention.acquire(store, value, signal);
-      turn.hold();
+      permit.hold();
       return new HeldEntry(core, releaser, place, lease, revision);
     } catch (error) {
       answers.end();
-      if (isLockHeldError(error)) turn.setHeld(true);
+      if (isLockHeldError(error)) permit.setHeld(true);
       await releaser.afterFailure();
       // An aborted call hides the cause. Throw the signal's reason instead: a timeout or a lost lease.
       checkSignal(signal);
-      throw turn.hasWaited && hasCode(error, 'LEASE_NOT_FOUND') ? entryLostError() : error;
+      throw permit.hasWaited && hasCode(error, 'LEASE_NOT_FOUND') ? entryLostError() : error;
     }
   } finally {
     answers?.end();
@@ -237,32 +237,38 @@ function grantLease(core: StoreCore, { ttlMs, timeoutMs, signal }: ContendOption
 
 /**
  * Releases a queue entry by revoking its lease, or by deleting only the key if the caller supplied the lease.
- * Then it passes the turn on.
+ * Then it passes the permit on.
  */
 class EntryReleaser {
   readonly #core: StoreCore;
   readonly #contention: AcquireAttempt;
-  readonly #turn: Turn;
+  readonly #permit: Permit;
   readonly #lease: KeptLease;
   readonly #ownsLease: boolean;
 
-  constructor(core: StoreCore, contention: AcquireAttempt, turn: Turn, lease: KeptLease, ownsLease: boolean) {
+  constructor(
+    core: StoreCore,
+    contention: AcquireAttempt,
+    permit: Permit,
+    lease: KeptLease,
+    ownsLease: boolean,
+  ) {
     this.#core = core;
     this.#contention = contention;
-    this.#turn = turn;
+    this.#permit = permit;
     this.#lease = lease;
     this.#ownsLease = ownsLease;
   }
 
   async run(entry: QueueEntry, options: CallOptions): Promise<void> {
-    if (this.#turn.isAdopted()) return;
-    this.#turn.setHeld(false);
+    if (this.#permit.isAdopted()) return;
+    this.#permit.setHeld(false);
     try {
       if (this.#ownsLease) await this.#revoke(options);
       else await dequeue(recipeStore(this.#core, options), entry);
-      this.#turn.end();
+      this.#permit.end();
     } catch (error) {
-      this.#turn.end(entry);
+      this.#permit.end(entry);
       void this.#retryRemoval(error, (store) => dequeue(store, entry));
       throw error;
     }
@@ -271,21 +277,21 @@ class EntryReleaser {
   /** Stops renewing a lease that was granted only for the lost entry. */
   lost(entry: QueueEntry): void {
     if (this.#ownsLease) this.#lease.close();
-    this.#turn.end(entry);
+    this.#permit.end(entry);
   }
 
   /** Cleans up after a failed attempt. Swallows store errors so that the original error is reported. */
   async afterFailure(): Promise<void> {
     const leave = (store: RecipeStore): Promise<void> => this.#contention.leave(store);
-    const endTurn = (): void => this.#turn.end(this.#turn.leftover);
-    this.#turn.setHeld(false);
+    const endPermit = (): void => this.#permit.end(this.#permit.leftover);
+    this.#permit.setHeld(false);
     try {
       if (this.#ownsLease) await this.#revoke(CLEANUP);
       else await leave(recipeStore(this.#core, CLEANUP));
-      endTurn();
+      endPermit();
     } catch (error) {
-      // Keep the turn, because `leave` would delete the next taker's entry too.
-      void this.#retryRemoval(error, leave).then(endTurn);
+      // Keep the permit, because `leave` would delete the next taker's entry too.
+      void this.#retryRemoval(error, leave).then(endPermit);
       if (!(error instanceof KvError)) throw error;
     }
   }

@@ -143,7 +143,7 @@ async function enqueueIfFree(
  * @returns a revision at which the entry existed
  * @throws KvError LEASE_EXPIRED if the entry was deleted in the meantime, or the signal's abort reason
  */
-async function waitForTurn(
+async function waitUntilFirst(
   store: RecipeStore,
   queue: LockQueue,
   place: QueueEntry,
@@ -392,7 +392,7 @@ export class AcquireAttempt {
     checkSignal(signal);
     const { place, before } = await this.#enqueue(store, value);
     await updateValue(store, place, before, value);
-    const revision = await waitForTurn(store, this.#queue, place, signal);
+    const revision = await waitUntilFirst(store, this.#queue, place, signal);
     // The caller may have cancelled during the last call.
     checkSignal(signal);
     return { place, revision };

@@ -65,7 +65,7 @@ export class Attempt implements ReadSource, TransactionInternals {
   revision = 0;
   /** A collection has joined it, or runs the application's function in it. */
   hasCollections = false;
-  turnPrefix: string | undefined;
+  orderPrefix: string | undefined;
   /** May delay the commit. */
   beforeSend: ((writes: readonly Write[], options: ChannelOptions) => unknown) | undefined;
   /** What is read from here directly is not compared in the commit. */

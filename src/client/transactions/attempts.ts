@@ -22,7 +22,7 @@ import type { ChannelOptions } from '../types/channel.ts';
 import type { TransactionOptions } from '../types/store_types.ts';
 import { Attempt } from './attempt.ts';
 import { type Footprint, findRead, type KeyLock, KeyLocks } from './key_locks.ts';
-import type { Turn } from './turn.ts';
+import type { Ticket } from './ticket.ts';
 
 const DEFAULT_ATTEMPTS = 64;
 const MAX_PAUSE_MS = 500;
@@ -38,14 +38,14 @@ const LOCK_MS = 250;
 const LOCK_FACTOR = 4;
 
 /**
- * @param call The caller's turn, if it has one.
+ * @param call The caller's ticket, if it has one.
  * @throws KvError CONFLICT, COMPACTED, TIMEOUT, CANCELLED, any error of a write, or what `work` throws
  */
 export async function runAttempts<T>(
   core: StoreCore,
   work: (attempt: Attempt) => T | Promise<T>,
   { signal, timeoutMs, maxAttempts = DEFAULT_ATTEMPTS }: TransactionOptions,
-  call: Turn = core.order.placeOfCall(),
+  call: Ticket = core.order.placeOfCall(),
 ): Promise<T> {
   const { clock, random } = core.ports;
   const startMs = clock.monotonicMs();
@@ -124,7 +124,7 @@ export async function runAttempts<T>(
 /** Takes a lock that no call passes, for an attempt that must not starve or a commit that may spoil one. */
 async function takeGuard(
   core: StoreCore,
-  call: Turn,
+  call: Ticket,
   footprint: Footprint,
   options: ChannelOptions,
 ): Promise<void> {
@@ -135,7 +135,7 @@ async function takeGuard(
 }
 
 /** Adds to what the call's `releaseLock` does. */
-function hold(call: Turn, release: () => void): void {
+function hold(call: Ticket, release: () => void): void {
   const releaseEarlier = call.releaseLock;
   call.releaseLock = () => {
     releaseEarlier?.();
@@ -147,7 +147,7 @@ function hold(call: Turn, release: () => void): void {
 /** Returns early if the call is cancelled, or after half of its remaining time, so that it can go ahead. */
 async function waitFor(
   { ports, order }: StoreCore,
-  call: Turn,
+  call: Ticket,
   locks: Promise<unknown>,
   mayPass: boolean,
   { signal, timeoutMs }: ChannelOptions,
@@ -162,7 +162,7 @@ async function waitFor(
 }
 
 /** Tells the enclosing transactions that their own functions have written these keys. */
-function noteNestedWrites(call: Turn, { writes }: Attempt): void {
+function noteNestedWrites(call: Ticket, { writes }: Attempt): void {
   for (const { nestedWrites } of call.ancestors()) nestedWrites?.push(...writes.keys);
 }
 

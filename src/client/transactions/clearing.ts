@@ -9,7 +9,7 @@
  */
 import { cancelled } from '../requests/call_options.ts';
 import type { CallOptions } from '../types/store_types.ts';
-import type { Turn } from './turn.ts';
+import type { Ticket } from './ticket.ts';
 import { contains, type NameRange, type Scope } from './write_scope.ts';
 
 /** Once later calls have written this many keys, those for further keys wait for the end of the clear. */
@@ -18,9 +18,9 @@ export const MAX_SWEPT_KEYS = 250_000;
 /** What a layer does to clear. Keys are named by `nameOf`. */
 export interface ClearSteps {
   /** Deletes those of the keys that exist, and are not `isNew`. */
-  sweep(keys: readonly string[], turn: Turn): Promise<unknown>;
+  sweep(keys: readonly string[], ticket: Ticket): Promise<unknown>;
   /** Calls `beginAt`, and then deletes all keys that are neither `isNew` nor `isSwept`. */
-  batches(left: CallOptions, turn: Turn): Promise<unknown>;
+  batches(left: CallOptions, ticket: Ticket): Promise<unknown>;
 }
 
 export class Clearing {
@@ -70,29 +70,32 @@ export class Clearing {
     for (const key of keys) this.#swept.add(key);
   }
 
-  /** @param inTurn Runs the sweep in a turn on the keys. Its failure is the clear's. */
-  sweep(keys: readonly string[], inTurn: (work: (turn: Turn) => Promise<unknown>) => Promise<unknown>): void {
-    const work = async (turn: Turn): Promise<void> => {
+  /** @param inOrder Runs the sweep in a ticket on the keys. Its failure is the clear's. */
+  sweep(
+    keys: readonly string[],
+    inOrder: (work: (ticket: Ticket) => Promise<unknown>) => Promise<unknown>,
+  ): void {
+    const work = async (ticket: Ticket): Promise<void> => {
       await this.#earlierWrites;
       if (this.#signal?.aborted) throw cancelled(false);
-      await this.#steps.sweep(keys, turn);
+      await this.#steps.sweep(keys, ticket);
     };
-    const sweeping = inTurn(work).catch((error: unknown) => (this.#failure ??= { error }));
+    const sweeping = inOrder(work).catch((error: unknown) => (this.#failure ??= { error }));
     this.#sweeps = this.#sweeps?.then(() => sweeping) ?? sweeping;
   }
 
   /**
-   * @param inTurn Runs the batches in the clear's turn. No sweep starts after that turn.
+   * @param inOrder Runs the batches in the clear's ticket. No sweep starts after that ticket.
    * @throws the error of a batch or of a sweep
    */
   run(
     earlierWrites: Promise<void>,
     signal: AbortSignal | undefined,
-    inTurn: (work: (left: CallOptions, turn: Turn) => Promise<unknown>) => Promise<unknown>,
+    inOrder: (work: (left: CallOptions, ticket: Ticket) => Promise<unknown>) => Promise<unknown>,
   ): Promise<void> {
     this.#earlierWrites = earlierWrites;
     this.#signal = signal;
-    this.ended = inTurn((left, turn) => earlierWrites.then(() => this.#steps.batches(left, turn))).then(
+    this.ended = inOrder((left, ticket) => earlierWrites.then(() => this.#steps.batches(left, ticket))).then(
       async () => {
         await this.#sweeps;
         if (this.#failure !== undefined) throw this.#failure.error;

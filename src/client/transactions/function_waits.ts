@@ -1,8 +1,8 @@
 /**
  * Limits how long calls wait for the application's functions, such as that of an `update` (decision 36).
  *
- * Such a function may be slow, or may await a later write of the same store, which waits for it in turn.
- * There is one remedy for both: the function's call gives way. Its turn ends, and if another write then
+ * Such a function may be slow, or may await a later write of the same store, which waits for that function.
+ * There is one remedy for both: the function's call gives way. Its ticket ends, and if another write then
  * changes what it has read, its function runs again.
  *
  * Invariants:
@@ -16,7 +16,7 @@ import { propertyOf } from '../../foundation/is_object.ts';
 import type { TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { Warnings } from '../../foundation/warnings.ts';
-import type { Turn } from './turn.ts';
+import type { Ticket } from './ticket.ts';
 
 const PATIENCE_MS = 1_000;
 /** A schema hardly ever waits for `close`, so `close` waits longer for it than for other functions. */
@@ -29,38 +29,38 @@ const STEP_MS = 23;
 const NONE: readonly never[] = [];
 const warnings = new Warnings('KVORUM_WRITE_ORDER');
 
-export interface TurnOwner {
+export interface TicketOwner {
   /** Lets the later calls start. */
-  endTurn(turn: Turn): void;
+  endTicket(ticket: Ticket): void;
   /** Also lets `close` go on without the call. */
-  endCall(turn: Turn): void;
+  endCall(ticket: Ticket): void;
 }
 
 export class FunctionWaits {
-  readonly #owner: TurnOwner;
+  readonly #owner: TicketOwner;
   readonly #timers: Timers;
   /** Enabled only while a function runs, because it slows every promise of the process on Node.js 20. */
-  #context: AsyncLocalStorage<Turn | undefined> | undefined;
+  #context: AsyncLocalStorage<Ticket | undefined> | undefined;
   #running = 0;
   /** The calls that await their function, and for how much longer `close` waits for each. */
-  readonly #inFunction = new Map<Turn, number>();
+  readonly #inFunction = new Map<Ticket, number>();
   /** The calls that wait for key locks, and thus for the functions of other calls. */
-  readonly #atLocks = new Set<Turn>();
+  readonly #atLocks = new Set<Ticket>();
   /** The calls that may have to give way. */
-  readonly #suspects = new Set<Turn>();
+  readonly #suspects = new Set<Ticket>();
   #waits = 0;
   #sampler: TimerHandle | undefined;
   #isClosing = false;
 
-  constructor(timers: Timers, owner: TurnOwner) {
+  constructor(timers: Timers, owner: TicketOwner) {
     this.#timers = timers;
     this.#owner = owner;
   }
 
   /** The call whose function is the caller, also after an `await`. */
-  get enclosing(): Turn | undefined {
-    const turn = this.#running === 0 ? undefined : this.#context?.getStore();
-    return turn?.runs ? turn : undefined;
+  get enclosing(): Ticket | undefined {
+    const ticket = this.#running === 0 ? undefined : this.#context?.getStore();
+    return ticket?.runs ? ticket : undefined;
   }
 
   /** Starts background work, whose calls are not those of the function that has caused it. */
@@ -69,18 +69,18 @@ export class FunctionWaits {
     else this.#context!.run(undefined, start);
   }
 
-  /** Runs code of the application, whose calls then have `turn` as their enclosing one. */
-  follow<T>(turn: Turn, run: () => MaybePromise<T>): MaybePromise<T> {
+  /** Runs code of the application, whose calls then have `ticket` as their enclosing one. */
+  follow<T>(ticket: Ticket, run: () => MaybePromise<T>): MaybePromise<T> {
     this.#context ??= new (process.getBuiltinModule('node:async_hooks').AsyncLocalStorage)();
     const leave = (): void => {
-      turn.runs--;
+      ticket.runs--;
       if (--this.#running === 0) this.#context!.disable();
     };
-    turn.runs++;
+    ticket.runs++;
     this.#running++;
     let isPending = false;
     try {
-      const result = this.#context.run(turn, run);
+      const result = this.#context.run(ticket, run);
       isPending = typeof propertyOf(result, 'then') === 'function';
       return isPending ? Promise.resolve(result).finally(leave) : result;
     } finally {
@@ -89,20 +89,20 @@ export class FunctionWaits {
   }
 
   /** Runs the function of an update. */
-  callOut<T>(turn: Turn, run: () => MaybePromise<T>): MaybePromise<T> {
-    turn.hasFunction = true;
-    const result = this.follow(turn, run);
-    return result instanceof Promise ? this.awaitFunction(turn, result, PATIENCE_MS) : result;
+  callOut<T>(ticket: Ticket, run: () => MaybePromise<T>): MaybePromise<T> {
+    ticket.hasFunction = true;
+    const result = this.follow(ticket, run);
+    return result instanceof Promise ? this.awaitFunction(ticket, result, PATIENCE_MS) : result;
   }
 
   /** @param closeMs For how long `close` waits for the function. */
-  async awaitFunction<T>(turn: Turn, result: Promise<T>, closeMs: number): Promise<T> {
-    this.#inFunction.set(turn, closeMs);
-    if (turn.isUrged) this.#suspect(turn);
+  async awaitFunction<T>(ticket: Ticket, result: Promise<T>, closeMs: number): Promise<T> {
+    this.#inFunction.set(ticket, closeMs);
+    if (ticket.isUrged) this.#suspect(ticket);
     try {
       return await result;
     } finally {
-      this.#inFunction.delete(turn);
+      this.#inFunction.delete(ticket);
     }
   }
 
@@ -111,30 +111,32 @@ export class FunctionWaits {
    * @param mayPass The wait ends when the call is hurried. Otherwise an urged update gives way, and a call
    *   without a function passes only for a deadline behind it.
    */
-  async awaitLocks(turn: Turn, locks: Promise<unknown>, mayPass: boolean): Promise<void> {
-    const passes = (): boolean => (mayPass ? turn.isHurried : turn.isDue && !turn.hasFunction);
+  async awaitLocks(ticket: Ticket, locks: Promise<unknown>, mayPass: boolean): Promise<void> {
+    const passes = (): boolean => (mayPass ? ticket.isHurried : ticket.isDue && !ticket.hasFunction);
     if (passes()) return;
-    const endWait = this.beginWait(turn);
-    const passed = new Promise<void>((resolve) => (turn.passLocks = () => passes() && resolve()));
-    this.#atLocks.add(turn);
-    if (turn.isUrged) this.#suspect(turn);
+    const endWait = this.beginWait(ticket);
+    const passed = new Promise<void>((resolve) => (ticket.passLocks = () => passes() && resolve()));
+    this.#atLocks.add(ticket);
+    if (ticket.isUrged) this.#suspect(ticket);
     await Promise.race([locks, passed]);
-    this.#atLocks.delete(turn);
-    turn.passLocks = undefined;
+    this.#atLocks.delete(ticket);
+    ticket.passLocks = undefined;
     endWait();
   }
 
   /** Notes that a call waits for others, until the returned function is called. */
-  beginWait(turn: Turn, timeoutMs?: number): () => void {
-    turn.releaseLock?.();
-    for (const ancestor of turn.ancestors()) {
+  beginWait(ticket: Ticket, timeoutMs?: number): () => void {
+    ticket.releaseLock?.();
+    for (const ancestor of ticket.ancestors()) {
       ancestor.releaseLock?.();
       this.#suspect(ancestor);
     }
     // The other half is for the call's own work.
     const timer =
-      timeoutMs === undefined ? undefined : this.#timers.after(timeoutMs / 2, () => this.#hurry(turn, true));
-    if (turn.isHurried) this.#hurry(turn);
+      timeoutMs === undefined
+        ? undefined
+        : this.#timers.after(timeoutMs / 2, () => this.#hurry(ticket, true));
+    if (ticket.isHurried) this.#hurry(ticket);
     this.#waits++;
     this.#sampler ??= this.#nextSample();
     return () => {
@@ -146,7 +148,7 @@ export class FunctionWaits {
   }
 
   /** Like `beginWait`, for `close`. A function may be waiting for that, too. */
-  beginClose(closing: Turn): () => void {
+  beginClose(closing: Ticket): () => void {
     this.#isClosing = true;
     return this.beginWait(closing);
   }
@@ -160,65 +162,65 @@ export class FunctionWaits {
   readonly #sample = (): void => {
     this.#sampler = this.#nextSample();
     const waiting = new Set(this.#atLocks);
-    for (const [turn, closeMs] of this.#inFunction) {
-      for (const one of turn.later ?? NONE) waiting.add(one);
+    for (const [ticket, closeMs] of this.#inFunction) {
+      for (const one of ticket.later ?? NONE) waiting.add(one);
       if (!this.#isClosing) continue;
-      this.#inFunction.set(turn, closeMs - STEP_MS);
-      if (closeMs <= STEP_MS) this.#owner.endCall(turn);
+      this.#inFunction.set(ticket, closeMs - STEP_MS);
+      if (closeMs <= STEP_MS) this.#owner.endCall(ticket);
     }
-    for (const turn of waiting) {
-      for (const one of turn.later ?? NONE) waiting.add(one);
-      turn.waitedMs += STEP_MS;
-      if (!turn.hasEnded && turn.waitedMs + STEP_MS > PATIENCE_MS) this.#hurry(turn);
+    for (const ticket of waiting) {
+      for (const one of ticket.later ?? NONE) waiting.add(one);
+      ticket.waitedMs += STEP_MS;
+      if (!ticket.hasEnded && ticket.waitedMs + STEP_MS > PATIENCE_MS) this.#hurry(ticket);
     }
     this.#review();
   };
 
-  #hurry(first: Turn, isDue = false): void {
-    const turns = [first];
-    for (const turn of turns) {
-      turn.isHurried = true;
-      turn.passLocks?.();
-      for (const one of turn.earlier ?? NONE) {
+  #hurry(first: Ticket, isDue = false): void {
+    const tickets = [first];
+    for (const ticket of tickets) {
+      ticket.isHurried = true;
+      ticket.passLocks?.();
+      for (const one of ticket.earlier ?? NONE) {
         if (one.isUrged && (one.isDue || !isDue)) continue;
         one.isUrged = true;
         one.isDue ||= isDue;
         this.#suspect(one);
-        turns.push(one);
+        tickets.push(one);
       }
     }
   }
 
   /** The delay spares a function that does not wait for I/O, or does not await the call that it has made. */
-  #suspect(turn: Turn): void {
+  #suspect(ticket: Ticket): void {
     if (this.#suspects.size === 0) this.#timers.afterIo(this.#review);
-    this.#suspects.add(turn);
+    this.#suspects.add(ticket);
   }
 
   readonly #review = (): void => {
-    for (const turn of this.#suspects) {
-      this.#suspects.delete(turn);
-      // A call without a function keeps its turn, because it might overwrite a later write otherwise.
-      const isSlow = this.#inFunction.has(turn) || (turn.hasFunction && this.#atLocks.has(turn));
-      if (turn.later === undefined || !isSlow) continue;
-      if (turn.isUrged)
+    for (const ticket of this.#suspects) {
+      this.#suspects.delete(ticket);
+      // A call without a function keeps its ticket, because it might overwrite a later write otherwise.
+      const isSlow = this.#inFunction.has(ticket) || (ticket.hasFunction && this.#atLocks.has(ticket));
+      if (ticket.later === undefined || !isSlow) continue;
+      if (ticket.isUrged)
         warnings.warnOnce(
           'hold',
           "an update's function or a schema has held up a later write of the same key for too long, " +
             'so that write goes first: do slow work and other writes outside the function',
         );
-      if (turn.isUrged || waitsForItself(turn)) this.#owner.endTurn(turn);
+      if (ticket.isUrged || waitsForItself(ticket)) this.#owner.endTicket(ticket);
     }
   };
 }
 
 /** Assumes that a running function awaits the calls that it has made. */
-function waitsForItself(turn: Turn): boolean {
-  const waiters = new Set(turn.later);
+function waitsForItself(ticket: Ticket): boolean {
+  const waiters = new Set(ticket.later);
   for (const { later, enclosing } of waiters) {
     for (const one of later ?? NONE) waiters.add(one);
     if (enclosing?.runs) waiters.add(enclosing);
-    if (waiters.has(turn)) return true;
+    if (waiters.has(ticket)) return true;
   }
   return false;
 }

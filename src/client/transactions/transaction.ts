@@ -48,25 +48,25 @@ import type {
 } from '../types/store_types.ts';
 import { Attempt } from './attempt.ts';
 import { runAttempts } from './attempts.ts';
-import type { Turn } from './turn.ts';
+import type { Ticket } from './ticket.ts';
 import { deletion, nameOf, type Write } from './write_buffer.ts';
 import { scopeOf } from './write_scope.ts';
 
 /**
- * For a layer that has the turn on its keys.
+ * For a layer that has the ticket on its keys.
  * @throws KvError as `runAttempts`
  */
 export function runTransaction<In, Out, K, T>(
   view: StoreInternals<In, Out, K>,
   work: (tx: Transaction<In, Out, K>) => T | Promise<T>,
   options: TransactionOptions,
-  turn?: Turn,
+  ticket?: Ticket,
 ): Promise<T> {
-  return runAttempts(view.core, (attempt) => work(new BufferedTransaction(attempt, view)), options, turn);
+  return runAttempts(view.core, (attempt) => work(new BufferedTransaction(attempt, view)), options, ticket);
 }
 
 /**
- * Runs a transaction of the application. Its keys are not known at its call, so it takes no turn.
+ * Runs a transaction of the application. Its keys are not known at its call, so it takes no ticket.
  * @throws KvError as `runAttempts`
  */
 export function runAfterEarlierWrites<In, Out, K, T>(
@@ -104,11 +104,11 @@ export function runUpdate<In, Out, K, V extends In | undefined>(
   checkChange(change);
   let unseen = order.lastPlainWrite;
   const wasSeen = unseen && order.hasEnded(unseen);
-  return order.run({ keys: [nameOf(stored)] }, options, (left, turn) => {
+  return order.run({ keys: [nameOf(stored)] }, options, (left, ticket) => {
     const work = async (attempt: Attempt): Promise<V> => {
       const tx = new BufferedTransaction(attempt, { core, form, limits: core.limits });
       try {
-        return await tx.update(userKey(stored), (old) => order.functions.callOut(turn, () => change(old)), {
+        return await tx.update(userKey(stored), (old) => order.functions.callOut(ticket, () => change(old)), {
           ttlMs,
         });
       } finally {
@@ -120,7 +120,7 @@ export function runUpdate<In, Out, K, V extends In | undefined>(
         }
       }
     };
-    return runAttempts(core, work, left, turn);
+    return runAttempts(core, work, left, ticket);
   });
 }
 
@@ -268,7 +268,7 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
   }
 
   /**
-   * Reads a key, and passes it to a write with no turn in between, so that concurrent calls see each other.
+   * Reads a key, and passes it to a write with no ticket in between, so that concurrent calls see each other.
    * @param prepare Validates the arguments, and returns the write.
    */
   #modify<T>(

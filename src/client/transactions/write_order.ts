@@ -2,14 +2,14 @@
  * Makes one store's writes take effect in the order of their calls (decision 36).
  *
  * The channel keeps commands in order, which is enough for a plain write such as `put`. A call that reads
- * before it writes sends its command late, so it takes a turn on its keys, and later calls for those keys
- * wait for that turn. A plain write that has to wait holds up all later calls, whatever their keys.
+ * before it writes sends its command late, so it takes a ticket on its keys, and later calls for those keys
+ * wait for that ticket. A plain write that has to wait holds up all later calls, whatever their keys.
  * function_waits.ts limits the waits for the application's functions, and clearing.ts those for a clear.
  *
  * Invariants:
- * - A turn takes all its keys within its call, and waits only for earlier turns, so turns form no cycle.
- * - Turns decide only when a call runs. Its comparisons decide whether it commits.
- * - Nothing refers to a turn once it and those before it have ended.
+ * - A ticket takes all its keys within its call, and waits only for earlier ones, so none form a cycle.
+ * - Tickets decide only when a call runs. Its comparisons decide whether it commits.
+ * - Nothing refers to a ticket once it and those before it have ended.
  */
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
@@ -19,7 +19,7 @@ import { cancelled, onAbort } from '../requests/call_options.ts';
 import type { CallOptions } from '../types/store_types.ts';
 import type { Clearing } from './clearing.ts';
 import { FunctionWaits } from './function_waits.ts';
-import { Turn } from './turn.ts';
+import { Ticket } from './ticket.ts';
 import { contains, covers, type NameRange, overlap, PLAIN, type Scope } from './write_scope.ts';
 
 /** A call waits for the end of further clears, or a burst of clears and puts would cost their product. */
@@ -27,37 +27,37 @@ const MAX_SWEEPS = 4;
 const NONE: readonly never[] = [];
 
 /** Gets the call's options, with the time that the wait has left. */
-export type TurnWork<O, T> = (options: O, turn: Turn) => MaybePromise<T>;
+export type TicketWork<O, T> = (options: O, ticket: Ticket) => MaybePromise<T>;
 
 export class WriteOrder {
-  /** Counts the turns that were taken. */
+  /** Counts the tickets that were taken. */
   sequence = 0;
   /** No call is pending, and the store is not closing. A field, because every plain write reads it. */
   isIdle = true;
-  /** As the options of a plain write, says that its caller has the turn. */
-  readonly inTurn: CallOptions = {};
-  /** A plain write takes no turn unless it has to wait, because the channel keeps such writes in order. */
+  /** As the options of a plain write, says that its caller has the ticket. */
+  readonly hasTicket: CallOptions = {};
+  /** A plain write takes no ticket unless it has to wait: the channel keeps such writes in order. */
   lastPlainWrite: Promise<unknown> | undefined;
   readonly functions: FunctionWaits;
   readonly #ports: Ports;
   readonly #defaultTimeoutMs: number;
-  readonly #lastOfKey = new ChurnMap<string, Turn>();
-  readonly #lastOfRange = new Map<NameRange, Turn>();
+  readonly #lastOfKey = new ChurnMap<string, Ticket>();
+  readonly #lastOfRange = new Map<NameRange, Ticket>();
   /** The plain writes that have not sent their commands, except those that another of them waits for. */
-  readonly #held = new Set<Turn>();
+  readonly #held = new Set<Ticket>();
   /** The clears that have not ended, in the order of their calls. */
-  readonly #clears = new Map<Turn, Clearing>();
+  readonly #clears = new Map<Ticket, Clearing>();
   #pending = 0;
-  /** The only turn. Its keys enter the maps when another call looks there, so a lone caller hashes none. */
-  #unlisted: Turn | undefined;
+  /** The only ticket. Its keys enter the maps when another call looks, so a lone caller hashes none. */
+  #unlisted: Ticket | undefined;
   #onDrained: (() => void) | undefined;
 
   constructor(ports: Ports, defaultTimeoutMs: number) {
     this.#ports = ports;
     this.#defaultTimeoutMs = defaultTimeoutMs;
     this.functions = new FunctionWaits(ports.timers, {
-      endTurn: (turn) => this.#endTurn(turn),
-      endCall: (turn) => this.#endCall(turn),
+      endTicket: (ticket) => this.#endTicket(ticket),
+      endCall: (ticket) => this.#endCall(ticket),
     });
   }
 
@@ -83,64 +83,64 @@ export class WriteOrder {
   }
 
   /**
-   * Runs `work` in its turn: within this call, if it has no earlier turn to wait for.
+   * Runs `work` in its ticket: within this call, if it has no earlier ticket to wait for.
    * @throws KvError CLOSED, CANCELLED, TIMEOUT, or what `work` throws
    */
-  run<O extends CallOptions, T>(scope: Scope, options: O, work: TurnWork<O, T>): Promise<T> {
+  run<O extends CallOptions, T>(scope: Scope, options: O, work: TicketWork<O, T>): Promise<T> {
     if (this.isIdle) {
-      this.#unlisted = this.#newTurn(scope, undefined);
+      this.#unlisted = this.#newTicket(scope, undefined);
       return this.#start(this.#unlisted, options, work);
     }
-    const turn = this.#newTurn(scope, this.#earlierThan(scope));
-    this.#list(turn);
-    return this.#startOrWait(turn, options, work);
+    const ticket = this.#newTicket(scope, this.#earlierThan(scope));
+    this.#list(ticket);
+    return this.#startOrWait(ticket, options, work);
   }
 
   /** Runs a clear after the earlier calls in its ranges. Only later calls with a range wait for its end. */
   clear(clearing: Clearing, options: CallOptions): Promise<void> {
     const scope = { ranges: clearing.ranges };
-    const turn = this.#newTurn(scope, this.#earlierThan(scope));
-    this.#clears.set(turn, clearing);
+    const ticket = this.#newTicket(scope, this.#earlierThan(scope));
+    this.#clears.set(ticket, clearing);
     return clearing.run(this.afterPlainWrites(), options.signal, (work) =>
-      this.#startOrWait(turn, options, work),
+      this.#startOrWait(ticket, options, work),
     );
   }
 
-  /** Resolves when the clears in the range that precede the turn have ended. Undefined if there are none. */
-  clearsBefore(turn: Turn, range: NameRange): Promise<unknown> | undefined {
+  /** Resolves when the clears in the range that precede the ticket have ended. Undefined without any. */
+  clearsBefore(ticket: Ticket, range: NameRange): Promise<unknown> | undefined {
     if (this.#clears.size === 0) return undefined;
     const ends = [...this.#clears].flatMap(([{ sequence }, { ranges, ended }]) =>
-      sequence < turn.sequence && ranges.some((own) => overlap(own, range)) ? [ended] : [],
+      sequence < ticket.sequence && ranges.some((own) => overlap(own, range)) ? [ended] : [],
     );
     // Their callers get their errors.
     return ends.length === 0 ? undefined : Promise.allSettled(ends);
   }
 
   /** Returns the place of a call whose keys are not known yet. No other call waits for it. */
-  placeOfCall(): Turn {
-    const place = new Turn({}, this.sequence, this.functions.enclosing);
+  placeOfCall(): Ticket {
+    const place = new Ticket({}, this.sequence, this.functions.enclosing);
     if (!this.isIdle) place.earlier = this.#lastOf({});
     return place;
   }
 
-  /** Waits for the turns that precede `place`, and holds up no later call. Returns the remaining options. */
+  /** Waits for the tickets that precede `place`, holding up no later call. Returns the remaining options. */
   after<O extends CallOptions>(scope: Scope, options: O, place = this.placeOfCall()): MaybePromise<O> {
     const { sequence } = place;
     const found = this.#earlierThan({ ...scope, kind: 'inner' }, sequence);
-    for (const turn of found)
-      if (turn.sequence > sequence) for (const one of turn.earlier ?? NONE) found.add(one);
+    for (const ticket of found)
+      if (ticket.sequence > sequence) for (const one of ticket.earlier ?? NONE) found.add(one);
     for (const held of place.earlier ?? NONE) if (!held.hasEnded || held.earlier?.size) found.add(held);
-    const earlier = new Set([...found].filter((turn) => turn.sequence <= sequence));
+    const earlier = new Set([...found].filter((ticket) => ticket.sequence <= sequence));
     if (earlier.size === 0) return options;
     const { enclosing, releaseLock, waitedMs, isHurried } = place;
-    const turn = Object.assign(this.#newTurn(scope, earlier), {
+    const ticket = Object.assign(this.#newTicket(scope, earlier), {
       enclosing,
       releaseLock,
       waitedMs,
       isHurried,
     });
-    return this.#wait(turn, options, (left) => {
-      Object.assign(place, { waitedMs: turn.waitedMs, isHurried: turn.isHurried });
+    return this.#wait(ticket, options, (left) => {
+      Object.assign(place, { waitedMs: ticket.waitedMs, isHurried: ticket.isHurried });
       return left;
     });
   }
@@ -166,17 +166,17 @@ export class WriteOrder {
   }
 
   /**
-   * Like `#lastOf`, but first gives the clears up to `sequence` a turn to sweep the scope's keys.
+   * Like `#lastOf`, but first gives the clears up to `sequence` a ticket to sweep the scope's keys.
    * @throws KvError CLOSED
    */
-  #earlierThan(scope: Scope, sequence = this.sequence): Set<Turn> {
+  #earlierThan(scope: Scope, sequence = this.sequence): Set<Ticket> {
     this.checkOpen();
-    const awaited: Turn[] = [];
+    const awaited: Ticket[] = [];
     let sweeps = 0;
     for (const [clear, clearing] of this.#clears) {
       if (clear.sequence > sequence || clear.hasEnded) continue;
       // A call that waits for a later call with a range thereby waits for the whole clear.
-      const behind = [...this.#lastOfRange].filter(([, turn]) => turn.sequence > clear.sequence);
+      const behind = [...this.#lastOfRange].filter(([, ticket]) => ticket.sequence > clear.sequence);
       const keys = clearing
         .keysAtRisk(scope)
         .filter((key) => !behind.some(([range]) => contains(range, key)));
@@ -188,26 +188,26 @@ export class WriteOrder {
       clearing.spare(keys);
       if (scope.kind === 'new') continue;
       const own: Scope = { keys, kind: 'inner' };
-      const sweep = this.#newTurn(own, addAll(this.#lastOf(own), awaited), clear.sequence);
+      const sweep = this.#newTicket(own, addAll(this.#lastOf(own), awaited), clear.sequence);
       this.#list(sweep);
       clearing.sweep(keys, (work) => this.#startOrWait(sweep, {}, () => work(sweep)));
     }
     return addAll(this.#lastOf(scope), awaited);
   }
 
-  /** Returns the turns directly before a new one. */
-  #lastOf({ keys = NONE, ranges = NONE, kind }: Scope): Set<Turn> {
+  /** Returns the tickets directly before a new one. */
+  #lastOf({ keys = NONE, ranges = NONE, kind }: Scope): Set<Ticket> {
     if (this.#unlisted !== undefined) this.#list(this.#unlisted);
     this.#unlisted = undefined;
-    const found = new Set<Turn>();
+    const found = new Set<Ticket>();
     if (this.#held.size > 0 && kind !== 'inner') addAll(found, this.#heldBefore());
     for (const key of keys) {
-      const turn = this.#lastOfKey.get(key);
-      if (turn !== undefined) found.add(turn);
+      const ticket = this.#lastOfKey.get(key);
+      if (ticket !== undefined) found.add(ticket);
     }
-    for (const [range, turn] of this.#lastOfRange)
+    for (const [range, ticket] of this.#lastOfRange)
       if (keys.some((key) => contains(range, key)) || ranges.some((own) => overlap(own, range)))
-        found.add(turn);
+        found.add(ticket);
     for (const range of ranges) {
       for (const key of keysIn(this.#lastOfKey, range)) found.add(this.#lastOfKey.get(key)!);
       for (const [clear, clearing] of this.#clears)
@@ -216,84 +216,84 @@ export class WriteOrder {
     return found;
   }
 
-  #list(turn: Turn): void {
-    const { keys = NONE, ranges = NONE, group, kind } = turn.scope;
+  #list(ticket: Ticket): void {
+    const { keys = NONE, ranges = NONE, group, kind } = ticket.scope;
     for (const range of ranges) {
-      // Later calls wait for these through the new turn.
+      // Later calls wait for these through the new ticket.
       for (const key of keysIn(this.#lastOfKey, range)) this.#lastOfKey.delete(key);
       for (const other of this.#lastOfRange.keys()) if (covers(range, other)) this.#lastOfRange.delete(other);
-      this.#lastOfRange.set(range, turn);
+      this.#lastOfRange.set(range, ticket);
     }
-    for (const key of keys) this.#lastOfKey.set(key, turn);
-    if (kind !== 'retried' && (group !== PLAIN || turn.hasStarted)) return;
-    for (const one of turn.earlier ?? NONE) this.#held.delete(one);
-    this.#held.add(turn);
-    turn.isHeld = true;
-    for (const ancestor of turn.ancestors()) ancestor.lastHeld = turn;
+    for (const key of keys) this.#lastOfKey.set(key, ticket);
+    if (kind !== 'retried' && (group !== PLAIN || ticket.hasStarted)) return;
+    for (const one of ticket.earlier ?? NONE) this.#held.delete(one);
+    this.#held.add(ticket);
+    ticket.isHeld = true;
+    for (const ancestor of ticket.ancestors()) ancestor.lastHeld = ticket;
   }
 
   /**
    * Returns the waiting plain writes that a new call follows. While others wait for an update, the writes of
    * its function count as made at its call. They would otherwise wait for a put that waits for the function.
    */
-  #heldBefore(): Turn[] {
+  #heldBefore(): Ticket[] {
     const { enclosing } = this.functions;
     const outermost = enclosing && [enclosing, ...enclosing.ancestors()].findLast(({ later }) => later);
     if (outermost === undefined) return [...this.#held];
     return outermost.lastHeld?.isHeld ? [outermost.lastHeld] : [];
   }
 
-  #release(turn: Turn): void {
-    if (turn.isHeld) this.#held.delete(turn);
-    turn.isHeld = false;
+  #release(ticket: Ticket): void {
+    if (ticket.isHeld) this.#held.delete(ticket);
+    ticket.isHeld = false;
   }
 
-  #newTurn(scope: Scope, earlier: Set<Turn> | undefined, sequence = ++this.sequence): Turn {
-    const turn = new Turn(scope, sequence, this.functions.enclosing);
-    turn.isPending = true;
+  #newTicket(scope: Scope, earlier: Set<Ticket> | undefined, sequence = ++this.sequence): Ticket {
+    const ticket = new Ticket(scope, sequence, this.functions.enclosing);
+    ticket.isPending = true;
     this.#count(1);
-    turn.earlier = earlier;
+    ticket.earlier = earlier;
     for (const one of earlier ?? NONE) {
       one.later ??= [];
-      one.later.push(turn);
-      if (one.blocks(turn)) turn.blockers++;
+      one.later.push(ticket);
+      if (one.blocks(ticket)) ticket.blockers++;
     }
-    return turn;
+    return ticket;
   }
 
-  #startOrWait<O extends CallOptions, T>(turn: Turn, options: O, work: TurnWork<O, T>): Promise<T> {
-    return turn.blockers === 0 ? this.#start(turn, options, work) : this.#wait(turn, options, work);
+  #startOrWait<O extends CallOptions, T>(ticket: Ticket, options: O, work: TicketWork<O, T>): Promise<T> {
+    return ticket.blockers === 0 ? this.#start(ticket, options, work) : this.#wait(ticket, options, work);
   }
 
-  async #start<O extends CallOptions, T>(turn: Turn, options: O, work: TurnWork<O, T>): Promise<T> {
-    turn.hasStarted = true;
-    turn.outage = undefined;
-    if (turn.scope.group === PLAIN) this.#release(turn);
-    for (const one of turn.later ?? NONE) if (!turn.blocks(one)) unblock(one);
+  async #start<O extends CallOptions, T>(ticket: Ticket, options: O, work: TicketWork<O, T>): Promise<T> {
+    ticket.hasStarted = true;
+    ticket.outage = undefined;
+    if (ticket.scope.group === PLAIN) this.#release(ticket);
+    for (const one of ticket.later ?? NONE) if (!ticket.blocks(one)) unblock(one);
     try {
-      const result = work(options, turn);
+      const result = work(options, ticket);
       return result instanceof Promise ? await result : result;
     } catch (error) {
       if (options.timeoutMs === undefined && hasCode(error, 'TIMEOUT', 'UNAVAILABLE', 'NO_LEADER'))
-        turn.outage = error;
+        ticket.outage = error;
       throw error;
     } finally {
-      this.#endCall(turn);
+      this.#endCall(ticket);
     }
   }
 
-  async #wait<O extends CallOptions, T>(turn: Turn, given: O, work: TurnWork<O, T>): Promise<T> {
+  async #wait<O extends CallOptions, T>(ticket: Ticket, given: O, work: TicketWork<O, T>): Promise<T> {
     const { clock, timers } = this.#ports;
     const options = { ...given };
     const { signal, timeoutMs } = options;
     const startMs = clock.monotonicMs();
-    const endWait = this.functions.beginWait(turn, timeoutMs);
+    const endWait = this.functions.beginWait(ticket, timeoutMs);
     let timer: TimerHandle | undefined;
     let ignoreSignal: (() => void) | undefined;
     try {
       await new Promise<void>((resolve, reject) => {
         if (signal?.aborted) throw cancelled(false);
-        turn.wake = resolve;
+        ticket.wake = resolve;
         ignoreSignal = signal && onAbort(signal, () => reject(cancelled(false)));
         if (timeoutMs !== undefined) timer = timers.after(timeoutMs, () => reject(timedOut(timeoutMs)));
       });
@@ -301,52 +301,52 @@ export class WriteOrder {
       if (timeoutMs !== undefined) {
         if (waitedMs >= timeoutMs) throw timedOut(timeoutMs);
         Object.assign(options, { timeoutMs: Math.ceil(timeoutMs - waitedMs) });
-      } else if (turn.outage !== undefined && waitedMs >= this.#defaultTimeoutMs) {
+      } else if (ticket.outage !== undefined && waitedMs >= this.#defaultTimeoutMs) {
         // Otherwise each call in the line would add a whole timeout to the wait of the next.
-        const { outage: cause } = turn;
+        const { outage: cause } = ticket;
         throw new KvError(cause.code, `an earlier write of this store failed: ${cause.message}`, { cause });
       }
     } catch (error) {
-      this.#endCall(turn);
+      this.#endCall(ticket);
       throw error;
     } finally {
-      turn.wake = undefined;
+      ticket.wake = undefined;
       endWait();
       timer?.cancel();
       ignoreSignal?.();
     }
-    return await this.#start(turn, options, work);
+    return await this.#start(ticket, options, work);
   }
 
-  #endCall(turn: Turn): void {
-    if (!turn.isPending) return;
-    turn.isPending = false;
-    turn.enclosing = turn.lastHeld = undefined;
-    if (turn === this.#unlisted) this.#unlisted = undefined;
-    else this.#endTurn(turn);
+  #endCall(ticket: Ticket): void {
+    if (!ticket.isPending) return;
+    ticket.isPending = false;
+    ticket.enclosing = ticket.lastHeld = undefined;
+    if (ticket === this.#unlisted) this.#unlisted = undefined;
+    else this.#endTicket(ticket);
     this.#count(-1);
   }
 
-  #endTurn(ended: Turn): void {
+  #endTicket(ended: Ticket): void {
     if (ended.hasEnded) return;
     ended.hasEnded = true;
     // A call that gives up its wait must not let the next one pass those before it.
     if (ended.earlier?.size) return;
     const removable = [ended];
-    for (const turn of removable) {
-      for (const key of turn.scope.keys ?? NONE)
-        if (this.#lastOfKey.get(key) === turn) this.#lastOfKey.delete(key);
-      for (const range of turn.scope.ranges ?? NONE)
-        if (this.#lastOfRange.get(range) === turn) this.#lastOfRange.delete(range);
-      this.#release(turn);
-      this.#clears.delete(turn);
-      for (const one of turn.later ?? NONE) {
-        one.earlier!.delete(turn);
-        if (!one.hasStarted) one.outage ??= turn.outage;
-        if (turn.blocks(one)) unblock(one);
+    for (const ticket of removable) {
+      for (const key of ticket.scope.keys ?? NONE)
+        if (this.#lastOfKey.get(key) === ticket) this.#lastOfKey.delete(key);
+      for (const range of ticket.scope.ranges ?? NONE)
+        if (this.#lastOfRange.get(range) === ticket) this.#lastOfRange.delete(range);
+      this.#release(ticket);
+      this.#clears.delete(ticket);
+      for (const one of ticket.later ?? NONE) {
+        one.earlier!.delete(ticket);
+        if (!one.hasStarted) one.outage ??= ticket.outage;
+        if (ticket.blocks(one)) unblock(one);
         if (one.hasEnded && one.earlier!.size === 0) removable.push(one);
       }
-      turn.later = undefined;
+      ticket.later = undefined;
     }
   }
 
@@ -357,21 +357,21 @@ export class WriteOrder {
   }
 }
 
-function unblock(turn: Turn): void {
-  if (--turn.blockers === 0) turn.wake?.();
+function unblock(ticket: Ticket): void {
+  if (--ticket.blockers === 0) ticket.wake?.();
 }
 
-function addAll(set: Set<Turn>, turns: readonly Turn[]): Set<Turn> {
-  for (const turn of turns) set.add(turn);
+function addAll(set: Set<Ticket>, tickets: readonly Ticket[]): Set<Ticket> {
+  for (const ticket of tickets) set.add(ticket);
   return set;
 }
 
 const timedOut = (timeoutMs: number): KvError =>
   new KvError('TIMEOUT', `timed out after ${timeoutMs} ms waiting for an earlier write of this store`);
 
-function keysIn(turns: ChurnMap<string, Turn>, range: NameRange): string[] {
+function keysIn(tickets: ChurnMap<string, Ticket>, range: NameRange): string[] {
   const keys: string[] = [];
-  turns.forEach((_, key) => {
+  tickets.forEach((_, key) => {
     if (contains(range, key)) keys.push(key);
   });
   return keys;

@@ -1,4 +1,4 @@
-/** The keys on which a call takes its turn (write_order.ts), named by `nameOf`. */
+/** The keys on which a call takes its ticket (write_order.ts), named by `nameOf`. */
 import type { Operation } from '../../kv/model/command.ts';
 import type { StoredRange } from '../requests/key_range.ts';
 import { nameOf } from './write_buffer.ts';

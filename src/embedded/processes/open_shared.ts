@@ -15,7 +15,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { weighty } from '../../foundation/observability/logger.ts';
 import { realPorts, unrefPorts } from '../../foundation/real_ports.ts';
 import { EmbeddedChannel } from '../embedded_channel.ts';
-import { backupOf, OPEN_STALL_MS } from '../embedded_node.ts';
+import { backupOf, OPEN_NO_PROGRESS_MS } from '../embedded_node.ts';
 import type { AnyStore, OpenSettings } from '../open_options.ts';
 import { storeView } from '../store_view.ts';
 import { lastHeartbeatMs } from './directory_socket.ts';
@@ -104,7 +104,7 @@ async function welcomeOfOwner(
   for (;;) {
     const heartbeatMs = lastHeartbeatMs(path);
     try {
-      return await client.firstWelcome(realPorts().clock.monotonicMs() + OPEN_STALL_MS);
+      return await client.firstWelcome(realPorts().clock.monotonicMs() + OPEN_NO_PROGRESS_MS);
     } catch (error) {
       if (lastHeartbeatMs(path) === heartbeatMs) throw error;
     }

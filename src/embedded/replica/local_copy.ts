@@ -20,7 +20,7 @@ import { levelSetBy, readLevel, SUPPORTED_LEVEL } from '../../node/upgrade/featu
 import { Waiters } from '../../node/waiters.ts';
 import type { Entry } from '../../raft/types.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';
-import { memtablePoolFor } from '../../storage/engine/engine_layers.ts';
+import { memtablePoolFor } from '../../storage/engine/memtables.ts';
 import { openPortable, saveSnapshot } from '../../storage/snapshot/portable_file.ts';
 import type { MemtablePublisher } from '../../storage/threads/memtable_publisher.ts';
 import { KEPT_RESULTS } from '../../wire/commands/result_codec.ts';

@@ -81,12 +81,12 @@ function rangesOf(view: View, allBounds: readonly KeyBounds[]): NameRange[] {
 
 const stepKeysOf = (view: View): number => Math.min(STEP_KEYS, internalsOf(view).limits.maxTxnOperations);
 
-/** REQUIRES: the caller has the turn. */
+/** REQUIRES: the caller has the ticket. */
 function deleteEach(view: View, entries: readonly Listed[]): Promise<unknown> {
   const deletes = entries.map(({ key }) => ({ type: 'delete', key }) as const);
   const steps: Promise<unknown>[] = [];
   while (deletes.length > 0)
-    steps.push(view.batch(deletes.splice(0, stepKeysOf(view)), internalsOf(view).core.order.inTurn));
+    steps.push(view.batch(deletes.splice(0, stepKeysOf(view)), internalsOf(view).core.order.hasTicket));
   return Promise.all(steps);
 }
 

@@ -87,7 +87,7 @@ const generationOf = (session: unknown, id: string): unknown =>
 const nowMsOf = (view: View): number => internalsOf(view).core.ports.clock.wallMs();
 
 /** @param work Gets the session's stored key. */
-function inTurn<T>(
+function inOrder<T>(
   view: View,
   id: string,
   group: Scope['group'],
@@ -164,12 +164,12 @@ export class KvorumSessionStore extends expressSession.Store {
     });
   }
 
-  /** Takes a turn although it is a plain write, so that the read of a later call cannot pass it. */
+  /** Takes a ticket although it is a plain write, so that the read of a later call cannot pass it. */
   #replace(view: View, id: string, value: Uint8Array, ttlMs: number): Promise<unknown> {
     const { core, limits } = internalsOf(view);
-    return inTurn(view, id, PLAIN, async (key) => {
+    return inOrder(view, id, PLAIN, async (key) => {
       core.checkOpen();
-      if (ttlMs <= 0) return view.delete([id], core.order.inTurn);
+      if (ttlMs <= 0) return view.delete([id], core.order.hasTicket);
       checkValue(value, limits.maxValueBytes);
       return core.accept('put', await core.put(userKey(key), value, checkTtl(ttlMs), NO_OPTIONS));
     });
@@ -186,7 +186,7 @@ export class KvorumSessionStore extends expressSession.Store {
           const save = { expected: generation, generation: next, bytes, ttlMsOf, settle };
           if (this.#saves.get(id)?.push(save) === undefined) void this.#saveAll(view, id, [save]);
         });
-      await this.#view.use((view) => inTurn(view, id, this.#saves, () => saved(view)));
+      await this.#view.use((view) => inOrder(view, id, this.#saves, () => saved(view)));
     });
   }
 
@@ -226,7 +226,7 @@ export class KvorumSessionStore extends expressSession.Store {
         ? { cookie: { originalMaxAge: lifetimeOf(session) } }
         : decoded(encoded({ cookie: session.cookie }))!;
       await this.#view.use((view) =>
-        inTurn(view, id, onlyExtends ? EXTENSIONS : undefined, (stored) =>
+        inOrder(view, id, onlyExtends ? EXTENSIONS : undefined, (stored) =>
           this.#touch(view, [id], stored, copy, ttlMsOf(view), known),
         ),
       );

@@ -8,7 +8,7 @@
 import { nothingReturned } from '../../client/internals.ts';
 import { checkCount } from '../../client/requests/operations.ts';
 import { Clearing } from '../../client/transactions/clearing.ts';
-import type { Turn } from '../../client/transactions/turn.ts';
+import type { Ticket } from '../../client/transactions/ticket.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { withCallerStack } from '../../foundation/caller_stack.ts';
@@ -37,7 +37,7 @@ export async function clearInOrder(
 ): Promise<number> {
   let deleted = 0;
   const clearing: Clearing = new Clearing(ranges, {
-    async sweep(keys, turn) {
+    async sweep(keys, ticket) {
       let left = keys;
       const isOld = ({ createRevision }: StoredRecord): boolean => !clearing.isNew(createRevision);
       const step = async (tx: Tx, size: number, withoutMarks: boolean) => {
@@ -49,12 +49,12 @@ export async function clearInOrder(
         return { more: left.length > size, done };
       };
       await evenIfFull((withoutMarks) =>
-        context.inBatches((tx, size) => step(tx, size, withoutMarks), undefined, { turn }),
+        context.inBatches((tx, size) => step(tx, size, withoutMarks), undefined, { ticket }),
       );
     },
-    async batches(left, turn) {
+    async batches(left, ticket) {
       for (const range of ranges) {
-        const result = await clear(context, range, left, false, { clearing, turn });
+        const result = await clear(context, range, left, false, { clearing, ticket });
         deleted += result.deleted;
       }
     },
@@ -72,7 +72,7 @@ export async function clear(
   range: KeyRange,
   options: CallOptions,
   isTool = false,
-  { clearing, turn }: { readonly clearing?: Clearing; readonly turn?: Turn } = {},
+  { clearing, ticket }: { readonly clearing?: Clearing; readonly ticket?: Ticket } = {},
 ): Promise<{ deleted: number; revision: number }> {
   const result = { deleted: 0, revision: 0 };
   const { records, revision } = await context.list(range, 1, options, true);
@@ -97,7 +97,7 @@ export async function clear(
       },
       options,
       !isTool,
-      turn,
+      ticket,
     ),
   );
   return result;

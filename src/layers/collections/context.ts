@@ -15,7 +15,7 @@ import { PAGE_BYTES } from '../../client/store_streams.ts';
 import { StoreTime } from '../../client/store_time.ts';
 import type { Attempt } from '../../client/transactions/attempt.ts';
 import { runAttempts } from '../../client/transactions/attempts.ts';
-import type { Turn } from '../../client/transactions/turn.ts';
+import type { Ticket } from '../../client/transactions/ticket.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { NO_KEY, type Scope } from '../../client/transactions/write_scope.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
@@ -113,10 +113,10 @@ export class CollectionContext {
     this.registry = new Registry(keys, core.limits.maxKeyBytes, declared);
   }
 
-  /** REQUIRES: the caller takes the turn at once, so that no two transactions get one prefix. */
+  /** REQUIRES: the caller takes the ticket at once, so that no two transactions get one prefix. */
   scopeOf(joined: Tx | undefined, ids: readonly RecordId[]): Scope {
-    if (joined !== undefined) joined.turnPrefix ??= `${NO_KEY}${this.core.order.sequence}:`;
-    const prefix = joined?.turnPrefix ?? '';
+    if (joined !== undefined) joined.orderPrefix ??= `${NO_KEY}${this.core.order.sequence}:`;
+    const prefix = joined?.orderPrefix ?? '';
     return { keys: ids.map((id) => prefix + this.keys.record(id)), kind: joined && 'inner' };
   }
 
@@ -193,15 +193,15 @@ export class CollectionContext {
   transaction<T>(
     work: (attempt: Attempt) => MaybePromise<T>,
     { signal, timeoutMs }: CallOptions,
-    turn?: Turn,
+    ticket?: Ticket,
   ): Promise<T> {
-    return runAttempts(this.core, work, { signal, timeoutMs }, turn);
+    return runAttempts(this.core, work, { signal, timeoutMs }, ticket);
   }
 
   /** Repeats a write after the earlier clears, whose records may still take up its unique value or room. */
-  besideClears<T>(turn: Turn, options: CallOptions, write: () => Promise<T>): Promise<T> {
+  besideClears<T>(ticket: Ticket, options: CallOptions, write: () => Promise<T>): Promise<T> {
     const { order, ports } = this.core;
-    const cleared = order.clearsBefore(turn, this.#records);
+    const cleared = order.clearsBefore(ticket, this.#records);
     if (cleared === undefined) return write();
     return write().catch(async (error: unknown) => {
       if (!hasCode(error, 'UNIQUE_VIOLATION', ...FULL) || error.maybeApplied) throw error;
@@ -221,12 +221,12 @@ export class CollectionContext {
     { signal, timeoutMs }: CallOptions = NO_OPTIONS,
     {
       joined,
-      turn,
+      ticket,
       halvesOn = [],
       most = BATCH_RECORDS,
     }: {
       readonly joined?: Tx | undefined;
-      readonly turn?: Turn | undefined;
+      readonly ticket?: Ticket | undefined;
       readonly halvesOn?: readonly string[];
       readonly most?: number;
     } = {},
@@ -240,7 +240,7 @@ export class CollectionContext {
       const maxAttempts = size === 1 ? Number.MAX_SAFE_INTEGER : BATCH_ATTEMPTS;
       try {
         const batch = await (joined === undefined
-          ? runAttempts(this.core, (tx) => step(tx, size), { signal, timeoutMs: leftMs, maxAttempts }, turn)
+          ? runAttempts(this.core, (tx) => step(tx, size), { signal, timeoutMs: leftMs, maxAttempts }, ticket)
           : joined.exclusively(() => step(joined as Attempt, size)));
         batch.done?.();
         if (!batch.more) return;
@@ -262,7 +262,7 @@ export class CollectionContext {
     step: (tx: Attempt, keys: readonly StoredRecord[]) => MaybePromise<(() => void) | undefined>,
     options: CallOptions = NO_OPTIONS,
     keysOnly = true,
-    turn?: Turn,
+    ticket?: Ticket,
   ): Promise<void> {
     let { start } = range;
     return this.inBatches(
@@ -276,7 +276,7 @@ export class CollectionContext {
         return { more, done };
       },
       options,
-      { turn },
+      { ticket },
     );
   }
 

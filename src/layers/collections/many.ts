@@ -3,13 +3,13 @@
  *
  * Invariants:
  * - The input is written in order, so after a failure exactly its first `done` items are written.
- * - A list takes one turn on all its ids, within the call. A stream takes one for each batch, and has none
+ * - A list takes one ticket on all its ids, within the call. A stream takes one for each batch, and has none
  *   while it is read, so it may write too.
  */
 
 import { typeName } from '../../client/stored_value.ts';
 import { SCHEMA_CLOSE_MS } from '../../client/transactions/function_waits.ts';
-import type { Turn } from '../../client/transactions/turn.ts';
+import type { Ticket } from '../../client/transactions/ticket.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { hasProperty, propertyOf } from '../../foundation/is_object.ts';
@@ -65,21 +65,21 @@ export async function writeMany<Item>(
   }
   let hasStarted = false;
   try {
-    return await context.core.order.run(context.scopeOf(joined, ids), options, (left, turn) => {
+    return await context.core.order.run(context.scopeOf(joined, ids), options, (left, ticket) => {
       hasStarted = true;
-      return writeBatches(context, kept, call, { turn, left });
+      return writeBatches(context, kept, call, { ticket, left });
     });
   } catch (error) {
     throw hasStarted ? error : stoppedAt(error, name, ids[0], 0);
   }
 }
 
-/** @param held The turn on all ids, and the options that its wait has left for the first batch. */
+/** @param held The ticket on all ids, and the options that its wait has left for the first batch. */
 async function writeBatches<Item>(
   context: CollectionContext,
   items: Items<Item>,
   call: ManyCall<Item>,
-  held: { readonly turn: Turn; readonly left: CallOptions } | undefined,
+  held: { readonly ticket: Ticket; readonly left: CallOptions } | undefined,
 ): Promise<number> {
   const { name, joined, options } = call;
   const { order } = context.core;
@@ -106,18 +106,18 @@ async function writeBatches<Item>(
       return { more: left.length > size, done: onCommit };
     };
     if (left.length === 0) return;
-    const inBatchesOfPuts = (own: CallOptions, turn: Turn): Promise<void> => {
-      const put = () => context.inBatches(step, own, { joined, turn, halvesOn: REFUSALS });
-      return joined === undefined ? context.besideClears(turn, own, put) : put();
+    const inBatchesOfPuts = (own: CallOptions, ticket: Ticket): Promise<void> => {
+      const put = () => context.inBatches(step, own, { joined, ticket, halvesOn: REFUSALS });
+      return joined === undefined ? context.besideClears(ticket, own, put) : put();
     };
-    const write = (own: CallOptions, turn: Turn): Promise<void> =>
+    const write = (own: CallOptions, ticket: Ticket): Promise<void> =>
       left[0]!.stored !== undefined
-        ? inBatchesOfPuts(own, turn)
+        ? inBatchesOfPuts(own, ticket)
         : evenIfFull((withoutMarks) => {
             left = left.map((change) => ({ ...change, withoutMarks }));
-            return context.inBatches(step, own, { joined, turn });
+            return context.inBatches(step, own, { joined, ticket });
           });
-    if (held !== undefined) return write(done === 0 ? held.left : options, held.turn);
+    if (held !== undefined) return write(done === 0 ? held.left : options, held.ticket);
     const ids = left.map(({ id }) => id);
     current = ids[0];
     return order.run(context.scopeOf(joined, ids), options, write);
@@ -133,7 +133,7 @@ async function writeBatches<Item>(
     const change = call.changeOf(current, item);
     if (!(change instanceof Promise)) return buffer(change);
     return (
-      held === undefined ? change : order.functions.awaitFunction(held.turn, change, SCHEMA_CLOSE_MS)
+      held === undefined ? change : order.functions.awaitFunction(held.ticket, change, SCHEMA_CLOSE_MS)
     ).then(buffer);
   };
   try {
@@ -143,7 +143,7 @@ async function writeBatches<Item>(
           await take(item);
           current = undefined;
         }
-      // Without a needless await, the first batch of a generator takes its turn within the call.
+      // Without a needless await, the first batch of a generator takes its ticket within the call.
       else
         for (const item of items) {
           const taking = take(isPromised(item) ? await item : item);

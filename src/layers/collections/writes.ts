@@ -2,7 +2,7 @@
  * Writes the records of a collection for a program, in a transaction of its own or of the application.
  *
  * Invariants:
- * - A write takes its turn on its record within its call.
+ * - A write takes its ticket on its record within its call.
  * - Within the application's transaction each write runs exclusively, but its `change` and the schema do not.
  */
 import { nothingReturned } from '../../client/internals.ts';
@@ -10,8 +10,8 @@ import { describe, isPlain, type Storable } from '../../client/rich_codec.ts';
 import { TRANSIENT } from '../../client/store_core.ts';
 import type { Attempt } from '../../client/transactions/attempt.ts';
 import { SCHEMA_CLOSE_MS } from '../../client/transactions/function_waits.ts';
-import type { Turn } from '../../client/transactions/turn.ts';
-import type { TurnWork } from '../../client/transactions/write_order.ts';
+import type { Ticket } from '../../client/transactions/ticket.ts';
+import type { TicketWork } from '../../client/transactions/write_order.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
@@ -59,30 +59,30 @@ export class Writes {
   ): Promise<unknown> {
     const check = this.#checkOf(id, options);
     const output = this.#output(value);
-    // The call reports a refusal in its turn, unless it has failed before.
+    // The call reports a refusal in its ticket, unless it has failed before.
     if (output instanceof Promise) output.catch(() => undefined);
-    return this.#inTurn(joined, id, options, async (left, turn) => {
-      const stored = output instanceof Promise ? await this.#awaitSchema(turn, output) : output;
-      await this.#put(joined, { id, stored, ttlMs: left.ttlMs, check }, left, turn);
+    return this.#inOrder(joined, id, options, async (left, ticket) => {
+      const stored = output instanceof Promise ? await this.#awaitSchema(ticket, output) : output;
+      await this.#put(joined, { id, stored, ttlMs: left.ttlMs, check }, left, ticket);
       return stored.value;
     });
   }
 
-  #awaitSchema(turn: Turn, output: Promise<Storable>): Promise<Storable> {
-    return this.#context.core.order.functions.awaitFunction(turn, output, SCHEMA_CLOSE_MS);
+  #awaitSchema(ticket: Ticket, output: Promise<Storable>): Promise<Storable> {
+    return this.#context.core.order.functions.awaitFunction(ticket, output, SCHEMA_CLOSE_MS);
   }
 
   /** Runs the transaction of a put or an update. */
-  #store<T>(turn: Turn, options: CallOptions, work: (attempt: Attempt) => MaybePromise<T>): Promise<T> {
+  #store<T>(ticket: Ticket, options: CallOptions, work: (attempt: Attempt) => MaybePromise<T>): Promise<T> {
     const context = this.#context;
-    return context.besideClears(turn, options, () => context.transaction(work, options, turn));
+    return context.besideClears(ticket, options, () => context.transaction(work, options, ticket));
   }
 
-  #inTurn<O extends CallOptions, T>(
+  #inOrder<O extends CallOptions, T>(
     joined: Tx | undefined,
     id: RecordId,
     options: O,
-    work: TurnWork<O, T>,
+    work: TicketWork<O, T>,
   ): Promise<T> {
     return this.#context.core.order.run(this.#context.scopeOf(joined, [id]), options, work);
   }
@@ -100,11 +100,11 @@ export class Writes {
     joined: Tx | undefined,
     change: Change,
     options: Condition & CallOptions,
-    turn: Turn,
+    ticket: Ticket,
   ): Promise<unknown> {
     if (joined !== undefined) return joined.exclusively(async () => this.apply(joined, [change]));
     let mayGuess = !options.ifRevision && (this.#expectsInsert || options.ifAbsent === true);
-    return this.#store(turn, options, (attempt) => {
+    return this.#store(ticket, options, (attempt) => {
       const isGuessed = mayGuess && this.#insert(attempt, [change]);
       mayGuess = false;
       return isGuessed ? undefined : this.apply(attempt, [change]);
@@ -209,9 +209,9 @@ export class Writes {
       await this.apply(tx, [{ id, stored: undefined, check, withoutMarks }]);
       return existed;
     };
-    return this.#inTurn(joined, id, options, (left, turn) =>
+    return this.#inOrder(joined, id, options, (left, ticket) =>
       joined === undefined
-        ? evenIfFull((withoutMarks) => this.#context.transaction((tx) => run(tx, withoutMarks), left, turn))
+        ? evenIfFull((withoutMarks) => this.#context.transaction((tx) => run(tx, withoutMarks), left, ticket))
         : joined.exclusively(() => run(joined, false)),
     );
   }
@@ -226,17 +226,17 @@ export class Writes {
     const key = bytesOf(context.keys.record(id));
     const check = this.#checkOf(id, options);
     const { order } = context.core;
-    const run = async (tx: Tx, turn: Turn): Promise<unknown> => {
+    const run = async (tx: Tx, ticket: Ticket): Promise<unknown> => {
       tx.hasCollections = true;
       for (let runs = 0; runs < MAX_CHANGE_RUNS; runs++) {
         const reading = tx.read(key, TRANSIENT);
         const before = reading instanceof Promise ? await reading : reading;
         check?.(before);
-        const input = await order.functions.callOut(turn, () => change(decodeRecord(before)));
+        const input = await order.functions.callOut(ticket, () => change(decodeRecord(before)));
         if (input === undefined && before !== undefined) throw nothingReturned();
         if (input === undefined) return undefined;
         const output = this.#validator.updated(before, input, false);
-        const stored = output instanceof Promise ? await this.#awaitSchema(turn, output) : output;
+        const stored = output instanceof Promise ? await this.#awaitSchema(ticket, output) : output;
         const write = async (): Promise<boolean> => {
           // A parallel call in the application's transaction may have written the record.
           const current = joined?.writes.find(key) === undefined ? before : await tx.read(key, TRANSIENT);
@@ -251,8 +251,8 @@ export class Writes {
           'an update: await its updates one by one, and do not write the record within change',
       );
     };
-    return this.#inTurn(joined, id, options, (left, turn) =>
-      joined === undefined ? this.#store(turn, left, (tx) => run(tx, turn)) : run(joined, turn),
+    return this.#inOrder(joined, id, options, (left, ticket) =>
+      joined === undefined ? this.#store(ticket, left, (tx) => run(tx, ticket)) : run(joined, ticket),
     );
   }
 

@@ -6,7 +6,7 @@
 import { transactionInternalsOf } from '../../client/internals.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { Clearing } from '../../client/transactions/clearing.ts';
-import type { Turn } from '../../client/transactions/turn.ts';
+import type { Ticket } from '../../client/transactions/ticket.ts';
 import { namesOf } from '../../client/transactions/write_scope.ts';
 import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode } from '../../foundation/errors.ts';
@@ -66,9 +66,9 @@ export async function cancelIn(
 }
 
 /** Returns false unless the job waits. */
-export async function runNow(queue: QueueContext, id: string, turn: Turn): Promise<boolean> {
+export async function runNow(queue: QueueContext, id: string, ticket: Ticket): Promise<boolean> {
   const now = await queue.time.sync();
-  return queue.transaction(turn, async (tx) => {
+  return queue.transaction(ticket, async (tx) => {
     const entry = await locate(tx, id);
     const parts = entry && partsOfText(entry.key);
     if (parts?.[0] !== 'delayed') return parts?.[0] === 'ready';
@@ -156,11 +156,11 @@ async function moveAll(queue: QueueContext, states: readonly JobState[], move: M
     return entries.filter((_, at) => verdicts[at]);
   };
   const clearing: Clearing = new Clearing([namesOf(keys.range('value'))], {
-    async sweep(names, turn) {
+    async sweep(names, ticket) {
       const now = await time.sync();
       let ids = names.map((name) => keys.partsOf(Buffer.from(name, 'latin1'))[1]!);
       while (ids.length > 0) {
-        const found = await queue.transaction(turn, (tx) => Promise.all(ids.map((id) => locate(tx, id))));
+        const found = await queue.transaction(ticket, (tx) => Promise.all(ids.map((id) => locate(tx, id))));
         const own = found.flatMap((entry) => (entry && states.includes(stateOf(entry, now)) ? entry : []));
         ids = (await moveJobs(await oldAmong(own))).map(idOf);
       }
@@ -168,7 +168,7 @@ async function moveAll(queue: QueueContext, states: readonly JobState[], move: M
     batches: () =>
       walkJobs(queue, states, clearing, async (entries) => {
         const old = await oldAmong(entries);
-        await moveJobs(old.filter((entry) => !clearing.isSwept(queue.turnKey(idOf(entry)))));
+        await moveJobs(old.filter((entry) => !clearing.isSwept(queue.orderKey(idOf(entry)))));
       }),
   });
   await core.order.clear(clearing, NO_OPTIONS);

@@ -121,7 +121,7 @@ export class Claim {
   /** @throws KvError JOB_LOST, or as any write */
   async write(action: JobAction): Promise<void> {
     const startMs = this.queue.core.ports.clock.monotonicMs();
-    const writing = this.queue.inTurn(this.id, () => this.#send(action));
+    const writing = this.queue.inOrder(this.id, () => this.#send(action));
     if (action.type !== 'extend') this.#ends(writing);
     if (!(await writing)) throw this.lose();
     if (action.type === 'extend') this.extended(action.ms, { sentAtMs: startMs });

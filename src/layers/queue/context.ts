@@ -13,8 +13,8 @@ import { richCodec, storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
 import { streamSignal } from '../../client/store_streams.ts';
 import { StoreTime } from '../../client/store_time.ts';
+import type { Ticket } from '../../client/transactions/ticket.ts';
 import { runTransaction } from '../../client/transactions/transaction.ts';
-import type { Turn } from '../../client/transactions/turn.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions, Codec, Store, Transaction } from '../../client/types/store_types.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
@@ -94,22 +94,24 @@ export class QueueContext {
       : valueBytes(payload, form, limits);
   }
 
-  /** The key on which the calls for a job or a schedule take turns. */
-  turnKey(id: string, section: 'value' | 'schedule' = 'value'): string {
+  /** The key on which the calls for a job or a schedule take tickets. */
+  orderKey(id: string, section: 'value' | 'schedule' = 'value'): string {
     return nameOf(this.keys.key([section, id]));
   }
 
-  inTurn<T>(id: string, work: (turn: Turn) => Promise<T>, section?: 'schedule'): Promise<T> {
-    return this.core.order.run({ keys: [this.turnKey(id, section)] }, NO_OPTIONS, (_, turn) => work(turn));
+  inOrder<T>(id: string, work: (ticket: Ticket) => Promise<T>, section?: 'schedule'): Promise<T> {
+    return this.core.order.run({ keys: [this.orderKey(id, section)] }, NO_OPTIONS, (_, ticket) =>
+      work(ticket),
+    );
   }
 
-  /** @param turn The caller's turn on the jobs that it writes. */
+  /** @param ticket The caller's ticket on the jobs that it writes. */
   transaction<T>(
-    turn: Turn,
+    ticket: Ticket,
     work: (tx: Transaction<unknown, unknown, string>) => Promise<T>,
     options = NO_OPTIONS,
   ): Promise<T> {
-    return runTransaction(internalsOf(this.view), work, options, turn);
+    return runTransaction(internalsOf(this.view), work, options, ticket);
   }
 
   /** Writes the operations in one transaction. Returns for each whether it took effect. */

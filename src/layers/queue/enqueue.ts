@@ -114,7 +114,7 @@ export function addJobs(
     order.lastPlainWrite = adding;
     return adding;
   }
-  const keys = additions.map(({ id }) => queue.turnKey(id));
+  const keys = additions.map(({ id }) => queue.orderKey(id));
   const scope: Scope = { keys, group: isPlain ? PLAIN : undefined, kind: areNew ? 'new' : undefined };
   return order.run(scope, options, async ({ signal, timeoutMs }, turn) => {
     if (needsTime) {

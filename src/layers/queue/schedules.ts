@@ -39,7 +39,7 @@ function change<T>(
   name: string,
   work: (tx: Transaction<unknown, unknown, string>) => Promise<T>,
 ): Promise<T> {
-  return queue.inTurn(name, (turn) => queue.transaction(turn, work), 'schedule');
+  return queue.inOrder(name, (ticket) => queue.transaction(ticket, work), 'schedule');
 }
 
 /** Lets an entry of `schedules` serve as options. */

@@ -36,7 +36,7 @@ const FOLLOWER_LOG_TREE_FACTOR = 3;
 /** For that, it takes at most the space that it could use divided by this. */
 const FOLLOWER_LOG_SPACE_DIVISOR = 3;
 /** Force a flush when it would make this many memtables' worth of history reclaimable. */
-const RECLAIMED_MEMTABLES = 2;
+const FREED_MEMTABLES = 2;
 /** A node is quiet once it has applied nothing for this long. */
 const QUIET_MS = 10_000;
 /** Less than this is replayed faster than it is flushed. */
@@ -210,7 +210,7 @@ export class Housekeeping {
     const isUrgent =
       this.#options.health.policy.freesSpace && applier.appliedIndex > durableIndex && this.#mayFlushFit;
     const isDue = this.#hasRolled || bytes - this.#durableBytes > config.checkpointLogBytes;
-    if (isUrgent || isDue || engine.history.unflushedBytes > RECLAIMED_MEMTABLES * config.memtableSizeBytes)
+    if (isUrgent || isDue || engine.history.unflushedBytes > FREED_MEMTABLES * config.memtableSizeBytes)
       this.#startCheckpoint();
     else if (nowMs - this.#durableSinceMs >= QUIET_MS && this.#isLogLargeForTree) {
       // The next round's checkpoint then covers all of the old segment.

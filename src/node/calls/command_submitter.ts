@@ -333,7 +333,7 @@ export class CommandSubmitter {
         // A follower checks nothing, and may lead by the write's turn.
         if (raft.role !== 'leader') await place.earlier;
         checkOpen();
-        return this.#proposeInTurn(held, place, raft.role === 'leader' ? this.#check(held) : undefined);
+        return this.#proposeInOrder(held, place, raft.role === 'leader' ? this.#check(held) : undefined);
       });
     checkOpen();
     if (raft.role !== 'leader') return this.#forward(submission);
@@ -341,7 +341,7 @@ export class CommandSubmitter {
     if (reading === undefined) return writer.propose(bytes, deadlineMs, call, decoded, submission.costBytes);
     // If the queue refuses the write, nothing else awaits its check.
     reading.catch(() => undefined);
-    return this.#inLine(submission, 'reads', (held, place) => this.#proposeInTurn(held, place, reading));
+    return this.#inLine(submission, 'reads', (held, place) => this.#proposeInOrder(held, place, reading));
   }
 
   /** Gives the write a place in the queue, unless it has one, for as long as `proceed` takes. */
@@ -395,7 +395,7 @@ export class CommandSubmitter {
     return this.#replicator.isSingleNode() ? engine.checkReadable(stateMachine.reads(decoded)) : undefined;
   }
 
-  async #proposeInTurn(held: Submission, place: Place, reading: Promise<unknown> | undefined) {
+  async #proposeInOrder(held: Submission, place: Place, reading: Promise<unknown> | undefined) {
     const { raft, readyLoop } = this.#replicator;
     await reading;
     await place.earlier;

@@ -101,14 +101,14 @@ export class Preflight<W extends PendingWrite> {
     const { engine, stateMachine, applier, raft } = replicator;
     const { decoded, shape } = write;
     const isSingle = replicator.isSingleNode();
-    if (isSingle && this.#expiry.backlog !== undefined) return this.#checkInTurn(write, earlier);
+    if (isSingle && this.#expiry.backlog !== undefined) return this.#checkInOrder(write, earlier);
     if (shape === undefined || this.#isCheap(decoded, shape))
       return isSingle ? engine.checkReadable(stateMachine.reads(decoded)) : undefined;
     const isBusy = earlier !== undefined || replicator.proposals.pending;
     const mustWait = isSingle
       ? isBusy && shape.hasLimitedRange
       : applier.appliedTerm !== raft.term || replicator.pendingInstall() !== undefined;
-    if (mustWait || shape.ranges > MAX_RANGES_BESIDE_WRITES) return this.#checkInTurn(write, earlier);
+    if (mustWait || shape.ranges > MAX_RANGES_BESIDE_WRITES) return this.#checkInOrder(write, earlier);
     return this.#read(decoded, shape, isBusy, async (refusal, mayPass) => {
       await earlier;
       await this.#reconsider(decodeCommand(write.bytes), shape, this.#deadlineOf(write))(refusal, mayPass);
@@ -122,7 +122,7 @@ export class Preflight<W extends PendingWrite> {
     return shape.keys * engine.largestReadBytes <= config.limits.maxReadBytes || onlyReplaces(command, shape);
   }
 
-  async #checkInTurn(write: W, earlier: Promise<unknown> | undefined): Promise<void> {
+  async #checkInOrder(write: W, earlier: Promise<unknown> | undefined): Promise<void> {
     const replicator = this.#replicator;
     const expiry = this.#expiry;
     const { engine, stateMachine } = replicator;

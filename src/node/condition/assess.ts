@@ -19,8 +19,8 @@ const THROTTLE_FACTOR = 2;
 /** This share of `neededBytes` must be free at all times, for the log and a flush. */
 const HEADROOM_SHARE = 2 / 3;
 /** Reclaiming ends after this long without a gain in free space: if idle, and if still busy. */
-const IDLE_RECLAIM_MS = 1_000;
-const BUSY_RECLAIM_MS = 10_000;
+const IDLE_FREEING_MS = 1_000;
+const BUSY_FREEING_MS = 10_000;
 
 const STALL_MS = 3_000;
 /** A stall ends after `CALM_MS` with waits below `PROMPT_MS`, and not between two slow syncs. */
@@ -184,7 +184,7 @@ function assessSpace({ space: reading, mayFreeAtMs }: Facts, before: SpaceAccoun
   if (!wasShort || freeBytes >= progress.freeBytes + MIB) progress = progressFrom(atMs, freeBytes);
   // Work that has itself run out of space frees nothing.
   else if (reading.isFreeing && !hasFailedWrite) progress = { ...progress, busyMs: atMs };
-  const isInVain = atMs - progress.busyMs >= IDLE_RECLAIM_MS || atMs - progress.gainedMs >= BUSY_RECLAIM_MS;
+  const isInVain = atMs - progress.busyMs >= IDLE_FREEING_MS || atMs - progress.gainedMs >= BUSY_FREEING_MS;
   return { ...account, progress, state: isInVain ? 'full' : 'reclaiming' };
 }
 

@@ -1,12 +1,12 @@
 /**
  * Limits a leader's write rate while a follower takes a snapshot and then the log after it.
  *
- * Until the follower is level, no write gives space back: the log is kept for the follower, and the snapshot
+ * Until the follower is caught up, no write gives space back: the log is kept for it, and the snapshot
  * pins the overwritten tables. A leader that runs low drops both, and the transfer starts again. So writes
  * get a share of the bytes that reach the follower, small enough for the space to last.
  *
  * Invariants:
- * - Writes are slowed only while bytes reach the follower, and at most until it is level.
+ * - Writes are slowed only while bytes reach the follower, and at most until it is caught up.
  * - A follower that has its data slows them only if the space would not last, and for `MAX_HELP_MS` in all.
  */
 import type { NodeId } from '../../raft/types.ts';
@@ -14,7 +14,7 @@ import type { PeerFacts } from './facts.ts';
 
 /** A byte goes into the log and into a table. As much again is left for error. */
 const SPACE_FACTOR = 4;
-/** With this share, a follower is level after twice the time that it would need without writes. */
+/** With this share, a follower is caught up after twice the time that it would need without writes. */
 const MAX_SHARE = 0.5;
 /** Small writes never wait long. */
 const MIN_BYTES_PER_MS = 16;
@@ -43,8 +43,8 @@ export interface PaceFacts {
 /** A follower, from when it needs a snapshot. */
 class Rescue {
   match = 0;
-  isLevel = false;
-  levelMs = 0;
+  isCaughtUp = false;
+  caughtUpMs = 0;
   /** Whether it had no complete copy while it waited for the snapshot. */
   lackedData = false;
   needsHelp = false;
@@ -60,8 +60,8 @@ export class SnapshotPace {
 
   /** Returns the bytes that may be written per millisecond until the next update, or Infinity. */
   update(facts: PaceFacts): number {
-    for (const [id, { levelMs }] of this.#rescues)
-      if (levelMs >= FORGET_MS || !facts.peers.some((peer) => peer.id === id)) this.#rescues.delete(id);
+    for (const [id, { caughtUpMs }] of this.#rescues)
+      if (caughtUpMs >= FORGET_MS || !facts.peers.some((peer) => peer.id === id)) this.#rescues.delete(id);
     const rates = facts.peers.map((peer) => this.#rateFor(peer, facts));
     this.#lastCommit = facts.commit;
     return Math.max(MIN_BYTES_PER_MS, Math.min(...rates));
@@ -73,14 +73,14 @@ export class SnapshotPace {
     const lacksData = data === 'missing' || data === 'repairing';
     const needsSnapshot = state === 'snapshot' || lacksData;
     const known = this.#rescues.get(id);
-    if (needsSnapshot && known?.isLevel !== false)
+    if (needsSnapshot && known?.isCaughtUp !== false)
       this.#rescues.set(id, Object.assign(new Rescue(), { helpedMs: known?.helpedMs ?? 0 }));
     const rescue = this.#rescues.get(id);
     if (rescue === undefined) return UNLIMITED;
 
     const keepsUp = !needsSnapshot && match >= this.#lastCommit;
-    rescue.levelMs = keepsUp ? rescue.levelMs + elapsedMs : 0;
-    rescue.isLevel ||= keepsUp;
+    rescue.caughtUpMs = keepsUp ? rescue.caughtUpMs + elapsedMs : 0;
+    rescue.isCaughtUp ||= keepsUp;
     if (needsSnapshot && data !== undefined) rescue.lackedData = lacksData;
     const takenBytes = needsSnapshot ? facts.sentBytes : logBytesAfter(rescue.match) - logBytesAfter(match);
     rescue.match = match;
@@ -90,7 +90,7 @@ export class SnapshotPace {
       rescue.bytesPerMs = (bytesPerMs + (rescue.bytesPerMs || bytesPerMs)) / 2;
       rescue.idleMs = 0;
     }
-    if (rescue.isLevel || rescue.bytesPerMs === 0 || rescue.idleMs > MAX_IDLE_MS) return UNLIMITED;
+    if (rescue.isCaughtUp || rescue.bytesPerMs === 0 || rescue.idleMs > MAX_IDLE_MS) return UNLIMITED;
 
     const share = facts.spareBytes / (SPACE_FACTOR * Math.max(1, unsentBytes + logBytesAfter(match)));
     const canFinish =

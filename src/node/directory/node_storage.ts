@@ -35,7 +35,7 @@ import { makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
 import { CountsFile } from '../../storage/engine/counts_file.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';
-import { memtablePoolFor } from '../../storage/engine/engine_layers.ts';
+import { memtablePoolFor } from '../../storage/engine/memtables.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { parseSegmentName } from '../../storage/log/segments/format.ts';
 import { isNoSpace } from '../../storage/log/segments/segment.ts';

@@ -9,7 +9,7 @@
  * Invariants:
  * - A write is delayed by at most `MAX_FACTOR` commit times, and by at most `MAX_DELAY_MS`.
  * - Only a follower that is new to this leader, was silent or needed a snapshot can cause a delay, and only
- *   while it acknowledges entries. It loses that right once it stays level, or its lag stops shrinking.
+ *   while it acknowledges entries. It loses that right once it stays caught up, or its lag stops shrinking.
  */
 
 import type { NodeId, RaftCore } from '../../raft/types.ts';
@@ -23,16 +23,16 @@ const MAX_DELAY_MS = 100;
 const SMOOTHING = 0.1;
 /** A follower was away after this much silence. Each quorum check causes a shorter one. */
 const AWAY_MS = 1_500;
-/** A follower has caught up once it was level for this long. Until then it may have entries left to apply. */
-const LEVEL_MS = 10_000;
+/** A follower must stay caught up for this long, because it may still have entries left to apply. */
+const CAUGHT_UP_MS = 10_000;
 /** A follower is given up after this long without a new lowest lag. */
 const PATIENCE_MS = 30_000;
 
 interface CatchUpThrottleOptions {
   readonly raft: Pick<RaftCore, 'term' | 'commitIndex'>;
   readonly log: { bytesAfter(index: number): number };
-  /** A follower that lacks no more committed bytes than this is level. */
-  readonly levelBytes: number;
+  /** A follower that lacks no more committed bytes than this is caught up. */
+  readonly caughtUpBytes: number;
 }
 
 /** The progress of a returning follower as of the last update. */
@@ -40,7 +40,7 @@ interface CatchUp {
   match: number;
   lagBytes: number;
   lowestLagBytes: number;
-  levelMs: number;
+  caughtUpMs: number;
   futileMs: number;
 }
 
@@ -99,19 +99,19 @@ export class CatchUpThrottle {
     const { id, match, silentMs, state } = peer;
     if (!this.#known.includes(id) || silentMs >= AWAY_MS || state === 'snapshot') {
       const lowestLagBytes = Number.POSITIVE_INFINITY;
-      this.#returning.set(id, { match, lagBytes, lowestLagBytes, levelMs: 0, futileMs: 0 });
+      this.#returning.set(id, { match, lagBytes, lowestLagBytes, caughtUpMs: 0, futileMs: 0 });
       return false;
     }
     const catchUp = this.#returning.get(id);
     if (catchUp === undefined) return false;
-    const isLevel = lagBytes <= this.#options.levelBytes;
+    const isCaughtUp = lagBytes <= this.#options.caughtUpBytes;
     const isSlow = match > catchUp.match && catchUp.lagBytes - lagBytes < writtenBytes;
-    if (isLevel) catchUp.levelMs += elapsedMs;
+    if (isCaughtUp) catchUp.caughtUpMs += elapsedMs;
     else catchUp.futileMs = lagBytes < catchUp.lowestLagBytes ? 0 : catchUp.futileMs + elapsedMs;
     catchUp.lowestLagBytes = Math.min(catchUp.lowestLagBytes, lagBytes);
     catchUp.match = match;
     catchUp.lagBytes = lagBytes;
-    if (catchUp.levelMs >= LEVEL_MS || catchUp.futileMs >= PATIENCE_MS) this.#returning.delete(id);
-    return isSlow && !isLevel;
+    if (catchUp.caughtUpMs >= CAUGHT_UP_MS || catchUp.futileMs >= PATIENCE_MS) this.#returning.delete(id);
+    return isSlow && !isCaughtUp;
   }
 }

@@ -53,7 +53,7 @@ export class LogRoom {
    * Returns true if queued proposals must wait for a flush, or for space that the log may still get.
    * @param writesNoKeys The proposals add nothing to a memtable, and need not wait for flushes.
    */
-  isStalled(queuedBytes: number, writesNoKeys = false): boolean {
+  stopsWrites(queuedBytes: number, writesNoKeys = false): boolean {
     const { config, clock, log, engine, health } = this.#options;
     const largestEntry = Math.max(config.raft.maxAppendBytes, config.limits.maxCommandBytes);
     const bytes = Math.min(queuedBytes, largestEntry) + ENTRY_OVERHEAD_BYTES;

@@ -89,7 +89,7 @@ interface ProposalsOptions {
   readonly raft: Pick<RaftCore, 'propose'>;
   /** Whether an entry is uncommitted in a cluster of several members. */
   readonly isAwaitingPeers?: (index: number) => boolean;
-  readonly logRoom: Pick<LogRoom, 'hasSpace' | 'isStalled' | 'isFull' | 'spaceError' | 'timeoutError'>;
+  readonly logRoom: Pick<LogRoom, 'hasSpace' | 'stopsWrites' | 'isFull' | 'spaceError' | 'timeoutError'>;
   readonly clock: Clock;
   readonly slowWrites: SlowWrites;
   /** Given if the callers run on this thread. See `#endsLockstep`. */
@@ -265,7 +265,7 @@ export class Proposals {
     this.#turnMs = 0;
     if (this.#queue.length === 0) return;
     if (this.#renewalQueued) this.#flushRenewals(timeMs);
-    if (this.#queue.length === 0 || this.delayMs > 0 || this.#options.logRoom.isStalled(this.#queuedBytes))
+    if (this.#queue.length === 0 || this.delayMs > 0 || this.#options.logRoom.stopsWrites(this.#queuedBytes))
       return;
     const queue = this.#queue;
     this.#queue = [];
@@ -279,10 +279,10 @@ export class Proposals {
   /** Proposes the queued lease renewals in an entry of their own, if the other commands must wait. */
   #flushRenewals(timeMs: number): void {
     const { logRoom } = this.#options;
-    if (this.delayMs === 0 && !logRoom.isStalled(this.#queuedBytes)) return;
+    if (this.delayMs === 0 && !logRoom.stopsWrites(this.#queuedBytes)) return;
     const renewals = this.#queue.filter(isRenewal);
     const bytes = renewals.reduce((sum, { command }) => sum + command.length, 0);
-    if (logRoom.isStalled(bytes, true)) return;
+    if (logRoom.stopsWrites(bytes, true)) return;
     this.#queue = this.#queue.filter((waiter) => !isRenewal(waiter));
     this.#queuedBytes -= bytes;
     for (let from = 0; from < renewals.length; ) from = this.#proposeBatch(renewals, from, timeMs);

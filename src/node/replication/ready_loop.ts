@@ -47,9 +47,9 @@ import type { StoreClock } from './store_clock.ts';
  * The loop yields to I/O after this many consecutive turns, so that a caller awaiting puts in a loop cannot
  * starve timers.
  */
-const TURNS_BETWEEN_IO = 128;
+const CYCLES_BETWEEN_IO = 128;
 /** A large write counts as several turns, because a flush needs many rounds of I/O for each memtable. */
-const BYTES_PER_TURN = 8 * 1024;
+const BYTES_PER_CYCLE = 8 * 1024;
 /** Reads yield to I/O after this many in a row, for the same reason. */
 const READS_BETWEEN_IO = 512;
 /** Entries that the leader has not sent again within this time wait for no disk. */
@@ -110,7 +110,7 @@ export class ReadyLoop {
   #refusedAtMs = 0;
   #appendsDone = 0;
   #delayTimer: TimerHandle | undefined;
-  #turns = 0;
+  #cycles = 0;
   #reads = 0;
   #appendsInFlight = 0;
   #lastAppend: Promise<void> = Promise.resolve();
@@ -146,7 +146,7 @@ export class ReadyLoop {
   }
 
   /** Whether more than `ms` have passed since the last tick. Time in which the machine slept counts. */
-  hasStalledFor(ms: number): boolean {
+  wasPausedFor(ms: number): boolean {
     return elapsedMs(this.#options.clock, this.#lastTick) > ms;
   }
 
@@ -190,24 +190,24 @@ export class ReadyLoop {
   }
 
   /** Counts a write within the call. Returns false at the turn limit, where writes must wait for I/O. */
-  tryBeginTurn(): boolean {
-    if (this.#turns >= TURNS_BETWEEN_IO) return false;
-    this.#turns++;
+  tryBeginCycle(): boolean {
+    if (this.#cycles >= CYCLES_BETWEEN_IO) return false;
+    this.#cycles++;
     this.onWork?.();
     return true;
   }
 
   /** Returns the result of a write within the call. At the turn limit, only after pending I/O. */
-  endTurn<T>(result: T, entryBytes: number): T | Promise<T> {
-    this.#turns += Math.floor(entryBytes / BYTES_PER_TURN);
-    return this.#turns < TURNS_BETWEEN_IO ? result : this.#afterIo(result);
+  endCycle<T>(result: T, entryBytes: number): T | Promise<T> {
+    this.#cycles += Math.floor(entryBytes / BYTES_PER_CYCLE);
+    return this.#cycles < CYCLES_BETWEEN_IO ? result : this.#afterIo(result);
   }
 
-  /** A separate method, so that `endTurn` allocates no closure context for each write. */
+  /** A separate method, so that `endCycle` allocates no closure context for each write. */
   #afterIo<T>(result: T): Promise<T> {
     return new Promise((resolve) =>
       this.#options.timers.afterIo(() => {
-        this.#turns = 0;
+        this.#cycles = 0;
         resolve(result);
       }),
     );
@@ -282,11 +282,11 @@ export class ReadyLoop {
     this.#scheduled = true;
     this.onWork?.();
     const { timers, batching } = this.#options;
-    if (batching === 'turn' && this.#turns < TURNS_BETWEEN_IO) {
-      this.#turns++;
+    if (batching === 'turn' && this.#cycles < CYCLES_BETWEEN_IO) {
+      this.#cycles++;
       timers.soon(this.#run);
     } else {
-      this.#turns = 0;
+      this.#cycles = 0;
       timers.afterIo(this.#run);
     }
   }

@@ -150,7 +150,7 @@ export class Replicator {
     this.catchUpThrottle = new CatchUpThrottle({
       raft: this.raft,
       log,
-      levelBytes: config.raft.maxInflightBytes,
+      caughtUpBytes: config.raft.maxInflightBytes,
     });
     this.metrics.push(() => {
       const { delayMs } = this.catchUpThrottle;

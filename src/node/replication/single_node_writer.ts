@@ -59,7 +59,7 @@ export class SingleNodeWriter {
     costBytes?: number,
   ): MaybePromise<CommandResult> {
     const { readyLoop } = this.#options;
-    const mayWrite = call?.moreFollow !== true && this.#isIdle() && readyLoop.tryBeginTurn();
+    const mayWrite = call?.moreFollow !== true && this.#isIdle() && readyLoop.tryBeginCycle();
     const result = mayWrite ? this.#write(bytes, deadlineMs, call, decoded) : undefined;
     return result ?? readyLoop.propose(bytes, deadlineMs, call, decoded, costBytes);
   }
@@ -97,7 +97,7 @@ export class SingleNodeWriter {
       });
       if (result === undefined) return proposals.resultOf(entry, deadlineMs ?? this.#options.deadline(call));
       waiters.check();
-      return readyLoop.endTurn(result, entry.data.length);
+      return readyLoop.endCycle(result, entry.data.length);
     } catch (error) {
       readyLoop.fail(error);
       // Throw the same error as for any other write interrupted by a node failure.

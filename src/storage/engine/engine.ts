@@ -35,12 +35,19 @@ import type { MemtablePublisher } from '../threads/memtable_publisher.ts';
 import { type ReclaimOptions, type Tree, type TreeSnapshot, VERSION_OVERHEAD_BYTES } from '../tree.ts';
 import type { CountsFile } from './counts_file.ts';
 import { DeadRanges } from './dead_ranges.ts';
-import { FlushQueue, IdleMemory, isNoSpace, type Layer, Layers, memtablePoolFor } from './engine_layers.ts';
 import { type ReadPace, runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
 import type { HistoryCounts } from './history_counts.ts';
 import { MemtablePrefault } from './memtable_prefault.ts';
 import { MemtableRetention } from './memtable_retention.ts';
+import {
+  FlushQueue,
+  IdleMemory,
+  isNoSpace,
+  type MemtableSlot,
+  Memtables,
+  memtablePoolFor,
+} from './memtables.ts';
 import { NEWEST, Prefetch } from './prefetch.ts';
 import { ReadGuard } from './read_guard.ts';
 import { SpaceKeeper } from './space_keeper.ts';
@@ -82,7 +89,7 @@ export class StorageEngine implements Engine {
   readonly space: SpaceKeeper;
   readonly spaceGate = new SpaceGate();
   readonly #tree: Tree;
-  readonly #layers: Layers;
+  readonly #memtables: Memtables;
   readonly #pool: MemtablePool;
   readonly #publisher: MemtablePublisher | undefined;
   readonly #queue: FlushQueue;
@@ -123,23 +130,23 @@ export class StorageEngine implements Engine {
     const pool = options.pool ?? memtablePoolFor(config, publisher);
     this.#pool = pool;
     const retention = new MemtableRetention(options.mayRetain ?? (() => false));
-    this.#layers = new Layers(pool, ports.timers, retention, publisher);
-    this.#active = this.#layers.active;
-    this.#layers.ceiling = tree.largestKey?.();
+    this.#memtables = new Memtables(pool, ports.timers, retention, publisher);
+    this.#active = this.#memtables.active;
+    this.#memtables.ceiling = tree.largestKey?.();
     this.#dead = new DeadRanges(tree.durable === undefined ? 0 : NEWEST);
     // A write may name a compacted revision in a branch that it does not take, so its reads bypass the guard.
     const scanner = { scan: (request: ScanRequest) => this.#scanPage(request, undefined) };
-    this.#prefetch = new Prefetch(tree, this.#layers, scanner, ports.timers, options.maxLoadedBytes);
+    this.#prefetch = new Prefetch(tree, this.#memtables, scanner, ports.timers, options.maxLoadedBytes);
     this.#prefault = new MemtablePrefault((tail) => tree.prefault?.(tail));
-    this.#idleMemory = new IdleMemory(this.#layers, pool, tree);
+    this.#idleMemory = new IdleMemory(this.#memtables, pool, tree);
     this.#frozenIndex = tree.durable?.index ?? 0;
     this.#queue = new FlushQueue({
-      layers: this.#layers,
+      memtables: this.#memtables,
       tree,
       timers: ports.timers,
       maxFrozenMemtables: config.maxFrozenMemtables,
       onFailure: (error) => this.#fail(error),
-      onFlushed: (layer, elapsedMs) => this.#onFlushed(layer, elapsedMs),
+      onFlushed: (slot, elapsedMs) => this.#onFlushed(slot, elapsedMs),
       clock: ports.clock,
     });
   }
@@ -164,7 +171,7 @@ export class StorageEngine implements Engine {
 
   get hasHeadroom(): boolean {
     if (this.noSpace || this.spaceGate.held !== undefined) return false;
-    return this.#layers.awaitingFlush.length <= this.#maxFrozenMemtables;
+    return this.#memtables.awaitingFlush.length <= this.#maxFrozenMemtables;
   }
 
   get noSpace(): boolean {
@@ -191,13 +198,13 @@ export class StorageEngine implements Engine {
   }
 
   header(key: Uint8Array): RecordHeader | undefined {
-    if (this.#layers.isAboveCeiling(key)) return this.#active.at(key, NEWEST);
-    return this.#layers.findForWrite(key, NEWEST) ?? this.#prefetch.header(key);
+    if (this.#memtables.isAboveCeiling(key)) return this.#active.at(key, NEWEST);
+    return this.#memtables.findForWrite(key, NEWEST) ?? this.#prefetch.header(key);
   }
 
   at(key: Uint8Array, revision: number): StoredRecord | undefined {
-    if (this.#layers.isAboveCeiling(key)) return this.#active.at(key, revision);
-    return this.#layers.findForWrite(key, revision) ?? this.#prefetch.get(key, revision);
+    if (this.#memtables.isAboveCeiling(key)) return this.#active.at(key, revision);
+    return this.#memtables.findForWrite(key, revision) ?? this.#prefetch.get(key, revision);
   }
 
   page(request: ScanRequest): ScanPage {
@@ -299,7 +306,7 @@ export class StorageEngine implements Engine {
     meter?: ReadMeter,
   ): MaybePromise<StoredRecord | undefined> {
     if (!this.#guard.admits(revision)) return this.#getGuarded(undefined, key, revision, copiesValue, meter);
-    const record = this.#layers.find(key, revision, copiesValue) ?? this.#tree.get(key, revision, meter);
+    const record = this.#memtables.find(key, revision, copiesValue) ?? this.#tree.get(key, revision, meter);
     return record instanceof Promise
       ? this.#getGuarded(record, key, revision, copiesValue, meter)
       : liveRecord(record);
@@ -321,7 +328,7 @@ export class StorageEngine implements Engine {
     if (tree.header === undefined) return this.get(key, revision);
     const header = this.#guard.read(
       revision,
-      () => this.#layers.findForWrite(key, revision) ?? tree.header!(key, revision),
+      () => this.#memtables.findForWrite(key, revision) ?? tree.header!(key, revision),
     );
     return header instanceof Promise ? header.then(liveRecord) : liveRecord(header);
   }
@@ -345,8 +352,8 @@ export class StorageEngine implements Engine {
     return this.#guard.read(sinceRevision, () =>
       runMerge(
         new VersionsMerge(request, pace),
-        this.#layers,
-        (layer, round) => layer.memtable.versions(round),
+        this.#memtables,
+        (slot, round) => slot.memtable.versions(round),
         (round) => pace?.pause?.().then(() => this.#tree.versions(round)) ?? this.#tree.versions(round),
       ),
     );
@@ -354,7 +361,7 @@ export class StorageEngine implements Engine {
 
   async checkpoint(index: number, term: number, captureState: () => Uint8Array): Promise<void> {
     const waiting = new Set(this.#startFlush(index, term, captureState));
-    await this.#queue.until(() => this.#layers.awaitingFlush.every((layer) => !waiting.has(layer)));
+    await this.#queue.until(() => this.#memtables.awaitingFlush.every((slot) => !waiting.has(slot)));
     try {
       await this.#tree.checkpoint();
     } catch (error) {
@@ -363,13 +370,13 @@ export class StorageEngine implements Engine {
   }
 
   /** Returns the memtables that await their flush. */
-  #startFlush(index: number, term: number, captureState: () => Uint8Array): readonly Layer[] {
+  #startFlush(index: number, term: number, captureState: () => Uint8Array): readonly MemtableSlot[] {
     this.#assertUsable();
     if (this.isDiscarded)
       throw new KvError('UNAVAILABLE', 'cannot flush while this node waits for a snapshot');
     if (index > this.#frozenIndex || this.#active.recordCount > 0) this.#freeze(index, term, captureState);
     this.#queue.start();
-    return this.#layers.awaitingFlush;
+    return this.#memtables.awaitingFlush;
   }
 
   snapshot(): Promise<TreeSnapshot> {
@@ -404,12 +411,12 @@ export class StorageEngine implements Engine {
     this.#assertUsable();
     await this.#queue.suspend();
     try {
-      this.#layers.ceiling = undefined;
+      this.#memtables.ceiling = undefined;
       await this.#tree.install(applied, this.#thenBlockReads(records));
       this.#guard.replaced(compactRevision);
-      this.#layers.replaceAll();
-      this.#active = this.#layers.active;
-      this.#layers.ceiling = this.#tree.largestKey?.();
+      this.#memtables.replaceAll();
+      this.#active = this.#memtables.active;
+      this.#memtables.ceiling = this.#tree.largestKey?.();
       this.#prefetch.clear();
       this.#dead = new DeadRanges(NEWEST);
       this.#compactRevision = 0;
@@ -461,10 +468,10 @@ export class StorageEngine implements Engine {
     const { heldBytes } = this.#pool;
     this.#pool.keepsIdle = false;
     try {
-      this.#layers.shed();
-      this.#active = this.#layers.active;
+      this.#memtables.shed();
+      this.#active = this.#memtables.active;
       const waiting = this.#startFlush(index, term, captureState);
-      await this.#queue.until(() => this.noSpace || waiting.every((layer) => layer.flushed || layer.dropped));
+      await this.#queue.until(() => this.noSpace || waiting.every((slot) => slot.flushed || slot.dropped));
     } catch (error) {
       // Closing frees the memory too.
       if (!this.#closed) throw error;
@@ -476,8 +483,8 @@ export class StorageEngine implements Engine {
 
   stats(): EngineStats {
     return {
-      memtableBytes: this.#layers.memoryBytes,
-      frozenMemtables: this.#layers.awaitingFlush.length,
+      memtableBytes: this.#memtables.memoryBytes,
+      frozenMemtables: this.#memtables.awaitingFlush.length,
       writeLimitBytesPerSecond: this.#throttle.bytesPerSecond,
       flushSeconds: this.#queue.flushSeconds,
       tree: this.#tree.stats(),
@@ -502,8 +509,8 @@ export class StorageEngine implements Engine {
     if (this.#pool.keepsIdle) this.#prefault.written(this.#active, this.#bytesSinceUpdate, nowMs);
     this.#bytesSinceUpdate = 0;
     const { usedBytes, sizeBytes } = this.#active;
-    if (usedBytes > sizeBytes * RETAIN_UNTIL_FILL) this.#layers.prepareFreeze();
-    const waiting = this.#layers.awaitingFlush.length;
+    if (usedBytes > sizeBytes * RETAIN_UNTIL_FILL) this.#memtables.prepareFreeze();
+    const waiting = this.#memtables.awaitingFlush.length;
     const own = memtablePressure(waiting, usedBytes / sizeBytes, this.#maxFrozenMemtables);
     const pressure = Math.max(own, this.#tree.pressure ?? 0, this.spaceGate.pressure);
     this.#throttle.update(pressure, nowMs);
@@ -514,29 +521,29 @@ export class StorageEngine implements Engine {
   }
 
   #freeze(index: number, term: number, captureState: () => Uint8Array): void {
-    this.#layers.freeze({ index, term, state: captureState() }, this.#compactRevision);
+    this.#memtables.freeze({ index, term, state: captureState() }, this.#compactRevision);
     this.#guard.compact(this.#compactRevision);
     this.space.frozen();
-    this.#prefault.rotated(this.#active, this.#layers.active);
-    this.#active = this.#layers.active;
+    this.#prefault.rotated(this.#active, this.#memtables.active);
+    this.#active = this.#memtables.active;
     this.#frozenIndex = index;
   }
 
-  #onFlushed(layer: Layer, elapsedMs: number): void {
-    const { dataBytes, usedBytes, sizeBytes } = layer.memtable;
+  #onFlushed(slot: MemtableSlot, elapsedMs: number): void {
+    const { dataBytes, usedBytes, sizeBytes } = slot.memtable;
     // Skip memtables under half full, because per-file overhead dominates their flush time.
     if (usedBytes * 2 >= sizeBytes) this.#throttle.recordFlush(dataBytes, elapsedMs);
     this.#updateThrottle();
-    this.space.flushed(layer.compactRevision);
+    this.space.flushed(slot.compactRevision);
     if (!this.#prefetch.isLoading) this.#dropFlushed();
   }
 
   #dropFlushed(): void {
-    this.#layers.dropFlushed(this.#retainsFlushed && this.#pool.keepsIdle);
+    this.#memtables.dropFlushed(this.#retainsFlushed && this.#pool.keepsIdle);
   }
 
   #scan(merge: ScanMerge, readTree: (round: ScanRequest) => MaybePromise<ScanPage>): MaybePromise<ScanPage> {
-    return runMerge(merge, this.#layers, (layer, round) => layer.memtable.scan(round), readTree);
+    return runMerge(merge, this.#memtables, (slot, round) => slot.memtable.scan(round), readTree);
   }
 
   /** Maps a tree error for the caller. All but NO_SPACE (retryable), CLOSED and CORRUPT fail the engine. */

@@ -26,7 +26,7 @@ import {
   type VersionsRequest,
 } from '../../foundation/record.ts';
 import { type DeadRanges, GapTracker } from './dead_ranges.ts';
-import type { Layer, Layers } from './engine_layers.ts';
+import type { MemtableSlot, Memtables } from './memtables.ts';
 
 /** Maximum records requested from each source per round. */
 const ROUND_RECORDS = 1024;
@@ -260,32 +260,32 @@ function nearestEnd(
 
 /**
  * Runs a merge over the memtables and the tree. Returns a promise only if a tree read does.
- * @param readLayer Reads one memtable's page for a round.
+ * @param readSlot Reads one memtable's page for a round.
  * @param readTree Reads the tree's page for a round.
  */
 export function runMerge<Request>(
   merge: PageMerge<Request>,
-  layers: Layers,
-  readLayer: (layer: Layer, round: Request) => ScanPage,
+  memtables: Memtables,
+  readSlot: (slot: MemtableSlot, round: Request) => ScanPage,
   readTree: (round: Request) => MaybePromise<ScanPage>,
 ): MaybePromise<ScanPage> {
-  const list = layers.newestFirst;
+  const list = memtables.newestFirst;
   for (;;) {
     const treePage = readTree(merge.round);
-    if (treePage instanceof Promise) return continueAsync(merge, layers, readLayer, readTree, treePage);
-    if (runRound(merge, list, readLayer, treePage)) return merge.page;
+    if (treePage instanceof Promise) return continueAsync(merge, memtables, readSlot, readTree, treePage);
+    if (runRound(merge, list, readSlot, treePage)) return merge.page;
   }
 }
 
 function runRound<Request>(
   merge: PageMerge<Request>,
-  list: readonly Layer[],
-  readLayer: (layer: Layer, round: Request) => ScanPage,
+  list: readonly MemtableSlot[],
+  readSlot: (slot: MemtableSlot, round: Request) => ScanPage,
   treePage: ScanPage,
 ): boolean {
   const pages: ScanPage[] = [];
   const round = merge.roundWithin(treePage);
-  for (const layer of list) if (layer.memtable.recordCount > 0) pages.push(readLayer(layer, round));
+  for (const slot of list) if (slot.memtable.recordCount > 0) pages.push(readSlot(slot, round));
   if (pages.some(({ records }) => records.length > 0)) merge.page.owned = false;
   pages.push(treePage);
   return merge.mergeRound(pages);
@@ -293,13 +293,13 @@ function runRound<Request>(
 
 async function continueAsync<Request>(
   merge: PageMerge<Request>,
-  layers: Layers,
-  readLayer: (layer: Layer, round: Request) => ScanPage,
+  memtables: Memtables,
+  readSlot: (slot: MemtableSlot, round: Request) => ScanPage,
   readTree: (round: Request) => MaybePromise<ScanPage>,
   first: Promise<ScanPage>,
 ): Promise<ScanPage> {
   // Pin in the same turn as the first tree read, so that the memtables match the tree's state.
-  const list = layers.pin();
+  const list = memtables.pin();
   const endWaiting = merge.beginWaiting?.();
   try {
     const { records } = merge.page;
@@ -307,12 +307,12 @@ async function continueAsync<Request>(
     let copied = 0;
     for (;;) {
       for (; copied < records.length; copied++) records[copied] = ownedRecord(records[copied]!);
-      if (runRound(merge, list, readLayer, await treePage)) return merge.page;
+      if (runRound(merge, list, readSlot, await treePage)) return merge.page;
       treePage = readTree(merge.round);
     }
   } finally {
     endWaiting?.();
-    layers.unpin(list);
+    memtables.unpin(list);
   }
 }
 

@@ -37,8 +37,8 @@ import {
 } from '../../foundation/record.ts';
 import { nextTurn } from '../../foundation/turns.ts';
 import type { Tree } from '../tree.ts';
-import type { Layers } from './engine_layers.ts';
 import type { Engine, IndexRange, KeyVersion, LoadRange, LoadRequest } from './engine_port.ts';
+import type { Memtables } from './memtables.ts';
 
 /** Sentinel for the newest revision. */
 export const NEWEST = Number.MAX_SAFE_INTEGER;
@@ -75,7 +75,7 @@ interface KeyRead extends KeyVersion {
 
 export class Prefetch {
   readonly #tree: Tree;
-  readonly #layers: Layers;
+  readonly #memtables: Memtables;
   readonly #engine: Scanner;
   readonly #timers: Timers;
   /** What `load` may keep. */
@@ -95,10 +95,16 @@ export class Prefetch {
   readonly #tally = new Tally();
 
   /** @param engine scans the memtables and the tree together */
-  constructor(tree: Tree, layers: Layers, engine: Scanner, timers: Timers, limitBytes = DEFAULT_LIMIT_BYTES) {
+  constructor(
+    tree: Tree,
+    memtables: Memtables,
+    engine: Scanner,
+    timers: Timers,
+    limitBytes = DEFAULT_LIMIT_BYTES,
+  ) {
     this.#timers = timers;
     this.#tree = tree;
-    this.#layers = layers;
+    this.#memtables = memtables;
     this.#engine = engine;
     const readsOnDemand = tree.getNow !== undefined && tree.scanNow !== undefined;
     this.#limitBytes = readsOnDemand ? limitBytes : Number.POSITIVE_INFINITY;
@@ -147,7 +153,7 @@ export class Prefetch {
     for (; asked < count && tree.synchronous && tree.getNow; asked++) {
       const wantsValue = asked < keys.length;
       const key = wantsValue ? keys[asked]! : headers[asked - keys.length]!;
-      if (!this.#isAbsent(key) && !this.#layers.has(key))
+      if (!this.#isAbsent(key) && !this.#memtables.has(key))
         this.#keepChecked(key, this.#getNow(key, NEWEST, wantsValue, meter));
     }
     if (asked === count && readsOnlyKeys(request)) return undefined;
@@ -240,7 +246,7 @@ export class Prefetch {
     const allRanges = [...ranges, ...(naming ?? []).map(wholeRange)].map(copyRange);
     const eachRange = (list: readonly LoadRange[], read: (range: LoadRange) => Reading) => (): Reading =>
       readEach(list, MAX_CONCURRENT_RANGES, read);
-    return inTurn([
+    return inSequence([
       () => this.#readVersions(versions, into, meter),
       into === undefined
         ? eachRange(allRanges, (range) => this.#checkRange(range, meter))
@@ -257,7 +263,7 @@ export class Prefetch {
   }
 
   #isAbsent(key: Uint8Array): boolean {
-    return this.#layers.isAboveCeiling(key) || !this.#tree.mayContain(key);
+    return this.#memtables.isAboveCeiling(key) || !this.#tree.mayContain(key);
   }
 
   /** The caller may have reused these arrays for different keys. */
@@ -287,9 +293,10 @@ export class Prefetch {
     return readEach(versions, MAX_CONCURRENT_KEYS, ({ key, revision, wantsValue }) => {
       if (into?.isFull || into?.has(key, revision, wantsValue)) return undefined;
       // After a flush, each old revision of a key is a read of its own.
-      if (revision !== NEWEST) meter?.charge(1, this.#layers.findForWrite(key, revision)?.value.length ?? 0);
+      if (revision !== NEWEST)
+        meter?.charge(1, this.#memtables.findForWrite(key, revision)?.value.length ?? 0);
       const isAbsent = this.#isAbsent(key);
-      if (!isAbsent && revision === NEWEST && this.#layers.has(key)) return undefined;
+      if (!isAbsent && revision === NEWEST && this.#memtables.has(key)) return undefined;
       const tally = new Tally();
       const take = (found: Found): undefined => {
         meter?.charge(1, tally.costOf(found));
@@ -361,7 +368,7 @@ export class Prefetch {
       }
       return bytesLeft > 0;
     };
-    return inTurn([
+    return inSequence([
       () => readPages(this.#engine, request, addKeys),
       () => this.#readVersions(versions, into),
     ]);
@@ -447,7 +454,7 @@ function readEach<T>(items: readonly T[], width: number, read: (item: T) => Read
     : Promise.all(pending).then(() => readEach(items, width, read, next));
 }
 
-function inTurn(steps: readonly (() => Reading)[]): Reading {
+function inSequence(steps: readonly (() => Reading)[]): Reading {
   return readEach(steps, 1, (step) => step());
 }
 

@@ -32,7 +32,7 @@ const MAX_IDLE_MS = 60_000;
 /** The same while it keeps deleted tables. Longer than Raft's and a repair's longest retry delay. */
 const COSTLY_IDLE_MS = 15_000;
 /** Releases up to 0.5.0 leave the last chunk unanswered for the whole install. */
-const MAX_STALLED_MS = 3_600_000;
+const MAX_STUCK_MS = 3_600_000;
 /** An offer that nobody takes lasts at least this multiple of the time that it took to make. */
 const OFFER_LIFETIME_FACTOR = 10;
 
@@ -71,7 +71,7 @@ export class OutgoingSnapshot {
   #measureMs = 0;
   /** The time since a peer asked for any chunk, and for a new one. */
   #idleMs = 0;
-  #stalledMs = 0;
+  #stuckMs = 0;
 
   private constructor(
     view: TreeSnapshot,
@@ -202,13 +202,13 @@ export class OutgoingSnapshot {
     }
     this.#sweepClaims(elapsedMs);
     this.#idleMs += elapsedMs;
-    this.#stalledMs += elapsedMs;
+    this.#stuckMs += elapsedMs;
     const isCostly = this.keepsDeletedFiles;
     const maxIdleMs = isCostly ? COSTLY_IDLE_MS : MAX_IDLE_MS;
     const maxOfferedMs = Math.max(COSTLY_IDLE_MS, OFFER_LIFETIME_FACTOR * this.#measureMs);
     const isIdle = this.#idleMs > maxIdleMs;
-    const isStalled = this.#stalledMs > (this.#peerPasses.size > 0 ? MAX_STALLED_MS : maxOfferedMs);
-    if (!this.isClaimed && (isIdle || (isStalled && (isCostly || isOutdated)))) this.drop();
+    const isStuck = this.#stuckMs > (this.#peerPasses.size > 0 ? MAX_STUCK_MS : maxOfferedMs);
+    if (!this.isClaimed && (isIdle || (isStuck && (isCostly || isOutdated)))) this.drop();
   }
 
   drop(): void {
@@ -264,7 +264,7 @@ export class OutgoingSnapshot {
   #passAt(offset: number): Pass | undefined {
     const passes = [...this.#peerPasses].sort((a, b) => b.position - a.position);
     const nearest = passes.find(({ position }) => position <= offset);
-    if (nearest?.position !== offset) this.#stalledMs = 0;
+    if (nearest?.position !== offset) this.#stuckMs = 0;
     this.sentBytes += offset - (nearest?.position ?? offset);
     if (nearest !== undefined) return nearest;
     if (passes.length >= MAX_PEER_PASSES) passes[0]!.close();

@@ -28,9 +28,9 @@ import {
   pickForReads,
   pickGarbage,
 } from './compaction/compaction_picker.ts';
+import { GarbageAccount } from './compaction/garbage_account.ts';
 import { compactionRate, RateLimiter } from './compaction/merge_rate.ts';
 import { ReadDebt } from './compaction/read_debt.ts';
-import { Reclaimer } from './compaction/reclaimer.ts';
 import { droppedBytes, versionBytesOf } from './compaction/space_pass.ts';
 import {
   type Collection,
@@ -62,10 +62,10 @@ const COMPRESSED_RATIO = 1.25;
 const SEPARATION_HEADROOM = 3;
 /** Level 0 run counts, as multiples of `l0Trigger`, at which writes are throttled and at which they stall. */
 const L0_SLOWDOWN_FACTOR = 2;
-const L0_STALL_FACTOR = 5;
+const L0_STOP_FACTOR = 5;
 /** The throttle and stall thresholds for pending compaction bytes, as multiples of `levelBaseBytes`. */
 const BACKLOG_SLOWDOWN_FACTOR = 64;
-const BACKLOG_STALL_FACTOR = 256;
+const BACKLOG_STOP_FACTOR = 256;
 /**
  * Maximum write pressure while damage blocks compaction. Writes must not stall, because repair needs them.
  */
@@ -123,7 +123,7 @@ export class Compactor implements TreeSpace {
   /** Whether the garbage in value tables is large beside the free space. */
   #isShortOfSpace = false;
   #freeBytes = Number.POSITIVE_INFINITY;
-  readonly #reclaimer: Reclaimer;
+  readonly #garbage: GarbageAccount;
   /** What flushes have dropped of the garbage that `count` is about to add. */
   #droppedEarlyBytes = 0;
   /** Set while a closing store catches up. */
@@ -133,7 +133,7 @@ export class Compactor implements TreeSpace {
     this.#options = options;
     this.#limiter = new RateLimiter(options.ports);
     this.readDebt = new ReadDebt(options.minReadDebtBytes, () => this.wake());
-    this.#reclaimer = new Reclaimer(() => ({
+    this.#garbage = new GarbageAccount(() => ({
       ...this.#collectionState(),
       compactRevision: options.store.compactRevision,
       freeBytes: this.#freeBytes,
@@ -142,7 +142,7 @@ export class Compactor implements TreeSpace {
   }
 
   get hiddenBytes(): number {
-    return this.#reclaimer.hiddenBytes;
+    return this.#garbage.hiddenBytes;
   }
 
   get mayHoldHistory(): boolean {
@@ -167,7 +167,7 @@ export class Compactor implements TreeSpace {
     const addedBytes = bytes - this.#droppedEarlyBytes;
     this.#droppedEarlyBytes = 0;
     if (addedBytes <= 0) return;
-    this.#reclaimer.count(addedBytes);
+    this.#garbage.count(addedBytes);
     this.wake();
   }
 
@@ -177,12 +177,12 @@ export class Compactor implements TreeSpace {
   }
 
   installed(): void {
-    this.#reclaimer.reset();
+    this.#garbage.reset();
   }
 
   setNeed(need: SpaceNeed): void {
-    if (need === this.#reclaimer.need || this.#catchUpEndMs !== undefined) return;
-    this.#reclaimer.need = need;
+    if (need === this.#garbage.need || this.#catchUpEndMs !== undefined) return;
+    this.#garbage.need = need;
     if (need !== 'busy') this.wake();
   }
 
@@ -195,7 +195,7 @@ export class Compactor implements TreeSpace {
   async catchUp(forMs: number): Promise<void> {
     if (!this.isOverdue) return;
     this.#isPinned = false;
-    if (this.#reclaimer.need === 'busy') this.#reclaimer.need = 'quiet';
+    if (this.#garbage.need === 'busy') this.#garbage.need = 'quiet';
     this.#catchUpEndMs = this.#options.ports.clock.monotonicMs() + forMs;
     this.wake();
     await this.settled();
@@ -203,8 +203,8 @@ export class Compactor implements TreeSpace {
 
   /** As `Tree.reclaim`, but files that have left the tree may still exist. */
   reclaim(options: ReclaimOptions): Promise<void> {
-    const done = this.#reclaimer.request(options);
-    if (this.#pauseCount > 0) this.#reclaimer.failRequests(interrupted());
+    const done = this.#garbage.request(options);
+    if (this.#pauseCount > 0) this.#garbage.failRequests(interrupted());
     this.wake();
     return done;
   }
@@ -244,7 +244,7 @@ export class Compactor implements TreeSpace {
   /** Cancels the running compaction and starts no other until `resume`. */
   async pause(): Promise<void> {
     this.#pauseCount++;
-    if (this.#reclaimer.isAwaited) this.#reclaimer.failRequests(interrupted());
+    if (this.#garbage.isAwaited) this.#garbage.failRequests(interrupted());
     if (this.#control !== undefined) this.#control.cancelled = true;
     // Unblock a merge waiting in the rate limiter, so that it sees the cancellation.
     this.#limiter.setRate(Number.POSITIVE_INFINITY);
@@ -273,11 +273,11 @@ export class Compactor implements TreeSpace {
     await nextTurn(this.#options.ports.timers);
     const { store, pickerOptions, damaged } = this.#options;
     while (this.#pauseCount === 0 && store.failure === undefined && !this.#hasCaughtUpEnough) {
-      if (this.#isPinned && this.#pressure === 0 && !this.#reclaimer.isAwaited) break;
+      if (this.#isPinned && this.#pressure === 0 && !this.#garbage.isAwaited) break;
       if (store.levels.values.size > 0 && !(await this.#measureSpace())) break;
       const next =
         pickCompaction(store.levels, store.compactRevision, pickerOptions, damaged) ??
-        this.#reclaimer.next() ??
+        this.#garbage.next() ??
         pickCollection(this.#collectionState()) ??
         this.#pickForReads();
       this.#blocked = next === undefined && damaged.size > 0;
@@ -286,7 +286,7 @@ export class Compactor implements TreeSpace {
       this.#updatePressure();
     }
     this.#updatePressure();
-    if (this.#reclaimer.isAwaited) this.#reclaimer.failRequests(store.failure ?? this.#noRoomError());
+    if (this.#garbage.isAwaited) this.#garbage.failRequests(store.failure ?? this.#noRoomError());
     // Clear this in the same turn as the last pick, so that any later `wake` starts a new run.
     this.#running = undefined;
   }
@@ -376,7 +376,7 @@ export class Compactor implements TreeSpace {
     const mayGrow = tables.compression === 'none' && plainBytes > totalFileBytes(read);
     const isTight = mayGrow && (await disk.spaceLeftBytes(store.directory)) < GROWTH_HEADROOM * plainBytes;
     // Whoever asks for space may not have the store's settings, and must not get larger tables.
-    const staysSmall = this.#reclaimer.isAwaited && plainBytes > COMPRESSED_RATIO * totalFileBytes(read);
+    const staysSmall = this.#garbage.isAwaited && plainBytes > COMPRESSED_RATIO * totalFileBytes(read);
     const compression = isTight || staysSmall ? 'lz4' : tables.compression;
     const temporarySpace = new TemporarySpace(inputBytes, this.#outputBytes(merge) + movedBytes, (bytes) => {
       this.#temporaryBytes += bytes;
@@ -427,8 +427,8 @@ export class Compactor implements TreeSpace {
       levels: (levels) => levels.withChange({ removed: inputs, added, values, level: merge.level }),
       added: outputs,
     });
-    this.#reclaimer.count(-droppedBytes(inputs, added, this.#options.tables().minSeparatedBytes ?? 1));
-    if (merge.below.length === 0) for (const { info } of added) this.#reclaimer.writtenAtBottom.add(info);
+    this.#garbage.count(-droppedBytes(inputs, added, this.#options.tables().minSeparatedBytes ?? 1));
+    if (merge.below.length === 0) for (const { info } of added) this.#garbage.writtenAtBottom.add(info);
   }
 
   #createMergeControl(
@@ -465,7 +465,7 @@ export class Compactor implements TreeSpace {
     const { disk, store, pickerOptions, damaged } = this.#options;
     const { tableSizeBytes } = pickerOptions;
     // The inputs of the last merge may be the room for this one.
-    if (this.#reclaimer.need === 'short' || this.#reclaimer.isAwaited) await store.waitForDeletions();
+    if (this.#garbage.need === 'short' || this.#garbage.isAwaited) await store.waitForDeletions();
     const freeBytes = await disk.spaceLeftBytes(store.directory);
     if (freeBytes < URGENT_SPACE_FACTOR * Math.max(tableSizeBytes, bytesOfTables(compaction.inputs.flat()))) {
       // Faster reads are not worth space that writes may need.
@@ -477,12 +477,12 @@ export class Compactor implements TreeSpace {
     const flushBytes = Math.min(tableSizeBytes, totalFileBytes(levels.files()));
     // Writes continue during the merge, so use up the flush headroom only as a last resort.
     // Once space has run out, nothing but deletes is flushed.
-    for (const flushes of [HEADROOM_FLUSHES, 1, ...(this.#reclaimer.need === 'short' ? [0] : [])]) {
+    for (const flushes of [HEADROOM_FLUSHES, 1, ...(this.#garbage.need === 'short' ? [0] : [])]) {
       const availableBytes = freeBytes - flushes * flushBytes;
       const fitting =
         this.#plan(compaction, availableBytes) ??
         this.#plan(pickGarbage(levels, compactRevision, pickerOptions, damaged), availableBytes) ??
-        this.#plan(this.#reclaimer.worstValues(), availableBytes) ??
+        this.#plan(this.#garbage.worstValues(), availableBytes) ??
         this.#plan(pickCollection(this.#collectionState()), availableBytes);
       if (fitting !== undefined) return fitting;
     }
@@ -545,7 +545,7 @@ export class Compactor implements TreeSpace {
     }
     if (error instanceof DiskError && error.code === 'NO_SPACE' && this.#subtractsGarbage) {
       this.#subtractsGarbage = false;
-      if (this.#reclaimer.isAwaited) return true;
+      if (this.#garbage.isAwaited) return true;
     }
     const damaged = damagedInput(error, inputs);
     if (damaged !== undefined) {
@@ -563,15 +563,15 @@ export class Compactor implements TreeSpace {
     const runs = store.levels.runCount() / pickerOptions.l0Trigger;
     const backlogRatio = pendingCompactionBytes(store.levels, pickerOptions) / pickerOptions.levelBaseBytes;
     const pressure = Math.max(
-      clampedFraction(runs, L0_SLOWDOWN_FACTOR, L0_STALL_FACTOR),
-      clampedFraction(backlogRatio, BACKLOG_SLOWDOWN_FACTOR, BACKLOG_STALL_FACTOR),
+      clampedFraction(runs, L0_SLOWDOWN_FACTOR, L0_STOP_FACTOR),
+      clampedFraction(backlogRatio, BACKLOG_SLOWDOWN_FACTOR, BACKLOG_STOP_FACTOR),
     );
     this.#pressure = this.#blocked ? Math.min(pressure, BLOCKED_PRESSURE) : pressure;
     if (this.#pauseCount > 0) return;
     const urgency = Math.max(
       this.#catchUpEndMs === undefined ? 0 : 1,
-      clampedFraction(runs, 1, L0_STALL_FACTOR),
-      clampedFraction(backlogRatio, 0, BACKLOG_STALL_FACTOR),
+      clampedFraction(runs, 1, L0_STOP_FACTOR),
+      clampedFraction(backlogRatio, 0, BACKLOG_STOP_FACTOR),
     );
     this.#limiter.setRate(compactionRate(urgency, idleBytesPerSecond));
   }

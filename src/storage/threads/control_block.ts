@@ -3,7 +3,7 @@
  * writes it.
  *
  *     32-bit words   0 closed, 8 fresh until, 16 version of the newest list, 32 visible revision,
- *                    48 compact revision, 64 lists, then the epochs (reclamation.ts)
+ *                    48 compact revision, 64 lists, then the epochs (retired_memory.ts)
  *     revision       high low high
  *     list           count id...   memtable IDs, newest first, in one of 16 slots of 64 words;
  *                                  list v is at 64 + 64 * (v mod 16)
@@ -18,7 +18,7 @@
  *   in the listed memtables or in the tree published before the list.
  */
 import { KvError } from '../../foundation/errors.ts';
-import { reclamationWords } from './reclamation.ts';
+import { epochWords } from './retired_memory.ts';
 
 const CLOSED = 0;
 /** For a replica, the wall-clock time in milliseconds at which it becomes stale. Stored like a revision. */
@@ -58,8 +58,8 @@ function storeRevision(words: Int32Array, at: number, revision: number): void {
 }
 
 /** Returns the epoch section of a control block. */
-export function reclamationWordsOf(buffer: SharedArrayBuffer, readers: number): Int32Array {
-  return new Int32Array(buffer, EPOCHS * 4, reclamationWords(readers));
+export function epochWordsOf(buffer: SharedArrayBuffer, readers: number): Int32Array {
+  return new Int32Array(buffer, EPOCHS * 4, epochWords(readers));
 }
 
 /** Writes the control block from the engine's thread. */
@@ -71,7 +71,7 @@ export class ControlWriter {
   #compacted = 0;
 
   constructor(readers: number) {
-    this.buffer = new SharedArrayBuffer((EPOCHS + reclamationWords(readers)) * 4);
+    this.buffer = new SharedArrayBuffer((EPOCHS + epochWords(readers)) * 4);
     this.#words = new Int32Array(this.buffer);
   }
 
@@ -130,7 +130,7 @@ export class ControlReader {
   readonly #words: Int32Array;
 
   constructor(buffer: SharedArrayBuffer) {
-    if (buffer.byteLength < (EPOCHS + reclamationWords(1)) * 4) {
+    if (buffer.byteLength < (EPOCHS + epochWords(1)) * 4) {
       throw new KvError(
         'INVALID_ARGUMENT',
         `the shared buffer of ${buffer.byteLength} bytes is too small for the control block of the reader threads`,

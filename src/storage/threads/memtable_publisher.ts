@@ -5,14 +5,14 @@
  * Invariants:
  * - A memtable's memory is sent to all readers before a list names it, so a reader finds any unknown ID in
  *   its message queue.
- * - A memtable is removed from the list before it is retired (engine_layers.ts), and is reused only after all
+ * - A memtable is removed from the list before it is retired (memtables.ts), and is reused only after all
  *   readers have left that epoch.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { ReaderTree, ReaderTreeSlot } from '../tree.ts';
 import type { WasmMemory } from '../wasm_module.ts';
-import { ControlWriter, MAX_READERS, reclamationWordsOf } from './control_block.ts';
-import { Reclaimer } from './reclamation.ts';
+import { ControlWriter, epochWordsOf, MAX_READERS } from './control_block.ts';
+import { RetiredMemory } from './retired_memory.ts';
 
 /** A message to a reader thread that shares a memtable's memory or withdraws it. */
 export type MemoryMessage =
@@ -37,7 +37,7 @@ interface SharedMemoryOwner {
 
 export class MemtablePublisher {
   readonly readers: number;
-  readonly reclaimer: Reclaimer;
+  readonly retired: RetiredMemory;
   readonly #control: ControlWriter;
   /** IDs of the memtables that are in use or pooled. */
   readonly #ids = new Map<SharedMemoryOwner, number>();
@@ -57,7 +57,7 @@ export class MemtablePublisher {
     }
     this.readers = readers;
     this.#control = new ControlWriter(readers);
-    this.reclaimer = new Reclaimer(reclamationWordsOf(this.#control.buffer, readers), readers);
+    this.retired = new RetiredMemory(epochWordsOf(this.#control.buffer, readers), readers);
   }
 
   get visibleRevision(): number {
@@ -118,7 +118,7 @@ export class MemtablePublisher {
   /** Cleans up after a reader's thread exits, even in the middle of a read. */
   detach(reader: number): void {
     if (!this.#senders.delete(reader)) return;
-    this.reclaimer.markIdle(reader);
+    this.retired.markIdle(reader);
     const treeSlot = this.#treeSlots.get(reader);
     this.#treeSlots.delete(reader);
     if (treeSlot !== undefined) this.tree?.removeReader(treeSlot);

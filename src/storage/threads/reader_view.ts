@@ -8,9 +8,9 @@
 import { KvError } from '../../foundation/errors.ts';
 import { MemtableMemory } from '../memtable/memtable_memory.ts';
 import { MemtableReads } from '../memtable/memtable_reads.ts';
-import { ControlReader, reclamationWordsOf } from './control_block.ts';
+import { ControlReader, epochWordsOf } from './control_block.ts';
 import type { MemoryMessage, ReaderAttachment } from './memtable_publisher.ts';
-import { ReaderPin } from './reclamation.ts';
+import { ReaderPin } from './retired_memory.ts';
 
 export class ReaderView {
   readonly #control: ControlReader;
@@ -25,10 +25,7 @@ export class ReaderView {
   /** `nextMessage` synchronously dequeues the next message sent to this reader. */
   constructor(attachment: ReaderAttachment, nextMessage: () => MemoryMessage | undefined) {
     this.#control = new ControlReader(attachment.control);
-    this.#epoch = new ReaderPin(
-      reclamationWordsOf(attachment.control, attachment.readers),
-      attachment.reader,
-    );
+    this.#epoch = new ReaderPin(epochWordsOf(attachment.control, attachment.readers), attachment.reader);
     // Slot 0 of every memtable belongs to the writer.
     this.#slot = attachment.reader + 1;
     this.#nextMessage = nextMessage;

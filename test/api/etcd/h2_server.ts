@@ -69,7 +69,7 @@ export async function startH2Server(options: H2ServerOptions = {}): Promise<H2Se
       heap,
       limits: { ...TEST_LIMITS, ...options.limits },
       ports,
-      responseBudget: answers.connect(undefined, (reason) => connection.closeStalled(reason)),
+      responseBudget: answers.connect(undefined, (reason) => connection.closeStuck(reason)),
       request(stream, head, end) {
         const request: TestRequest = { stream, head, body: Buffer.alloc(0), aborted: false };
         requests.push(request);

@@ -157,7 +157,7 @@ test('aborts only the stalled HTTP/2 stream when a client stops reading one resp
   assert.is((await send(session, Buffer.from('beside'))).body.toString(), 'beside');
   const [connection] = server.connections;
   assert.ok(connection?.sender.hasWaiting && connection.sender.socketBytes === 0);
-  connection.closeStalled('not read');
+  connection.closeStuck('not read');
   unread.resume();
   assert.is(await failed, constants.NGHTTP2_ENHANCE_YOUR_CALM);
   assert.is(connection.sender.hasWaiting, false, 'what waited is gone');
@@ -182,7 +182,7 @@ test('closes an HTTP/2 connection when the client reads nothing at all', async (
     await new Promise((resolve) => setImmediate(resolve));
     stuck = [...server.connections].find(isStuck);
   }
-  stuck.closeStalled('reads nothing');
+  stuck.closeStuck('reads nothing');
   assert.equal(server.closed, ['reads nothing']);
   client.close();
   await server.close();

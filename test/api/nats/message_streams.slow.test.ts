@@ -30,7 +30,7 @@ class StreamFixture {
     const ports = this.time.ports();
     const budget = new ResponseBudget({ limitBytes: 64 * MIB, ports });
     const [spaceAgain, stalled] = [() => this.streams.onDrain(), () => undefined];
-    this.output = new ResponseOutput({ bus, budget, maxBytes: MIB, onDrain: spaceAgain, onStalled: stalled });
+    this.output = new ResponseOutput({ bus, budget, maxBytes: MIB, onDrain: spaceAgain, onStuck: stalled });
     this.streams = new MessageStreams({ bus, subjects: subjectsOf('main'), nodeId: 1, ports, maxStreams: 2 });
     this.client = bus.subscribe(INBOX, (message) => {
       this.received.push(message);

@@ -14,7 +14,7 @@ test('leaves no NATS response buffered when one is published during a flush', as
       budget,
       maxBytes: 2 ** 24,
       onDrain,
-      onStalled() {},
+      onStuck() {},
     });
     output.publish('large', new Uint8Array(2 ** 22), {});
     assert.is(budget.heldBytes, 2 ** 22);

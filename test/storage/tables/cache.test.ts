@@ -160,7 +160,7 @@ test('does not reuse evicted cache memory while readers may see it, and bounds t
   assert.ok(memory.retiredBytes > 0);
   assert.ok(memory.retiredBytes <= (frames * BLOCK_BYTES) / 8 + BLOCK_BYTES);
   memory.epochOf(reader).leave();
-  memory.reclaim();
+  memory.freeRetired();
   assert.is(memory.retiredBytes, 0);
   for (let round = 0; round < 20; round++) for (let i = frames; i < frames + 30; i++) entries.touch(i);
   assert.ok(entries.word(frames + 29, FRAME_OFFSET) !== 0, 'and admission goes on');

@@ -11,7 +11,7 @@ import { compareKeys, copyRecord, type StoredRecord } from '../../../src/foundat
 import { type Disk, DiskError } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
-import { CompactedRun } from '../../../src/storage/engine/engine_layers.ts';
+import { CompactedRun } from '../../../src/storage/engine/memtables.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import { type TableInfo, type TableOptions, tablePath } from '../../../src/storage/tables/format/format.ts';
 import { type FlushOptions, runFlush } from '../../../src/storage/tables/jobs/flush_job.ts';

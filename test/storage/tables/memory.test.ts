@@ -131,11 +131,11 @@ test('reuses retired table memory only after every reader has left its epoch', (
   assert.is(used(), 3 * UNIT_BYTES);
 
   views.epochOf(a.reader).leave();
-  memory.reclaim();
+  memory.freeRetired();
   assert.is(memory.retiredBytes, UNIT_BYTES, 'b came in after the first was retired, but before the second');
   views.epochOf(b.reader).leave();
   views.epochOf(b.reader).enter();
-  memory.reclaim();
+  memory.freeRetired();
   assert.is(memory.retiredBytes, 0);
   assert.is(used(), 0);
 });
@@ -149,7 +149,7 @@ test('reclaims table memory correctly when the epoch counter wraps around', () =
     memory.retire(memory.allocate(UNIT_BYTES), UNIT_BYTES);
     assert.is(memory.retiredBytes, UNIT_BYTES);
     memory.epochOf(reader).enter();
-    memory.reclaim();
+    memory.freeRetired();
     assert.is(memory.retiredBytes, 0, `round ${i}`);
   }
   memory.i32[65536 >>> 2] = -1;

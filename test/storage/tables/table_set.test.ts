@@ -433,7 +433,7 @@ test('reads tables from another thread with its own scratch memory', async () =>
   assert.is(scratch.lookup(old, records[0]!.key.length, 1e9), 1);
   assert.is(formatRecord(scratch.record(records[0]!.key)), formatRecord(records[0]));
   views.epochOf(place.reader).leave();
-  set.memory.reclaim();
+  set.memory.freeRetired();
   assert.is(set.memory.retiredBytes, 0);
   set.memory.removeReader(place);
   await set.close();

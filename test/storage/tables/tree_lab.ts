@@ -10,7 +10,7 @@ import {
   type StoredRecord,
 } from '../../../src/foundation/record.ts';
 import { type Disk, DiskError } from '../../../src/storage/disk/disk.ts';
-import { CompactedRun } from '../../../src/storage/engine/engine_layers.ts';
+import { CompactedRun } from '../../../src/storage/engine/memtables.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import type { JobRunner } from '../../../src/storage/tables/jobs/job_runner.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';

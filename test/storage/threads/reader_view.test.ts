@@ -182,11 +182,11 @@ test('recycles a memtable only after its reader thread has left or exited', asyn
   }
   await new Promise((resolve) => setImmediate(resolve));
   assert.is(trial.pool.pooled, 0);
-  assert.is(trial.publisher.reclaimer.retiredCount, 4);
+  assert.is(trial.publisher.retired.retiredCount, 4);
   assert.is(list[0]!.at(Buffer.from('a'), revision)?.value[0], value, 'what it looks at is still there');
   assert.is(read(other, 'a'), undefined);
   trial.publisher.detach(0);
-  assert.is(trial.publisher.reclaimer.retiredCount, 0);
+  assert.is(trial.publisher.retired.retiredCount, 0);
   assert.is(trial.pool.pooled, 1);
   assert.is(trial.publisher.memories, 2, 'the active one and the pooled one; the others were dropped');
 });

@@ -4,7 +4,7 @@
  */
 
 import type { AppliedState, StoredRecord } from '../../../src/foundation/record.ts';
-import { CompactedRun } from '../../../src/storage/engine/engine_layers.ts';
+import { CompactedRun } from '../../../src/storage/engine/memtables.ts';
 import type { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import { MemtablePool } from '../../../src/storage/memtable/memtable.ts';
 import type { Tree } from '../../../src/storage/tree.ts';

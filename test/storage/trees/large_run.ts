@@ -15,7 +15,7 @@ import { parseArgs } from 'node:util';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { FLAG_TOMBSTONE, keyAfter, type StoredRecord } from '../../../src/foundation/record.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
-import { CompactedRun } from '../../../src/storage/engine/engine_layers.ts';
+import { CompactedRun } from '../../../src/storage/engine/memtables.ts';
 import { MemtablePool } from '../../../src/storage/memtable/memtable.ts';
 import { seeded } from '../../support/seeded.ts';
 import { problemOf, writeValue } from './checksummed_values.ts';

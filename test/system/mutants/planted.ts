@@ -322,9 +322,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['crash', 'stop'] },
     edits: [
       {
-        find: 'this.#layers.freeze({ index, term, state: captureState() }, this.#compactRevision);',
+        find: 'this.#memtables.freeze({ index, term, state: captureState() }, this.#compactRevision);',
         replace:
-          'this.#layers.freeze({ index: index + 1, term, state: captureState() }, this.#compactRevision);',
+          'this.#memtables.freeze({ index: index + 1, term, state: captureState() }, this.#compactRevision);',
       },
     ],
   },

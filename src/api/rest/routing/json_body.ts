@@ -14,7 +14,7 @@ import {
   tooManyValues,
 } from '../../../wire/bytes/request_size.ts';
 import { SMALL_REQUEST_BYTES } from '../../../wire/client/client_frames.ts';
-import { parseInTurn } from '../../admission/parse_queue.ts';
+import { queueParse } from '../../admission/parse_queue.ts';
 import type { HttpResponse } from '../../http/exchange.ts';
 import { HttpProblem } from './problem.ts';
 
@@ -40,7 +40,7 @@ export function largeJsonBody<T>(
   client: Pick<HttpResponse, 'onAborted'>,
 ): Promise<T> {
   const parse = (text: JsonText): T => parseText(text, schema, limits);
-  return parseInTurn(ports, { decode: () => jsonText(bytes, limits), parse }, client);
+  return queueParse(ports, { decode: () => jsonText(bytes, limits), parse }, client);
 }
 
 /** Returns a body of any shape as text, without a BOM. @throws as `jsonBody` */
@@ -54,7 +54,7 @@ export function jsonDocument(
     orNoJson((): unknown => JSON.parse(text));
     return text.trim();
   };
-  return bytes.length > SMALL_REQUEST_BYTES ? parseInTurn(ports, { decode, parse }, client) : parse(decode());
+  return bytes.length > SMALL_REQUEST_BYTES ? queueParse(ports, { decode, parse }, client) : parse(decode());
 }
 
 interface JsonText {

@@ -52,7 +52,7 @@ interface KeyReadsOptions {
   readonly gate: AuthGate;
   readonly expiry: OverdueExpiry;
   /** Returns how often this process has stalled for longer than an election timeout. */
-  readonly stallCount: () => number;
+  readonly pauseCount: () => number;
 }
 
 /**
@@ -79,7 +79,7 @@ export class KeyReads {
   /** Thousands of readers that wait for one read index, or for one lock, would all scan in one turn. */
   readonly #scans: TurnShare;
   /** The stall count at the last quorum confirmation. */
-  #confirmedStalls = 0;
+  #confirmedPauses = 0;
 
   constructor(replicator: Host, options: KeyReadsOptions) {
     this.#replicator = replicator;
@@ -233,15 +233,15 @@ export class KeyReads {
         'NO_LEADER',
         'no leader: this node has had no contact with a quorum for an election timeout',
       );
-    const stallCount = this.#options.stallCount();
-    const hasStalled =
-      stallCount !== this.#confirmedStalls ||
-      this.#replicator.readyLoop.hasStalledFor(this.#replicator.electionTimeoutMs);
-    if (!hasStalled || this.#replicator.isSingleNode()) return this.#awaitMinRevision(request, options);
+    const pauseCount = this.#options.pauseCount();
+    const wasPaused =
+      pauseCount !== this.#confirmedPauses ||
+      this.#replicator.readyLoop.wasPausedFor(this.#replicator.electionTimeoutMs);
+    if (!wasPaused || this.#replicator.isSingleNode()) return this.#awaitMinRevision(request, options);
     // After a stall, the node may be partitioned while stale messages still arrive from its sockets. Confirm
     // with a quorum.
     return this.#readIndex(options).then(() => {
-      this.#confirmedStalls = Math.max(this.#confirmedStalls, stallCount);
+      this.#confirmedPauses = Math.max(this.#confirmedPauses, pauseCount);
       return this.#awaitMinRevision(request, options);
     });
   }

@@ -33,12 +33,12 @@ const PATIENCE_MS = 30_000;
 const SHORT_PATIENCE_MS = 1_000;
 const FULL_DISK_MS = 10_000;
 /** A backup asks the members in turn, and each for up to this long. */
-const BACKUP_TURN_MS = 5_000;
+const BACKUP_VISIT_MS = 5_000;
 const BACKUP_PATIENCE_MS = 120_000;
 /** A replica that lacks a cut entry copies the whole store. One that keeps up has fetched it by now. */
 const REPLICA_MS = 1_000;
 const SNAPSHOT_CHECK_MS = 200;
-const STALL_MINUTES = 10;
+const NO_PROGRESS_MINUTES = 10;
 
 type Host = Uses<
   | 'applier'
@@ -115,10 +115,10 @@ export class ReclaimJob {
   }
 
   /** Describes a job that seems to hang, as on a disk that does not respond. */
-  get stall(): string | undefined {
-    if (this.#replicator.clock.monotonicMs() - this.#progressedAtMs < STALL_MINUTES * 60_000)
+  get stuckStep(): string | undefined {
+    if (this.#replicator.clock.monotonicMs() - this.#progressedAtMs < NO_PROGRESS_MINUTES * 60_000)
       return undefined;
-    return `the step "${this.status.step}" has made no progress for ${STALL_MINUTES} minutes`;
+    return `the step "${this.status.step}" has made no progress for ${NO_PROGRESS_MINUTES} minutes`;
   }
 
   /** Never rejects. */
@@ -316,7 +316,7 @@ export class ReclaimJob {
     // A backup holds on to the last command that it has archived (history_anchor.ts). This one does nothing.
     const nothing = { type: 'closeSession', session: 0 } as const;
     throwIfFailed(await submitter.submitInternal(nothing, { identity: INTERNAL_IDENTITY }));
-    const goneMs = 2 * BACKUP_TURN_MS * this.#replicator.applier.appliedConfiguration.members.length;
+    const goneMs = 2 * BACKUP_VISIT_MS * this.#replicator.applier.appliedConfiguration.members.length;
     const isOver = (): boolean => this.#isArchived(index) || (hold.slowest()?.silentMs ?? 0) > goneMs;
     await waitUpTo(this.#replicator, BACKUP_PATIENCE_MS, isOver, () => hold.slowest()?.archived ?? 0);
     this.#update({ step: 'log' });

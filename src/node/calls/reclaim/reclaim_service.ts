@@ -86,7 +86,7 @@ export class ReclaimService {
   readonly #parts: ReclaimParts;
   /** Oldest first. */
   readonly #jobs = new Map<string, ReclaimJob>();
-  readonly #turns = new SerialLock();
+  readonly #jobLock = new SerialLock();
 
   constructor(replicator: Host, parts: ReclaimParts) {
     this.#replicator = replicator;
@@ -181,7 +181,7 @@ export class ReclaimService {
     // A job that the end of this node has cut short begins again in its next life.
     this.#replicator.checkOpen();
     const running = [...this.#jobs.values()].find(({ hasEnded }) => !hasEnded);
-    const problem = job.hasEnded ? undefined : running?.stall;
+    const problem = job.hasEnded ? undefined : running?.stuckStep;
     return problem === undefined ? job.status : { ...job.status, step: 'ended', problem };
   }
 
@@ -196,7 +196,7 @@ export class ReclaimService {
       throw new KvError('OVERLOADED', `${MAX_JOBS} reclaims are waiting on this node; try again`);
     const job = new ReclaimJob(this.#replicator, this.#parts, request);
     this.#jobs.set(name, job);
-    void this.#turns.run(() => job.run());
+    void this.#jobLock.run(() => job.run());
     return job;
   }
 }

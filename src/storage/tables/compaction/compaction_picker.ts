@@ -320,7 +320,7 @@ class Picker {
   }
 
   #garbageRatio(merge: Merge, level: number): number {
-    return this.#reclaimableBytes(merge, level) / weightOfTables(merge.inputs.flat());
+    return this.#droppableBytes(merge, level) / weightOfTables(merge.inputs.flat());
   }
 
   #mergeGroup(group: OverlapGroup, reason: Merge['reason']): Merge {
@@ -418,7 +418,7 @@ class Picker {
   }
 
   /** Estimates how many bytes a merge would reclaim. */
-  #reclaimableBytes(merge: Merge, level: number): number {
+  #droppableBytes(merge: Merge, level: number): number {
     const lower = merge.level > level ? (merge.inputs.at(-1) ?? []) : [];
     const records = lower.reduce((sum, { info }) => sum + info.recordCount, 0);
     const hiddenBytes = records === 0 ? 0 : weightOfTables(lower) / records;

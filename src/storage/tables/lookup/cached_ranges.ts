@@ -10,7 +10,7 @@
 import { copyBytes } from '../../../foundation/byte_views.ts';
 import type { ScanRequest, StoredRecord } from '../../../foundation/record.ts';
 import { Slab, VALUE_SLAB_BYTES } from '../../../foundation/slab.ts';
-import type { ReaderPin } from '../../threads/reclamation.ts';
+import type { ReaderPin } from '../../threads/retired_memory.ts';
 import {
   DESCRIPTOR_BYTES,
   INPUT,
@@ -205,7 +205,7 @@ export class CachedRanges {
       return status;
     } finally {
       this.#epoch.leave();
-      memory.reclaim();
+      memory.freeRetired();
     }
   }
 }

@@ -6,7 +6,7 @@
  *     0         65536    69632                                           end
  *     | statics | header | arena: units of 256 B   |
  *
- * The header holds the epoch words (threads/reclamation.ts), and at offset 4 the published version (u32).
+ * The header holds the epoch words (threads/retired_memory.ts), and at offset 4 the published version (u32).
  *
  * Reclamation is epoch-based. A reader enters an epoch and then loads the published version. Retired memory
  * is reused only when no reader can still see it. The writer needs an epoch only for a range, which loads
@@ -19,7 +19,7 @@
  */
 import { KvError } from '../../../foundation/errors.ts';
 import { CHECKSUM_SCRATCH_BYTES } from '../../block_checksum.ts';
-import { ReaderPin, Reclaimer, reclamationWords } from '../../threads/reclamation.ts';
+import { epochWords, ReaderPin, RetiredMemory } from '../../threads/retired_memory.ts';
 import {
   createWasmMemory,
   instantiateWasm,
@@ -110,11 +110,11 @@ export class TableViews {
    * `enter` and `leave`.
    */
   epochOf(reader: number): ReaderPin {
-    return new ReaderPin(this.reclamationWords(), reader);
+    return new ReaderPin(this.epochWords(), reader);
   }
 
-  protected reclamationWords(): Int32Array {
-    return new Int32Array(this.memory.buffer, HEADER, reclamationWords(MAX_READERS));
+  protected epochWords(): Int32Array {
+    return new Int32Array(this.memory.buffer, HEADER, epochWords(MAX_READERS));
   }
 }
 
@@ -132,7 +132,7 @@ export class TableMemory extends TableViews {
   readonly maximumBytes: number;
   /** Frees some memory for an allocation that must not fail. Returns false if nothing is left to free. */
   onOutOfMemory: () => boolean = () => false;
-  readonly #reclaimer: Reclaimer;
+  readonly #epochs: RetiredMemory;
   /** (first unit, count, epoch stamp) triples that await reclamation, oldest first. */
   #retired: number[] = [];
   #retiredUnits = 0;
@@ -142,7 +142,7 @@ export class TableMemory extends TableViews {
     const limit = Math.min(maximumBytes, ADDRESS_LIMIT);
     super(createWasmMemory(ARENA + WASM_PAGE_BYTES, limit), build);
     this.maximumBytes = limit;
-    this.#reclaimer = new Reclaimer(this.reclamationWords(), MAX_READERS, 0);
+    this.#epochs = new RetiredMemory(this.epochWords(), MAX_READERS, 0);
   }
 
   /** Total arena size: allocated, free and retired bytes. */
@@ -198,21 +198,21 @@ export class TableMemory extends TableViews {
 
   /** Frees unreachable memory once no reader thread can still be accessing it. */
   retire(address: number, bytes: number): void {
-    if (this.#retired.length === 0 && !this.#reclaimer.hasActiveReaders()) {
+    if (this.#retired.length === 0 && !this.#epochs.hasActiveReaders()) {
       this.free(address, bytes);
       return;
     }
     const count = unitsOf(bytes);
-    this.#retired.push(this.#unitOf(address), count, this.#reclaimer.stamp());
+    this.#retired.push(this.#unitOf(address), count, this.#epochs.stamp());
     this.#retiredUnits += count;
-    this.reclaim();
+    this.freeRetired();
   }
 
   /** Frees retired memory whose epoch has ended. */
-  reclaim(): void {
+  freeRetired(): void {
     const retired = this.#retired;
     let taken = 0;
-    while (taken < retired.length && this.#reclaimer.canReclaim(retired[taken + 2]!)) {
+    while (taken < retired.length && this.#epochs.canFree(retired[taken + 2]!)) {
       this.#units.free(retired[taken]!, retired[taken + 1]!);
       this.#retiredUnits -= retired[taken + 1]!;
       taken += 3;
@@ -239,7 +239,7 @@ export class TableMemory extends TableViews {
     }
     const slot = { reader, scratch: this.mustAllocate(SCRATCH_BYTES) };
     this.#readers[reader] = slot;
-    this.#reclaimer.registerReader(reader);
+    this.#epochs.registerReader(reader);
     return slot;
   }
 
@@ -247,9 +247,9 @@ export class TableMemory extends TableViews {
   removeReader(slot: ReaderSlot): void {
     if (this.#readers[slot.reader] !== slot) return;
     this.#readers[slot.reader] = undefined;
-    this.#reclaimer.markIdle(slot.reader);
+    this.#epochs.markIdle(slot.reader);
     this.free(slot.scratch, SCRATCH_BYTES);
-    this.reclaim();
+    this.freeRetired();
   }
 
   /** Grows the arena and allocates `bytes`. Returns 0 on failure. */

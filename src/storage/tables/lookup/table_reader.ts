@@ -18,7 +18,7 @@ import { closeSync, openSync, readSync } from 'node:fs';
 import { u32At } from '../../../foundation/byte_views.ts';
 import type { StoredRecord } from '../../../foundation/record.ts';
 import { BlockChecksum } from '../../block_checksum.ts';
-import type { ReaderPin } from '../../threads/reclamation.ts';
+import type { ReaderPin } from '../../threads/retired_memory.ts';
 import type { ReaderTreeSlot } from '../../tree.ts';
 import { isTrap } from '../../wasm_module.ts';
 import { TRAILER_BYTES } from '../format/block_layout.ts';

@@ -3,17 +3,17 @@
  *
  * For `update('a', f); put('a', 1); put('b', 2)`, the first put waits for the update because of their key,
  * and the second put for the first because both are plain writes. Calls that `f` makes have the update as
- * their `enclosing` turn.
+ * their `enclosing` ticket.
  */
 import type { KvError } from '../../foundation/errors.ts';
 import type { Scope } from './write_scope.ts';
 
-export class Turn {
+export class Ticket {
   readonly scope: Scope;
   /** Grows with the order of the calls. */
   readonly sequence: number;
   /** The call whose function has made this call. */
-  enclosing: Turn | undefined;
+  enclosing: Ticket | undefined;
   hasStarted = false;
   /** Later calls no longer wait for it. The call itself may still be running. */
   hasEnded = false;
@@ -21,20 +21,20 @@ export class Turn {
   isHeld = false;
   /** `close` waits for the call. */
   isPending = false;
-  /** The turns directly before it, which stay listed until they and all before them have ended. */
-  earlier: Set<Turn> | undefined;
-  later: Turn[] | undefined;
-  /** How many of the earlier turns keep it from starting. */
+  /** The tickets directly before it, which stay listed until they and all before them have ended. */
+  earlier: Set<Ticket> | undefined;
+  later: Ticket[] | undefined;
+  /** How many of the earlier tickets keep it from starting. */
   blockers = 0;
-  /** Set while it waits for earlier turns. */
+  /** Set while it waits for earlier tickets. */
   wake: (() => void) | undefined;
-  /** Set if it, or a turn directly before it, has found the store unreachable. */
+  /** Set if it, or a ticket directly before it, has found the store unreachable. */
   outage: KvError | undefined;
 
   /** The call runs a function of the application, so a retry may be slow. */
   hasFunction = false;
   /** The last plain write of its function that has had to wait. */
-  lastHeld: Turn | undefined;
+  lastHeld: Ticket | undefined;
   /** How many runs of its function have not finished. */
   runs = 0;
   /** For how long it has waited for the functions of other calls. */
@@ -52,19 +52,19 @@ export class Turn {
   /** If set, collects the keys that the transactions of its function write. */
   nestedWrites: Uint8Array[] | undefined;
 
-  constructor(scope: Scope, sequence: number, enclosing: Turn | undefined) {
+  constructor(scope: Scope, sequence: number, enclosing: Ticket | undefined) {
     this.scope = scope;
     this.sequence = sequence;
     this.enclosing = enclosing;
   }
 
-  blocks({ scope: { group } }: Turn): boolean {
+  blocks({ scope: { group } }: Ticket): boolean {
     return !this.hasStarted || group === undefined || group !== this.scope.group;
   }
 
   /** Lists the calls from whose running functions this call stems, the innermost first. */
-  ancestors(): Turn[] {
-    const found: Turn[] = [];
+  ancestors(): Ticket[] {
+    const found: Ticket[] = [];
     for (let one = this.enclosing; one !== undefined && one.runs > 0; one = one.enclosing) found.push(one);
     return found;
   }

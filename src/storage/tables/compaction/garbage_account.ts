@@ -25,7 +25,7 @@ interface Request extends ReclaimOptions {
   readonly reject: (error: unknown) => void;
 }
 
-export class Reclaimer {
+export class GarbageAccount {
   need: SpaceNeed = 'busy';
   readonly writtenAtBottom = new WeakSet<TableInfo>();
   readonly #tree: () => TreeState;

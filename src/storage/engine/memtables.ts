@@ -10,7 +10,7 @@
  * A dropped memtable returns to the pool only when:
  * - No scan in progress has it pinned.
  * - The current event loop turn has ended, because record views are valid for one turn.
- * - Every reader thread has left the epoch in which it was visible (threads/reclamation.ts).
+ * - Every reader thread has left the epoch in which it was visible (threads/retired_memory.ts).
  */
 
 import { asError, KvError } from '../../foundation/errors.ts';
@@ -38,7 +38,7 @@ export function memtablePoolFor(
 }
 
 /** A memtable with its flush state and reader count. */
-export class Layer {
+export class MemtableSlot {
   readonly memtable: Memtable;
   /** The applied state as of the memtable's last entry. Set when it is frozen. */
   applied: AppliedState | undefined;
@@ -55,7 +55,7 @@ export class Layer {
   }
 }
 
-export class Layers {
+export class Memtables {
   /** Counts of frozen memtables, and of this thread's lookups that a retained memtable has answered. */
   freezes = 0;
   retainedHits = 0;
@@ -67,13 +67,13 @@ export class Layers {
   readonly #pool: MemtablePool;
   readonly #timers: Timers;
   readonly #publisher: MemtablePublisher | undefined;
-  #active: Layer;
+  #active: MemtableSlot;
   /** Oldest first. */
-  #frozen: Layer[] = [];
+  #frozen: MemtableSlot[] = [];
   /** The active and frozen memtables. The array is replaced, never mutated. */
-  #newestFirst: readonly Layer[];
+  #newestFirst: readonly MemtableSlot[];
   /** Newest first. */
-  readonly #retained: Layer[] = [];
+  readonly #retained: MemtableSlot[] = [];
   readonly #retention: MemtableRetention;
   #isFreezePrepared = false;
   /** The search order for point reads: `#newestFirst`, then the retained memtables. */
@@ -90,7 +90,7 @@ export class Layers {
     this.#pool = pool;
     this.#timers = timers;
     this.#publisher = publisher;
-    this.#active = new Layer(pool.acquire(retention.isRead));
+    this.#active = new MemtableSlot(pool.acquire(retention.isRead));
     this.#newestFirst = [this.#active];
     this.#publish();
   }
@@ -99,17 +99,17 @@ export class Layers {
     return this.#active.memtable;
   }
 
-  get newestFirst(): readonly Layer[] {
+  get newestFirst(): readonly MemtableSlot[] {
     return this.#newestFirst;
   }
 
   /** The frozen memtables that await a flush, oldest first. */
-  get awaitingFlush(): readonly Layer[] {
-    return this.#frozen.filter((layer) => !layer.flushed);
+  get awaitingFlush(): readonly MemtableSlot[] {
+    return this.#frozen.filter((slot) => !slot.flushed);
   }
 
   get memoryBytes(): number {
-    return this.#newestFirst.reduce((sum, layer) => sum + layer.memtable.usedBytes, 0);
+    return this.#newestFirst.reduce((sum, slot) => sum + slot.memtable.usedBytes, 0);
   }
 
   /** The newest version of a key at or below a revision, tombstones included. */
@@ -157,9 +157,11 @@ export class Layers {
   freeze(applied: AppliedState, compactRevision: number): void {
     const largestKey = this.active.largestKey();
     if (this.isAboveCeiling(largestKey)) this.ceiling = largestKey;
-    this.#publisher?.reclaimer.collect();
+    this.#publisher?.retired.collect();
     // The gets of reader threads are not counted.
-    const next = new Layer(this.#pool.acquire(this.#retention.isRead || this.#publisher !== undefined));
+    const next = new MemtableSlot(
+      this.#pool.acquire(this.#retention.isRead || this.#publisher !== undefined),
+    );
     this.#retention.frozen();
     this.#active.applied = applied;
     this.#active.compactRevision = compactRevision;
@@ -196,7 +198,7 @@ export class Layers {
     this.#retainOnly(0);
     if (this.active.recordCount > 0) return;
     const used = this.#active;
-    this.#active = new Layer(this.#pool.acquire());
+    this.#active = new MemtableSlot(this.#pool.acquire());
     this.#rebuildList();
     this.#drop(used);
   }
@@ -210,30 +212,30 @@ export class Layers {
     }
     const dropped = this.#retained.splice(count);
     this.#rebuildList();
-    for (const layer of dropped) this.#drop(layer);
+    for (const slot of dropped) this.#drop(slot);
   }
 
   /** Drops all memtables and starts an empty active one. */
   replaceAll(): void {
     this.#retainOnly(0);
     const dropped = this.#newestFirst;
-    this.#active = new Layer(this.#pool.acquire());
+    this.#active = new MemtableSlot(this.#pool.acquire());
     this.#frozen = [];
     this.#rebuildList();
-    for (const layer of dropped) this.#drop(layer);
+    for (const slot of dropped) this.#drop(slot);
   }
 
-  /** Keeps the current memtables readable until the returned list is passed to `unpin`. */
-  pin(): readonly Layer[] {
-    const layers = this.#newestFirst;
-    for (const layer of layers) layer.readers++;
-    return layers;
+  /** Keeps the current slots readable until the returned list is passed to `unpin`. */
+  pin(): readonly MemtableSlot[] {
+    const slots = this.#newestFirst;
+    for (const slot of slots) slot.readers++;
+    return slots;
   }
 
-  unpin(layers: readonly Layer[]): void {
-    for (const layer of layers) {
-      layer.readers--;
-      this.#releaseLater(layer);
+  unpin(slots: readonly MemtableSlot[]): void {
+    for (const slot of slots) {
+      slot.readers--;
+      this.#releaseLater(slot);
     }
   }
 
@@ -243,20 +245,20 @@ export class Layers {
   }
 
   #publish(): void {
-    this.#searchOrder = this.#newestFirst.concat(this.#retained).map((layer) => layer.memtable);
+    this.#searchOrder = this.#newestFirst.concat(this.#retained).map((slot) => slot.memtable);
     this.#publisher?.publishList(this.#searchOrder);
   }
 
-  #drop(layer: Layer): void {
-    layer.dropped = true;
-    this.#releaseLater(layer);
+  #drop(slot: MemtableSlot): void {
+    slot.dropped = true;
+    this.#releaseLater(slot);
   }
 
-  #releaseLater(layer: Layer): void {
-    if (!layer.dropped || layer.readers > 0) return;
-    const release = (): void => this.#pool.release(layer.memtable);
-    const reclaimer = this.#publisher?.reclaimer;
-    this.#timers.afterIo(() => (reclaimer === undefined ? release() : reclaimer.retire(release)));
+  #releaseLater(slot: MemtableSlot): void {
+    if (!slot.dropped || slot.readers > 0) return;
+    const release = (): void => this.#pool.release(slot.memtable);
+    const retired = this.#publisher?.retired;
+    this.#timers.afterIo(() => (retired === undefined ? release() : retired.retire(release)));
   }
 }
 
@@ -270,24 +272,24 @@ export const IDLE_MS = 30_000;
  * pages and its compiled code.
  */
 export class IdleMemory {
-  readonly #layers: Layers;
+  readonly #memtables: Memtables;
   readonly #pool: MemtablePool;
   readonly #tree: Tree;
   readonly #freezes = new Activity();
   readonly #retainedHits = new Activity();
 
-  constructor(layers: Layers, pool: MemtablePool, tree: Tree) {
-    this.#layers = layers;
+  constructor(memtables: Memtables, pool: MemtablePool, tree: Tree) {
+    this.#memtables = memtables;
     this.#pool = pool;
     this.#tree = tree;
   }
 
   /** Call about once a second. A dropped memtable reaches the pool later, and leaves with the next call. */
   release(nowMs: number): void {
-    const layers = this.#layers;
-    const isUnread = this.#retainedHits.isIdle(layers.retainedHits, nowMs);
-    if (!this.#freezes.isIdle(layers.freezes, nowMs)) return;
-    if (isUnread) layers.dropRetained();
+    const memtables = this.#memtables;
+    const isUnread = this.#retainedHits.isIdle(memtables.retainedHits, nowMs);
+    if (!this.#freezes.isIdle(memtables.freezes, nowMs)) return;
+    if (isUnread) memtables.dropRetained();
     this.#pool.clear();
     this.#tree.releaseIdleMemory?.();
   }
@@ -318,14 +320,14 @@ export function isNoSpace(error: unknown): boolean {
 }
 
 interface FlushQueueOptions {
-  readonly layers: Layers;
+  readonly memtables: Memtables;
   readonly tree: Tree;
   readonly timers: Timers;
   readonly maxFrozenMemtables: number;
   readonly onFailure: (error: Error) => void;
   readonly clock: Clock;
   /** Called after a memtable is flushed, with the duration of the flush. */
-  readonly onFlushed: (layer: Layer, elapsedMs: number) => void;
+  readonly onFlushed: (slot: MemtableSlot, elapsedMs: number) => void;
 }
 
 interface Waiter {
@@ -378,7 +380,7 @@ export class FlushQueue {
 
   /** Starts flushing unless it is already running. Call this after freezing a memtable. */
   start(): void {
-    const idle = this.#options.layers.awaitingFlush.length === 0;
+    const idle = this.#options.memtables.awaitingFlush.length === 0;
     if (idle) this.#shortage = undefined;
     this.#update();
     if (idle || this.#running !== undefined || this.#suspended || this.#failure !== undefined) return;
@@ -417,24 +419,21 @@ export class FlushQueue {
   /** REQUIRES: at least one memtable awaits a flush. */
   async #run(): Promise<void> {
     for (;;) {
-      const layer = this.#options.layers.awaitingFlush[0];
-      if (layer === undefined || this.#suspended || this.#failure !== undefined) break;
+      const slot = this.#options.memtables.awaitingFlush[0];
+      if (slot === undefined || this.#suspended || this.#failure !== undefined) break;
       const { clock } = this.#options;
       const startedMs = clock.monotonicMs();
       try {
-        await this.#options.tree.flush(
-          new CompactedRun(layer.memtable, layer.compactRevision),
-          layer.applied!,
-        );
+        await this.#options.tree.flush(new CompactedRun(slot.memtable, slot.compactRevision), slot.applied!);
       } catch (error) {
         if (!(await this.#handleFlushError(error))) break;
         continue;
       }
-      layer.flushed = true;
+      slot.flushed = true;
       this.#shortage = undefined;
       const elapsedMs = clock.monotonicMs() - startedMs;
       this.flushSeconds.observe(elapsedMs / 1_000);
-      this.#options.onFlushed(layer, elapsedMs);
+      this.#options.onFlushed(slot, elapsedMs);
       this.#update();
     }
     // Clear this in the same turn that exits the loop, so that the next freeze starts a new one.
@@ -459,7 +458,7 @@ export class FlushQueue {
   #update(): void {
     // Large values can fill a small memtable several times over, and it then counts as several.
     let memtables = 0;
-    for (const { memtable } of this.#options.layers.awaitingFlush)
+    for (const { memtable } of this.#options.memtables.awaitingFlush)
       memtables += Math.max(1, Math.floor(memtable.usedBytes / memtable.fullBytes));
     this.#behind = memtables >= this.#options.maxFrozenMemtables;
     const waiters = this.#waiters;

@@ -4,7 +4,7 @@
  *
  * Invariants:
  * - One taker at a time may use an entry's key, in the order of the calls.
- * - Once the holder's keeper is closed, the first taker with an open keeper gets the turn, and so adopts the
+ * - Once the holder's keeper is closed, the first taker with an open keeper gets the permit, and adopts the
  *   entry. While both are open, they may belong to two tasks that must exclude each other.
  * - A taker learns of an entry that an earlier holder may have left, so that it does not adopt it.
  * - A deadline ends a wait only while the lock is known to be held.
@@ -26,7 +26,7 @@ const WARN_AFTER_MS = 1_000;
 const warnings = new Warnings('KVORUM_LOCK_WAIT');
 
 /** The right to use an entry's key. Its methods have no effect after `end`. */
-export interface Turn {
+export interface Permit {
   readonly hasWaited: boolean;
   /** An earlier holder's entry, which may still exist. */
   readonly leftover: QueueEntry | undefined;
@@ -34,7 +34,7 @@ export interface Turn {
   setHeld(isHeld: boolean): void;
   /** Reports that this taker has the lock, until `setHeld(false)`. */
   hold(): void;
-  /** Returns whether a new keeper has taken the turn, so that the entry is no longer this taker's. */
+  /** Returns whether a new keeper has taken the permit, so that the entry is no longer this taker's. */
   isAdopted(): boolean;
   end(leftover?: QueueEntry): void;
 }
@@ -44,7 +44,7 @@ type Stopped = AbortSignal | undefined;
 
 interface Holder {
   readonly stopped: Stopped;
-  /** Ends the turn, and leaves the entry in place. */
+  /** Ends the permit, and leaves the entry in place. */
   handOver(): void;
 }
 
@@ -64,7 +64,7 @@ interface Line {
   readonly overdue: Set<Waiter>;
 }
 
-export class LocalTurns {
+export class LocalWaiters {
   readonly #lines = new ChurnMap<string, Line>();
   readonly #leftovers = new LinkedMap<string, QueueEntry>(MAX_LEFTOVERS);
   readonly #timers: Timers;
@@ -74,7 +74,7 @@ export class LocalTurns {
   }
 
   /** @throws KvError only if it has to wait: the reason of `signal` or `deadline`, or CANCELLED */
-  async take(key: Uint8Array, lease: KeptLease, signal: AbortSignal, deadline: AbortSignal): Promise<Turn> {
+  async take(key: Uint8Array, lease: KeptLease, signal: AbortSignal, deadline: AbortSignal): Promise<Permit> {
     const name = Buffer.from(key).toString('latin1');
     const stopped = lease instanceof LeaseKeeper ? lease.stopped : undefined;
     const line = this.#lines.get(name);
@@ -85,8 +85,8 @@ export class LocalTurns {
         false,
       );
     checkSignal(signal);
-    const turn = await new Promise<Turn | undefined>((resolve) => {
-      const leave = (result: Turn | undefined): void => {
+    const permit = await new Promise<Permit | undefined>((resolve) => {
+      const leave = (result: Permit | undefined): void => {
         line.waiters.delete(waiter);
         line.overdue.delete(waiter);
         ignoreSignal();
@@ -109,7 +109,7 @@ export class LocalTurns {
       this.#review(line);
       if (deadline.aborted) onDeadline();
     });
-    if (turn !== undefined) return turn;
+    if (permit !== undefined) return permit;
     checkSignal(signal);
     throw deadline.reason;
   }
@@ -129,7 +129,7 @@ export class LocalTurns {
     heir.start();
   }
 
-  #start(line: Line, stopped: Stopped, hasWaited: boolean): Turn {
+  #start(line: Line, stopped: Stopped, hasWaited: boolean): Permit {
     const { name } = line;
     this.#lines.set(name, line);
     let hasEnded = false;

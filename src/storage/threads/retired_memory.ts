@@ -22,7 +22,7 @@ const WORDS_PER_LINE = 16;
 const IDLE = 0;
 
 /** Returns the number of 32-bit words needed for this many readers. */
-export function reclamationWords(readers: number): number {
+export function epochWords(readers: number): number {
   return WORDS_PER_LINE * (1 + readers);
 }
 
@@ -36,7 +36,7 @@ interface Retired {
 }
 
 /** The writer's side: advances the epoch and frees retired objects. */
-export class Reclaimer {
+export class RetiredMemory {
   readonly #words: Int32Array;
   /** Number of reader slots to check. Higher slots have never been used. */
   #readers: number;
@@ -44,11 +44,11 @@ export class Reclaimer {
   #retired: Retired[] = [];
 
   /**
-   * @param words Zeroed shared memory of `reclamationWords(readers)` words.
+   * @param words Zeroed shared memory of `epochWords(readers)` words.
    * @param expected Readers from this index on must be registered with `registerReader` before they read.
    */
   constructor(words: Int32Array, readers: number, expected = readers) {
-    if (words.length < reclamationWords(readers)) {
+    if (words.length < epochWords(readers)) {
       throw new KvError(
         'INTERNAL',
         `the epoch array of ${words.length} words is too small for ${readers} reader threads`,
@@ -81,7 +81,7 @@ export class Reclaimer {
 
   /**
    * Ends the current epoch and returns its stamp. Call this after unlinking one or more objects. They may be
-   * reused once `canReclaim` returns true for the stamp.
+   * reused once `canFree` returns true for the stamp.
    */
   stamp(): number {
     const stamp = Atomics.load(this.#words, 0);
@@ -95,7 +95,7 @@ export class Reclaimer {
    * Returns true once no reader can reach objects unlinked before `stamp`. The result then stays true.
    * REQUIRES: `stamp` is among the last 2^31 stamps.
    */
-  canReclaim(stamp: number): boolean {
+  canFree(stamp: number): boolean {
     for (let reader = 0; reader < this.#readers; reader++) {
       const epoch = Atomics.load(this.#words, readerWord(reader));
       // Compare by signed difference, because epochs wrap around.
@@ -117,11 +117,11 @@ export class Reclaimer {
   collect(): number {
     const retired = this.#retired;
     if (retired.length === 0) return 0;
-    let reclaimable = 0;
-    while (reclaimable < retired.length && this.canReclaim(retired[reclaimable]!.stamp)) reclaimable++;
-    if (reclaimable === 0) return retired.length;
-    this.#retired = retired.slice(reclaimable);
-    for (let i = 0; i < reclaimable; i++) retired[i]!.free();
+    let freeable = 0;
+    while (freeable < retired.length && this.canFree(retired[freeable]!.stamp)) freeable++;
+    if (freeable === 0) return retired.length;
+    this.#retired = retired.slice(freeable);
+    for (let i = 0; i < freeable; i++) retired[i]!.free();
     return this.#retired.length;
   }
 
