@@ -25,7 +25,7 @@ export const open = (async (...args: Parameters<typeof openEmbedded>) =>
  * unreachable)
  */
 export async function startServer(
-  ...args: [options: ServerOptions<string | readonly string[]>]
+  ...args: [options: ServerOptions<string | readonly string[], number | string>]
 ): Promise<Server> {
   return (await import('./server/start_server.ts')).startServer(...args);
 }
@@ -35,6 +35,6 @@ export async function startServer(
  * once it has a leader.
  * @throws KvError INVALID_ARGUMENT, CONFIG_INVALID, UNSUPPORTED (fake timers)
  */
-export async function startTestCluster(options?: TestClusterOptions): Promise<TestCluster> {
+export async function startTestCluster(options?: TestClusterOptions<number | string>): Promise<TestCluster> {
   return (await import('./server/testing/test_cluster.ts')).startTestCluster(options);
 }

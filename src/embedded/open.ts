@@ -51,15 +51,17 @@ const REPLICA_OPTIONS = new KnownOptions('open', OPEN_RULES, [...OPEN_TOPICS, 's
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, TREE_UNAVAILABLE
  */
 export function open<V>(
-  options: OpenOptions & TextKeys & { codec: Codec<V> },
+  options: OpenOptions<number | string> & TextKeys & { codec: Codec<V> },
 ): Promise<EmbeddedStore<string, V, V>>;
 export function open<V>(
-  options: OpenOptions & TupleKeys & { codec: Codec<V> },
+  options: OpenOptions<number | string> & TupleKeys & { codec: Codec<V> },
 ): Promise<EmbeddedStore<Tuple, V, V>>;
-export function open<V>(options: OpenOptions & { codec: Codec<V> }): Promise<EmbeddedStore<Uint8Array, V, V>>;
-export function open(options: OpenOptions & TextKeys): Promise<EmbeddedStore<string>>;
-export function open(options: OpenOptions & TupleKeys): Promise<EmbeddedStore<Tuple>>;
-export function open(options: OpenOptions): Promise<EmbeddedStore>;
+export function open<V>(
+  options: OpenOptions<number | string> & { codec: Codec<V> },
+): Promise<EmbeddedStore<Uint8Array, V, V>>;
+export function open(options: OpenOptions<number | string> & TextKeys): Promise<EmbeddedStore<string>>;
+export function open(options: OpenOptions<number | string> & TupleKeys): Promise<EmbeddedStore<Tuple>>;
+export function open(options: OpenOptions<number | string>): Promise<EmbeddedStore>;
 export async function open(input: AnyOptions, extra?: unknown): Promise<AnyStore> {
   const known = input?.join === undefined ? OPEN_OPTIONS : REPLICA_OPTIONS;
   const settings = settingsOf(known.check(input, input?.strict, extra));

@@ -33,7 +33,8 @@ export interface BackupOptions {
   readonly encryptKeyFile?: string;
 }
 
-export interface OpenOptions extends KeyForm, ReplicaOptions {
+/** `Amount` is the type of sizes and durations in `config`. `open` takes numbers, and strings with units. */
+export interface OpenOptions<Amount = number> extends KeyForm, ReplicaOptions {
   /** The data directory, which is created if it is missing. Cannot be combined with `memory`. */
   readonly path?: string;
   /** Keeps all data in memory and discards it on close. Intended for tests. */
@@ -45,8 +46,8 @@ export interface OpenOptions extends KeyForm, ReplicaOptions {
   readonly shared?: boolean | undefined;
   /** Backs the store up continuously while it is open. */
   readonly backup?: BackupOptions | undefined;
-  /** Settings that differ from the defaults (config.ts). */
-  readonly config?: ConfigInput;
+  /** Settings that differ from the defaults. */
+  readonly config?: ConfigInput<Amount>;
   /** The number of reader threads, from 0 (the default) to 60. An unused thread costs only address space. */
   readonly readers?: number;
   /**
@@ -72,7 +73,7 @@ export interface EmbeddedStore<K = Uint8Array, In = Value, Out = Uint8Array> ext
   advanceTime(ms: number): Promise<void>;
 }
 
-export type AnyOptions = OpenOptions & { readonly codec?: Codec<unknown> | undefined };
+export type AnyOptions = OpenOptions<number | string> & { readonly codec?: Codec<unknown> | undefined };
 export type AnyStore = EmbeddedStore<unknown, unknown, unknown>;
 
 /** The checked options, with their defaults. */
@@ -110,7 +111,7 @@ function configOf(input: AnyOptions['config']): Config {
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-function pathOf({ path, memory = false }: OpenOptions): string {
+function pathOf({ path, memory = false }: AnyOptions): string {
   if (memory && path === undefined) return '/memory';
   if (memory) throw new KvError('INVALID_ARGUMENT', 'an in-memory store cannot have a path');
   if (typeof path !== 'string')

@@ -79,10 +79,15 @@ import {
 } from './security/server_security.ts';
 import { configWithTransport, TRANSPORT } from './transport_option.ts';
 
-/** `Join` is the type of `join`. `startServer` takes a string or a list. */
-export interface ServerOptions<Join = string> {
+/**
+ * `Join` is the type of `join`: `startServer` takes a string or a list. `Amount` is the type of sizes and
+ * durations in `config`: it takes numbers, and strings with units.
+ */
+export interface ServerOptions<Join = string, Amount = number> {
+  /** The data directory, which is created if it is missing. */
   readonly path: string;
-  readonly config?: ConfigInput | undefined;
+  /** Settings that differ from the defaults. */
+  readonly config?: ConfigInput<Amount> | undefined;
   /** Receives the log messages. By default, errors and weighty warnings become process warnings. */
   readonly logger?: Logger | undefined;
   /**
@@ -117,7 +122,7 @@ export interface ServerOptions<Join = string> {
   readonly strict?: boolean | undefined;
 }
 
-type GivenOptions = ServerOptions<string | readonly string[]>;
+type GivenOptions = ServerOptions<string | readonly string[], number | string>;
 export type CheckedOptions = GivenOptions & { readonly logger: Logger };
 
 const SERVER_OPTIONS = new KnownOptions<GivenOptions>(

@@ -3,7 +3,7 @@ import { type Command, Option } from 'commander';
 import { flatKey } from '../../client/requests/key_range.ts';
 import { encodeTuple } from '../../client/requests/tuples.ts';
 import type { Key } from '../../client/types/store_types.ts';
-import { parseSizeBytes } from '../config/amounts.ts';
+import { parseSizeBytes } from '../../foundation/settings/amounts.ts';
 import { type GlobalOptions, positiveInteger, withAdmin, withStore } from '../endpoints.ts';
 import {
   collectionTuple,

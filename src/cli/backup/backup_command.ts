@@ -14,7 +14,7 @@ import { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { formatDuration, parseDurationMs, parseRetentionMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
-import { parseSizeBytes } from '../config/amounts.ts';
+import { parseSizeBytes } from '../../foundation/settings/amounts.ts';
 import { connectBy, type GlobalOptions, resolveCredentials, routeOf } from '../endpoints.ts';
 import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { onServiceSignals } from '../terminal/signals.ts';

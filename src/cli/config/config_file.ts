@@ -18,10 +18,10 @@ import {
 import { isMap, isPair, isScalar, LineCounter, parseDocument, stringify } from 'yaml';
 import { KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
+import { formatAmount } from '../../foundation/settings/amounts.ts';
 import { redactSetting } from '../../foundation/settings/config.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import { memoryPlanOf } from '../../storage/process_memory.ts';
-import { formatAmount } from './amounts.ts';
 import type { EffectiveSettings, SettingsSource } from './effective_settings.ts';
 import { type KnownSetting, knownSettings } from './known_settings.ts';
 

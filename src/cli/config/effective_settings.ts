@@ -14,6 +14,7 @@
 import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
+import { parseNumericSetting } from '../../foundation/settings/amounts.ts';
 import {
   type Config,
   type ConfigInput,
@@ -23,7 +24,6 @@ import {
   withCurrentSections,
 } from '../../foundation/settings/config.ts';
 import { processMemory } from '../../storage/process_memory.ts';
-import { parseAmount, parseSizeBytes } from './amounts.ts';
 import { knownSettings } from './known_settings.ts';
 import { CLIENT_VARIABLES, CONFIG_VARIABLE, NODE_VARIABLES } from './variables.ts';
 
@@ -63,10 +63,10 @@ export function effectiveSettings(givenSources: readonly SettingsSource[]): Effe
     if (known?.isBoolean) return BOOLEANS.get(String(value).trim().toLowerCase()) ?? value;
     if (typeof value !== 'string' || !known?.isNumber) return value;
     try {
-      return name.includes('Bytes') ? parseSizeBytes(name, value, 0) : parseAmount(name, value);
+      return parseNumericSetting(section, name, value);
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
-      return fail(`${section}.${error.message}`, [section, name]);
+      return fail(error.message, [section, name]);
     }
   };
   // `Object.fromEntries` treats `__proto__` as an ordinary key.

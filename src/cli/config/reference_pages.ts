@@ -4,8 +4,8 @@
  */
 
 import { ERROR_CODES, type ErrorCode } from '../../foundation/errors.ts';
+import { formatAmount } from '../../foundation/settings/amounts.ts';
 import { ERROR_GUIDE } from '../terminal/error_advice.ts';
-import { formatAmount } from './amounts.ts';
 import { variableOf } from './effective_settings.ts';
 import { type KnownSetting, knownSettings } from './known_settings.ts';
 
@@ -20,7 +20,7 @@ Options of \`kvorum serve\` override environment variables, which override the f
   An empty variable counts as unset.
 - **Options**: \`kvorum serve --help\` lists them.
   \`--data\`, \`--id\`, \`--cluster\`, \`--join\` and \`--join-file\` can be given as \`KVORUM_DATA\`, \`KVORUM_ID\`, \`KVORUM_CLUSTER\`, \`KVORUM_JOIN\` and \`KVORUM_JOIN_FILE\`, too.
-- **In a program**: \`open({ path, config: { node: { historyHours: 24 } } })\`, with plain numbers.
+- **In a program**: \`open({ path, config: { node: { historyHours: 24 }, storage: { memoryBytes: '512MB' } } })\`.
 
 Sizes take units (\`64MB\`, \`64MiB\` and \`64M\` are all 64 × 1,024 × 1,024 bytes).
 Durations also take units (\`500ms\`, \`5s\`, \`10m\`, \`2h\`, \`7d\`; a bare number is milliseconds).

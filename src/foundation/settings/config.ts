@@ -11,6 +11,7 @@ import { findSimilarWord } from '../did_you_mean.ts';
 import { KvError, shortened } from '../errors.ts';
 import { fieldsOf, isObject } from '../is_object.ts';
 import { describeIssue, showValue } from '../schema_issues.ts';
+import { parseNumericSetting, takesUnit } from './amounts.ts';
 import { checkIssuer, isAddress, SECTIONS } from './config_schema.ts';
 import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from './hidden_credentials.ts';
 import { AMPLE_BUDGET_BYTES, defaultBudgetBytes, planMemory } from './memory_budget.ts';
@@ -31,12 +32,15 @@ export type RaftConfig = Config['raft'];
 export type MembershipConfig = Config['membership'];
 export type ListenerConfig = Config['server'];
 export type NodeConfig = Config['node'];
-/** The configuration as callers supply it, with every setting optional. */
-export type ConfigInput = {
-  [Name in keyof typeof SECTIONS]?: SectionInput<(typeof SECTIONS)[Name]> | undefined;
+/**
+ * The configuration as callers supply it, with every setting optional. `Amount` is the type of sizes and
+ * durations. Calls take `number | string`, where a string has a unit, as in `'64MB'` or `'5s'`.
+ */
+export type ConfigInput<Amount = number> = {
+  [Name in keyof typeof SECTIONS]?: SectionInput<(typeof SECTIONS)[Name], Amount> | undefined;
 } & {
   /** @deprecated Use `server`. */
-  door?: SectionInput<(typeof SECTIONS)['server']> | undefined;
+  door?: SectionInput<(typeof SECTIONS)['server'], Amount> | undefined;
 };
 
 /**
@@ -45,7 +49,7 @@ export type ConfigInput = {
  * @throws KvError CONFIG_INVALID that lists each invalid setting, its value and the allowed values
  */
 export function parseConfig(fullName: unknown, limitBytes?: number): Config {
-  const input = isObject(fullName) ? withCurrentSections(fullName) : fullName;
+  const input = isObject(fullName) ? withParsedUnits(withCurrentSections(fullName)) : fullName;
   const config = withDefaults(input === undefined || input === null ? {} : validated(input), limitBytes);
   if (config.raft.electionTicks <= config.raft.heartbeatTicks * 2) {
     throw new KvError(
@@ -71,6 +75,29 @@ export function parseConfig(fullName: unknown, limitBytes?: number): Config {
   checkSecretSources(config.nats);
   return deepFreeze(config);
 }
+
+/**
+ * Replaces the sizes and durations that are given as text by numbers.
+ * @throws KvError CONFIG_INVALID
+ */
+function withParsedUnits(input: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
+  let parsed = input;
+  for (const [section, settings] of Object.entries<Section>(SECTIONS)) {
+    const values = input[section];
+    if (!isObject(values)) continue;
+    for (const [name, { type }] of Object.entries(settings)) {
+      const text = values[name];
+      if (typeof text !== 'string' || type !== 'integer' || !takesUnit(name)) continue;
+      const value = parseNumericSetting(section, name, text);
+      parsed = withProperty(parsed, section, withProperty(fieldsOf(parsed[section]), name, value));
+    }
+  }
+  return parsed;
+}
+
+/** Returns a copy with one property replaced. It keeps the prototype, because inherited settings count. */
+const withProperty = (original: object, name: string, value: unknown): Record<string, unknown> =>
+  Object.setPrototypeOf({ ...original, [name]: value }, Object.getPrototypeOf(original));
 
 /** @throws KvError CONFIG_INVALID */
 function validated(input: unknown): Given {
@@ -137,8 +164,7 @@ function problemOf(issue: z.core.$ZodIssue, redacted: unknown): string {
     return describeIssue(issue, redacted, 'configuration');
   const value = fieldsOf(fieldsOf(redacted)[section])[name];
   const unit = name.includes('Bytes') ? ' of bytes' : name.endsWith('Ms') ? ' of milliseconds' : '';
-  const aboutUnits = unit === '' ? '' : ' (only files, flags and variables take units)';
-  const hint = typeof value === 'string' ? `, not a string${aboutUnits}` : '';
+  const hint = typeof value === 'string' ? ', not a string' : '';
   return `${section}.${name} is ${showValue(value)}, allowed: a whole number${unit} from ${setting.min} to ${setting.max}${hint}`;
 }
 

@@ -34,8 +34,12 @@ type ValueOf<One> = One extends Setting<infer Value> ? Value : never;
 type Flat<T> = { [Name in keyof T]: T[Name] } & {};
 type HasDefault = { readonly defaultValue: SettingValue };
 
-/** A section as callers supply it. */
-export type SectionInput<S> = Flat<{ [Name in keyof S]?: ValueOf<S[Name]> | undefined }>;
+/** A section as callers supply it. `Amount` is the type of its sizes and durations. */
+export type SectionInput<S, Amount = number> = Flat<{
+  [Name in keyof S]?:
+    | (Name extends `${string}Bytes${string}` | `${string}Ms` ? Amount : ValueOf<S[Name]>)
+    | undefined;
+}>;
 /** A section with its defaults filled in. */
 export type SectionValues<S> = Flat<
   { [Name in keyof S as S[Name] extends HasDefault ? Name : never]: ValueOf<S[Name]> } & {

@@ -4,11 +4,12 @@ import type { Codec, Store, Tuple, Value } from '../../client/types/store_types.
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { ConfigInput } from '../../foundation/settings/config.ts';
 
-export interface TestClusterOptions {
+/** `Amount` is the type of sizes and durations in `config`: numbers, or also strings with units. */
+export interface TestClusterOptions<Amount = number> {
   /** The number of nodes, from 1 to 9. Defaults to 3. */
   readonly nodes?: number | undefined;
   /** The settings of every node. Those that need a port or a file are refused. */
-  readonly config?: ConfigInput | undefined;
+  readonly config?: ConfigInput<Amount> | undefined;
   /** Receives the log messages of all nodes. By default, errors and weighty ones become process warnings. */
   readonly logger?: Logger | undefined;
 }

@@ -37,7 +37,7 @@ const POLL_MS = 5;
 
 type AnyConnectOptions = TestConnectOptions & DecodingOptions<unknown>;
 
-const CLUSTER_OPTIONS = new KnownOptions<TestClusterOptions>('startTestCluster', {
+const CLUSTER_OPTIONS = new KnownOptions<TestClusterOptions<number | string>>('startTestCluster', {
   nodes: rule(
     `an integer from 1 to ${MAX_NODES}`,
     (value) => Number.isInteger(value) && Number(value) >= 1 && Number(value) <= MAX_NODES,
@@ -51,7 +51,9 @@ const CONNECT_OPTIONS = new KnownOptions<AnyConnectOptions>('cluster.connect', {
 });
 const LEADER_OPTIONS = new KnownOptions('cluster.leader', { timeoutMs: CLIENT_RULES.timeoutMs });
 
-export async function startTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
+export async function startTestCluster(
+  options: TestClusterOptions<number | string> = {},
+): Promise<TestCluster> {
   const cluster = new Cluster(CLUSTER_OPTIONS.check(options, true));
   await checkRealTimers(realPorts());
   try {
@@ -75,7 +77,7 @@ class Cluster implements TestCluster {
   readonly #clients = new Map<ClusterClient, Store | undefined>();
   #closing: Promise<void> | undefined;
 
-  constructor({ nodes = 3, config, logger = processWarnings }: TestClusterOptions) {
+  constructor({ nodes = 3, config, logger = processWarnings }: TestClusterOptions<number | string>) {
     this.nodes = Object.freeze(Array.from({ length: nodes }, (_, at) => at + 1));
     const transports = this.nodes.map((id) => this.#network.transport(String(id)));
     const members = this.nodes.map((id, at) => ({

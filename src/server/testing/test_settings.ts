@@ -7,8 +7,10 @@ import { type ConfigInput, parseConfig, withCurrentSections } from '../../founda
 const TICK_MS = 20;
 const NEEDS_PORT_OR_FILE = /^(tls|peerTls|nats|audit)\.|(listen|advertise)$|^storage\.tree$/i;
 
+type Settings = ConfigInput<number | string>;
+
 /** @throws KvError CONFIG_INVALID */
-export function testSettings(input: ConfigInput | undefined, clientListen: string): ConfigInput {
+export function testSettings(input: Settings | undefined, clientListen: string): Settings {
   const defaults = fieldsOf(parseConfig(undefined));
   for (const [section, values] of Object.entries(parseConfig(input)))
     for (const [name, value] of Object.entries(values)) {
@@ -21,7 +23,7 @@ export function testSettings(input: ConfigInput | undefined, clientListen: strin
         { details: { setting } },
       );
     }
-  const given: ConfigInput = withCurrentSections({ ...input });
+  const given: Settings = withCurrentSections({ ...input });
   return {
     ...given,
     membership: { bootstrapWaitMs: 0, ...given.membership },

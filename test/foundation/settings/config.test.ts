@@ -5,6 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
+import { formatAmount, takesUnit } from '../../../src/foundation/settings/amounts.ts';
 import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import { test } from '../../support/suite.ts';
 
@@ -59,6 +60,43 @@ test('freezes the parsed configuration', () => {
   }, TypeError);
 });
 
+test('reads every size and duration as a config file spells it', () => {
+  const defaults = parseConfig({});
+  const spelt = Object.entries(defaults).map(([section, values]) => {
+    const amounts = Object.entries(values).filter(([name]) => takesUnit(name));
+    return [
+      section,
+      Object.fromEntries(amounts.map(([name, value]) => [name, formatAmount(name, Number(value))])),
+    ];
+  });
+  const input = Object.fromEntries(spelt);
+  assert.is(input.limits.maxValueBytes, '8MiB');
+  assert.is(JSON.stringify(parseConfig(input)), JSON.stringify(defaults));
+  assert.is(input.limits.maxValueBytes, '8MiB', 'the input is unchanged');
+});
+
+test('reads units in frozen, inherited and renamed sections', () => {
+  const storage = Object.freeze({ __proto__: { compression: 'lz4' }, memoryBytes: ' 0.5 gb' });
+  const config = parseConfig(Object.freeze({ storage, door: { idleTimeoutMs: '2m' } }));
+  assert.equal(
+    [config.storage.memoryBytes, config.storage.compression, config.server.idleTimeoutMs],
+    [2 ** 29, 'lz4', 120_000],
+  );
+});
+
+test('names the setting when its unit is of the wrong kind', () => {
+  const cases = [
+    [{ storage: { memoryBytes: '5s' } }, /storage\.memoryBytes is "5s", allowed: a size such as/],
+    [{ raft: { tickMs: '5MB' } }, /raft\.tickMs is "5MB", allowed: a time such as/],
+    [{ raft: { tickMs: '' } }, /raft\.tickMs is "", allowed: a time such as/],
+  ] as const;
+  for (const [input, message] of cases)
+    assert.throws(
+      () => parseConfig(input),
+      (error: KvError) => error.code === 'CONFIG_INVALID' && message.test(error.message),
+    );
+});
+
 /**
  * Invalid inputs with their expected messages. Each message names the setting, the value and the allowed
  * values.
@@ -67,8 +105,8 @@ const INVALID_CASES: readonly (readonly [unknown, string])[] = [
   [{ limits: { maxKeyBytes: 0 } }, 'limits.maxKeyBytes is 0, allowed: at least 1'],
   [{ limits: { maxKeyBytes: 65_537 } }, 'limits.maxKeyBytes is 65537, allowed: at most 65536'],
   [
-    { limits: { maxKeyBytes: '10' } },
-    'limits.maxKeyBytes is "10", allowed: a whole number of bytes from 1 to 65536, not a string (only files, flags and variables take units)',
+    { limits: { maxUsers: '10' } },
+    'limits.maxUsers is "10", allowed: a whole number from 1 to 1000000, not a string',
   ],
   [
     { limits: { maxKeyBytes: 1.5 } },
@@ -82,10 +120,7 @@ const INVALID_CASES: readonly (readonly [unknown, string])[] = [
     { server: { idleTimeoutMs: Number.NaN } },
     'server.idleTimeoutMs is NaN, allowed: a whole number of milliseconds from 1000 to 86400000',
   ],
-  [
-    { storage: { memoryBytes: '128MiB' } },
-    'storage.memoryBytes is "128MiB", allowed: a whole number of bytes from 67108864 to 1125899906842624, not a string (only files, flags and variables take units)',
-  ],
+  [{ storage: { memoryBytes: '1MiB' } }, 'storage.memoryBytes is 1048576, allowed: at least 67108864'],
   [{ storage: { durability: 'never' } }, 'storage.durability is "never", allowed: fsync, os, relaxed'],
   [{ storage: { tree: 'b' } }, 'storage.tree is "b", allowed: tables, rocksdb'],
   [

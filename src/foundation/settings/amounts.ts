@@ -1,7 +1,7 @@
 /** Parses and formats numeric settings with units, such as `64MB`, `5s` or `10000`. */
 
-import { parseDurationMs } from '../../foundation/durations.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { parseDurationMs } from '../durations.ts';
+import { KvError } from '../errors.ts';
 
 const SIZE = /^(\d+(?:\.\d+)?)\s*([kmgt])i?b?$/i;
 const SIZE_POWERS = { k: 1, m: 2, g: 3, t: 4 } as const;
@@ -37,6 +37,23 @@ export function parseSizeBytes(flag: string, text: string, minBytes = 1): number
   if (typeof bytes === 'number' && bytes >= minBytes && Number.isSafeInteger(bytes)) return bytes;
   const message = `${flag} is ${JSON.stringify(text)}, allowed: a size such as 1000, 64K, 64MB or 2G`;
   throw new KvError('INVALID_ARGUMENT', message);
+}
+
+/** Whether a numeric setting is a size or a duration. */
+export const takesUnit = (name: string): boolean => name.includes('Bytes') || name.endsWith('Ms');
+
+/**
+ * Parses the text of a numeric setting. Returns non-numeric text unchanged, unless the setting takes a unit.
+ * @throws KvError CONFIG_INVALID
+ */
+export function parseNumericSetting(section: string, name: string, text: string): number | string {
+  try {
+    return name.includes('Bytes') ? parseSizeBytes(name, text, 0) : parseAmount(name, text);
+  } catch (error) {
+    if (!(error instanceof KvError)) throw error;
+    const details = { setting: `${section}.${name}` };
+    throw new KvError('CONFIG_INVALID', `${section}.${error.message}`, { details });
+  }
 }
 
 /** Uses the largest unit that represents the value exactly, so the text parses back to the same number. */
