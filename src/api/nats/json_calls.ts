@@ -239,6 +239,8 @@ function parse(route: Route, message: BusMessage, head: UnparsedRequest['head'])
  * @throws KvError INVALID_ARGUMENT
  */
 function checkRequired({ method, parameters: { path, query } }: Route, fields: Fields): void {
+  if (fields.has('ttl') && fields.has('ttlMs'))
+    throw invalidArgument('specify either ttl or ttlMs, not both');
   const lacksKey = method !== 'GET' && 'key' in query && !fields.has('key') && !fields.has('keyBase64');
   const missing = lacksKey ? 'key' : (firstMissing(path, fields) ?? firstMissing(query, fields));
   if (missing !== undefined) throw invalidArgument(`missing field "${missing}"`);
@@ -247,7 +249,8 @@ function checkRequired({ method, parameters: { path, query } }: Route, fields: F
 function firstMissing(shape: Shape, fields: Fields): string | undefined {
   for (const name in shape) {
     const schema = shape[name];
-    if (fields.has(name) || schema instanceof z.ZodOptional) continue;
+    if (fields.has(name) || (name === 'ttl' && fields.has('ttlMs')) || schema instanceof z.ZodOptional)
+      continue;
     if (!schema?.safeParse(undefined).success) return name;
   }
   return undefined;

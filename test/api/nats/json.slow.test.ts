@@ -48,6 +48,45 @@ if (binaries !== undefined) {
     assert.is(missing.body.code, 'NOT_FOUND');
   });
 
+  for (const life of [{ ttl: '1h' }, { ttl: 3_600_000 }, { ttlMs: 3_600_000 }])
+    test(`takes ${JSON.stringify(life)} in every call with a time to live`, async () => {
+      const key = `life/${JSON.stringify(life)}`;
+      const put = { type: 'put', key, value: '1' };
+      const nested = { type: 'txn', then: [{ ...put, ...life }] };
+      const writes = [
+        ['put', { key, value: '1', ...life }],
+        ['batch', { operations: [{ ...put, ...life }] }],
+        ['increment', { key, ...life }],
+        ['txn', { then: [nested] }],
+        ['txn', { then: [{ type: 'touch', key, ...life }] }],
+        ['txn', { then: [{ type: 'increment', key, ...life }] }],
+      ] as const;
+      for (const [call, body] of writes) {
+        await ask('put', { key, value: '1', ttlMs: 0 });
+        assert.not.ok((await ask('get', { key })).body.expiresAtMs);
+        assert.is((await ask(call, body)).body.code, undefined, call);
+        const leftMs = (await ask('get', { key })).body.expiresAtMs - Date.now();
+        assert.is(Math.round(leftMs / 600_000), 6, JSON.stringify(body));
+      }
+      for (const call of ['lease-grant', 'lock', 'campaign']) {
+        const { lease } = (await ask(call, { ...(call !== 'lease-grant' && { name: key + call }), ...life }))
+          .body;
+        assert.is((await ask('lease-time-to-live', { lease })).body.ttlMs, 3_600_000, call);
+      }
+    });
+
+  test('rejects a time to live that is given twice or is no duration', async () => {
+    const detailOf = async (call: string, body: object) =>
+      (await ask(call, body)).header('Nats-Service-Error');
+    assert.match(await detailOf('put', { key: 'k', ttl: '1s', ttlMs: 5 }), 'either ttl or ttlMs');
+    assert.match(await detailOf('increment', { key: 'k', ttl: 'soon' }), 'ttl is "soon", allowed: a time');
+    assert.match(
+      await detailOf('batch', { operations: [{ type: 'put', key: 'k', ttl: -1 }] }),
+      'ttl is "-1"',
+    );
+    assert.match(await detailOf('lease-grant', {}), 'missing field "ttl"');
+  });
+
   test('lists the allowed fields of a NATS JSON call, and rejects invalid JSON', async () => {
     const wrong = await ask('compact', { revison: 5 });
     assert.is(wrong.header('Nats-Service-Error'), 'unknown field "revison", allowed: revision, physical');

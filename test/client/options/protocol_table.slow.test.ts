@@ -46,7 +46,7 @@ const SAMPLES: Query = {
     endBase64: base64('p/2'),
   },
   ...{ limit: '2', reverse: 'true', keysOnly: '', cursor: `8.${base64('\u0001p/2').replaceAll('=', '')}` },
-  ...{ ttl: '90s', lease: '7', id: '9', from: '8', previous: '1', physical: '1', to: '1' },
+  ...{ ttl: '90s', ttlMs: '90000', lease: '7', id: '9', from: '8', previous: '1', physical: '1', to: '1' },
   ...{ appendRevision: 'true' },
   ...{ delimiter: '', contains: 'z', containsBase64: base64('z'), inValues: '1', counted: '1' },
   ...{ maxBytes: '1000', maxKeys: '1000', maxRequestsPerSecond: '1000' },
@@ -158,7 +158,7 @@ for (const route of ROUTES)
       assert.type(SAMPLES[name], 'string', `${name} needs a sample`);
       const result = await observed(route, {
         ...base,
-        [name.replace('Base64', '')]: undefined,
+        [name.replace(/Base64$|(?<=ttl)Ms$/, '')]: undefined,
         [name]: OWN_SAMPLES[route.path]?.[name] ?? SAMPLES[name],
       });
       assert.ok(!result.startsWith('INVALID_ARGUMENT') && result !== plain, `${name} has no effect`);
@@ -277,7 +277,8 @@ test('rejects a request when part of it would be ignored or misread', async () =
   );
   const requests: readonly [says: string, ...Parameters<Send>][] = [
     ['remove key or end', 'GET', '/v1/kv?key=a&end=z'],
-    ['has no option ttlMs', 'PUT', '/v1/kv/a?ttlMs=5'],
+    ['has no option expires', 'PUT', '/v1/kv/a?expires=5'],
+    ['ttlMs is "5s"', 'PUT', '/v1/kv/a?ttlMs=5s'],
     ['has no option recurse', 'DELETE', '/v1/kv/a?recurse'],
     ['has no option end', 'DELETE', '/v1/kv?key=a&end=z'],
     ['has no option cas', 'DELETE', '/v1/kv/a?cas=2'],

@@ -26,7 +26,7 @@ export const SAMPLES: Readonly<Record<string, unknown>> = {
   ...{ minModRevision: 5, maxModRevision: 5, minCreateRevision: 5, maxCreateRevision: 5 },
   ...{ limit: 2, reverse: true, sortOrder: 'descend', sortTarget: 'value', keysOnly: true, countOnly: true },
   ...{ level: 'eventual', revision: 4, atTimeMs: 1, fromRevision: 2, prevKv: true, compactRevision: 5 },
-  ...{ value: 'other', ttlMs: 90_000, lease: LEASE, by: 5, id: 9n, keys: true, physical: true },
+  ...{ value: 'other', ttlMs: 90_000, ttl: '90s', lease: LEASE, by: 5, id: 9n, keys: true, physical: true },
   ...{ maxBytes: 1_000, maxKeys: 1_000, maxRequestsPerSecond: 1_000, member: 5, byNode: true },
   ...{ ifAbsent: true, ifRevision: 3, maxAttempts: 1, withState: true, cursor: 'of the first page' },
   ...{

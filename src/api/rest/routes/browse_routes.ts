@@ -23,15 +23,8 @@ import { pauseIfLong } from '../../../foundation/turns.ts';
 import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { WatchHandle } from '../../../service/service.ts';
 import { storeAs } from '../routing/caller_store.ts';
-import { component, count, flag, KeyName, keyJson, revision } from '../routing/components.ts';
-import {
-  bytesOf,
-  KEY_IN_QUERY,
-  type KeyRange,
-  RANGE_QUERY,
-  rangeOf,
-  wholeNumber,
-} from '../routing/parameters.ts';
+import { component, count, flag, KeyName, keyJson, revision, wholeNumber } from '../routing/components.ts';
+import { bytesOf, KEY_IN_QUERY, type KeyRange, RANGE_QUERY, rangeOf } from '../routing/parameters.ts';
 import { jsonRoute, type ParsedParams, type Route, type RoutedRequest } from '../routing/route.ts';
 import { rightsOf } from './caller_route.ts';
 

@@ -12,19 +12,25 @@ import { decodeBase64 } from '../../base64.ts';
 import { REQUEST_ID } from '../../request_contexts.ts';
 import { write } from '../../write.ts';
 import { component, count, encoding } from '../routing/components.ts';
+import { OR_TTL, withTtlMs } from '../routing/parameters.ts';
 import { jsonRoute, type Route, type RouteDependencies } from '../routing/route.ts';
 
 const Increment = component(
   'Increment',
-  z.strictObject({
-    key: z.string(),
-    keyEncoding: encoding,
-    by: z.int().default(1),
-    ttlMs: count
-      .optional()
-      .describe('Time to live in milliseconds; 0 means no expiry. By default the key keeps its expiry.'),
-    keepTtl: z.boolean().optional().describe('Applies ttlMs only to a new key.'),
-  }),
+  z.preprocess(
+    withTtlMs,
+    z.strictObject({
+      key: z.string(),
+      keyEncoding: encoding,
+      by: z.int().default(1),
+      ttlMs: count
+        .optional()
+        .describe(
+          `Time to live in milliseconds; 0 means no expiry. ${OR_TTL} By default the key keeps its expiry.`,
+        ),
+      keepTtl: z.boolean().optional().describe('Applies ttlMs only to a new key.'),
+    }),
+  ),
 );
 
 export const INCREMENT_ROUTE: Route = jsonRoute({

@@ -30,6 +30,7 @@ import {
   keyJson,
   revision,
   WriteResponse,
+  wholeNumber,
 } from '../routing/components.ts';
 import {
   CONDITIONS,
@@ -53,7 +54,6 @@ import {
   rangeOf,
   readOptionsOf,
   singleKeyOf,
-  wholeNumber,
 } from '../routing/parameters.ts';
 import { REVISION_HEADER } from '../routing/problem.ts';
 import {

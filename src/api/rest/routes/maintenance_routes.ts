@@ -5,8 +5,7 @@ import { shownHealthOf } from '../../../service/unfinished_import.ts';
 import { BackpressureGate } from '../../backpressure_gate.ts';
 import { fitStatus } from '../../fitted_status.ts';
 import { leavingOn } from '../../lazy_signal.ts';
-import { component, count, flag, revision, WriteResponse } from '../routing/components.ts';
-import { wholeNumber } from '../routing/parameters.ts';
+import { component, count, flag, revision, WriteResponse, wholeNumber } from '../routing/components.ts';
 import { REVISION_HEADER } from '../routing/problem.ts';
 import { BYTES_TYPE, jsonRoute, type Route, type RoutedRequest, route } from '../routing/route.ts';
 

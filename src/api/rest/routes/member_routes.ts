@@ -5,8 +5,7 @@
 import * as z from 'zod';
 import { isPeerAddress } from '../../../foundation/address.ts';
 import { isAddress } from '../../../foundation/settings/config.ts';
-import { component, count } from '../routing/components.ts';
-import { wholeNumber } from '../routing/parameters.ts';
+import { component, count, wholeNumber } from '../routing/components.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
 const MEMBERS = '/v1/members';

@@ -4,8 +4,16 @@
 import * as z from 'zod';
 import { KvError } from '../../../foundation/errors.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
-import { component, count, encoding, keyJson, revision, WriteResponse } from '../routing/components.ts';
-import { bytesOf, RANGE_QUERY, wholeNumber } from '../routing/parameters.ts';
+import {
+  component,
+  count,
+  encoding,
+  keyJson,
+  revision,
+  WriteResponse,
+  wholeNumber,
+} from '../routing/components.ts';
+import { bytesOf, RANGE_QUERY } from '../routing/parameters.ts';
 import { jsonRoute, type ParsedParams, type Route } from '../routing/route.ts';
 
 const PATH = '/v1/quotas';

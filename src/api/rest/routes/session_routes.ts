@@ -1,8 +1,7 @@
 /** REST routes for write sessions. The session id is the first part of an `Idempotency-Key`. */
 import * as z from 'zod';
 import { write } from '../../write.ts';
-import { component, count, WriteResponse } from '../routing/components.ts';
-import { wholeNumber } from '../routing/parameters.ts';
+import { component, count, WriteResponse, wholeNumber } from '../routing/components.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
 const SESSIONS = '/v1/sessions';

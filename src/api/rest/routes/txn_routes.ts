@@ -12,13 +12,14 @@ import { KnownOptions } from '../../../client/requests/known_options.ts';
 import { BYTES, batchOperations } from '../../../client/requests/operations.ts';
 import { txnBody } from '../../../client/requests/txn_form.ts';
 import type { BatchOperation, TxnOperation, TxnRequest } from '../../../client/types/store_types.ts';
+import { fieldsOf } from '../../../foundation/is_object.ts';
 import type { OperationResult, TxnBody } from '../../../kv/model/command.ts';
 import { wroteNothing } from '../../../kv/write_effects.ts';
 import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
 import { decodeBase64 } from '../../base64.ts';
 import { write } from '../../write.ts';
 import { component, count, Entry, encoding, entryJson, revision } from '../routing/components.ts';
-import { leaseId } from '../routing/parameters.ts';
+import { leaseId, OR_TTL, withTtlMs } from '../routing/parameters.ts';
 import { jsonRoute, type Route, type RoutedRequest } from '../routing/route.ts';
 
 const ENCODED_FIELDS = ['key', 'value', 'prefix', 'start', 'end', 'gte', 'gt', 'lt', 'lte'].map(
@@ -29,7 +30,10 @@ const RELATIONS = ['=', '!=', '>', '<'] as const;
 const text = z.string().optional();
 const flag = z.boolean().optional();
 const number = count.optional();
-const ttlMs = count.describe('Time to live in milliseconds; 0 means no expiry.');
+const ttlMs = count.describe(`Time to live in milliseconds; 0 means no expiry. ${OR_TTL}`);
+const EXPIRING_TYPES: readonly unknown[] = ['put', 'touch', 'increment'];
+const withOperationTtl = (input: unknown): unknown =>
+  EXPIRING_TYPES.includes(fieldsOf(input)['type']) ? withTtlMs(input) : input;
 const KEY = { key: z.string(), keyEncoding: encoding };
 const PREVIOUS = { prevKv: flag.describe('Returns the previous key-value pair.') };
 const SELECTION = {
@@ -92,36 +96,39 @@ const TXN = { compare: z.array(Compare).optional(), then: nested, else: nested.o
 
 const Operation: z.ZodType<TxnOperation> = component(
   'Operation',
-  z
-    .discriminatedUnion(
-      'type',
-      [
-        z.looseObject({ ...PLAIN_PUT, ...PREVIOUS, ignoreValue: flag, ignoreLease: flag }),
-        z.looseObject({ ...PLAIN_DELETE, ...PREVIOUS }),
-        z.looseObject({ type: z.literal('deleteRange'), ...SELECTION, ...PREVIOUS }),
-        z.looseObject({ type: z.literal('get'), ...KEY, revision: number }),
-        z.looseObject({
-          ...{ type: z.literal('range'), ...SELECTION, revision: number },
-          ...{
-            limit: number,
-            reverse: flag,
-            keysOnly: flag,
-            withTotal: flag,
-            counted: flag.meta({ deprecated: true }),
-            countOnly: flag,
-          },
-          sortTarget: z.enum(['key', 'version', 'createRevision', 'modRevision', 'value']).optional(),
-          sortOrder: z.enum(['ascend', 'descend']).optional(),
-          ...{ minModRevision: number, maxModRevision: number },
-          ...{ minCreateRevision: number, maxCreateRevision: number },
-        }),
-        z.looseObject({ type: z.literal('touch'), ...KEY, ttlMs }),
-        z.looseObject({ type: z.literal('increment'), ...KEY, by: z.int().optional(), ...EXPIRY }),
-        z.looseObject({ type: z.literal('txn'), ...TXN }),
-      ],
-      { error: 'put, delete, deleteRange, get, range, touch, increment, txn' },
-    )
-    .transform((input) => decodeBase64Fields(input) as TxnOperation),
+  z.preprocess(
+    withOperationTtl,
+    z
+      .discriminatedUnion(
+        'type',
+        [
+          z.looseObject({ ...PLAIN_PUT, ...PREVIOUS, ignoreValue: flag, ignoreLease: flag }),
+          z.looseObject({ ...PLAIN_DELETE, ...PREVIOUS }),
+          z.looseObject({ type: z.literal('deleteRange'), ...SELECTION, ...PREVIOUS }),
+          z.looseObject({ type: z.literal('get'), ...KEY, revision: number }),
+          z.looseObject({
+            ...{ type: z.literal('range'), ...SELECTION, revision: number },
+            ...{
+              limit: number,
+              reverse: flag,
+              keysOnly: flag,
+              withTotal: flag,
+              counted: flag.meta({ deprecated: true }),
+              countOnly: flag,
+            },
+            sortTarget: z.enum(['key', 'version', 'createRevision', 'modRevision', 'value']).optional(),
+            sortOrder: z.enum(['ascend', 'descend']).optional(),
+            ...{ minModRevision: number, maxModRevision: number },
+            ...{ minCreateRevision: number, maxCreateRevision: number },
+          }),
+          z.looseObject({ type: z.literal('touch'), ...KEY, ttlMs }),
+          z.looseObject({ type: z.literal('increment'), ...KEY, by: z.int().optional(), ...EXPIRY }),
+          z.looseObject({ type: z.literal('txn'), ...TXN }),
+        ],
+        { error: 'put, delete, deleteRange, get, range, touch, increment, txn' },
+      )
+      .transform((input) => decodeBase64Fields(input) as TxnOperation),
+  ),
 );
 
 const Txn = component(
@@ -133,11 +140,14 @@ const Batch = component(
   'Batch',
   z.looseObject({
     operations: z.array(
-      z
-        .discriminatedUnion('type', [z.looseObject(PLAIN_PUT), z.looseObject(PLAIN_DELETE)], {
-          error: 'put, delete',
-        })
-        .transform((input) => decodeBase64Fields(input) as BatchOperation),
+      z.preprocess(
+        withOperationTtl,
+        z
+          .discriminatedUnion('type', [z.looseObject(PLAIN_PUT), z.looseObject(PLAIN_DELETE)], {
+            error: 'put, delete',
+          })
+          .transform((input) => decodeBase64Fields(input) as BatchOperation),
+      ),
     ),
   }),
 );

@@ -25,8 +25,8 @@ import { previousTooLarge, splitByRevision } from '../../../wire/messages/watch_
 import { BodyWriter } from '../../http/body_writer.ts';
 import type { HttpResponse } from '../../http/exchange.ts';
 import { isLargeJson, type JsonText, PackedText } from '../../http/packed_text.ts';
-import { eventJson, flag } from '../routing/components.ts';
-import { KEY_IN_QUERY, RANGE_QUERY, rangeOf, singleKeyOf, wholeNumber } from '../routing/parameters.ts';
+import { eventJson, flag, wholeNumber } from '../routing/components.ts';
+import { KEY_IN_QUERY, RANGE_QUERY, rangeOf, singleKeyOf } from '../routing/parameters.ts';
 import { HttpProblem, problemOf } from '../routing/problem.ts';
 import { type ParsedParams, type Route, type RoutedRequest, route } from '../routing/route.ts';
 

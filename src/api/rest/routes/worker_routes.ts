@@ -36,10 +36,10 @@ import {
 import { sendBody } from '../../http/body_writer.ts';
 import { prefixOfQueue } from '../../queue_names.ts';
 import { parseRunTime } from '../../run_time.ts';
-import { component, count, flag } from '../routing/components.ts';
+import { component, count, flag, wholeNumber } from '../routing/components.ts';
 import { boundedPlainView, isParsable, withHeapShare } from '../routing/heap_share.ts';
 import { jsonBody, jsonDocument } from '../routing/json_body.ts';
-import { duration, nameInPath, pageLimit, wholeNumber } from '../routing/parameters.ts';
+import { duration, nameInPath, pageLimit } from '../routing/parameters.ts';
 import { storeOf } from '../routing/queue_store.ts';
 import {
   JSON_TYPE,

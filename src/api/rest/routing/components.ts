@@ -19,6 +19,12 @@ export function component<Schema extends z.ZodType>(id: string, schema: Schema):
   return schema;
 }
 
+export const wholeNumber = z
+  .string()
+  .refine((input) => /^\d+$/.test(input) && Number.isSafeInteger(Number(input)), 'a whole number')
+  .transform(Number)
+  .meta({ type: 'integer', minimum: 0 });
+
 export const count = z.int().min(0);
 export const revision = count.describe('The revision of the store.');
 /** A companion field that marks a string as base64-encoded bytes. */

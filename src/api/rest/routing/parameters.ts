@@ -5,12 +5,14 @@
 import * as z from 'zod';
 import { parseDurationMs } from '../../../foundation/durations.ts';
 import { invalidArgument } from '../../../foundation/errors.ts';
+import { fieldsOf } from '../../../foundation/is_object.ts';
 import { warnOfTimestamp } from '../../../foundation/mistaken_timestamp.ts';
 import { prefixEnd, storedKey, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
 import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
 import type { ReadLevel, ReadOptions } from '../../../wire/messages/messages.ts';
 import { parseReadTimeMs } from '../../../wire/read_time.ts';
 import { decodeBase64 } from '../../base64.ts';
+import { wholeNumber } from './components.ts';
 import { HttpProblem } from './problem.ts';
 import type { ParsedParams } from './route.ts';
 
@@ -33,11 +35,6 @@ const base64 = text
   .optional()
   .describe('The base64url form of the parameter, for binary data.');
 
-export const wholeNumber = text
-  .refine((input) => /^\d+$/.test(input) && Number.isSafeInteger(Number(input)), 'a whole number')
-  .transform(Number)
-  .meta({ type: 'integer', minimum: 0 });
-
 /** @param name the parameter name for error messages */
 export function duration(name: string, minMs = 1) {
   return text
@@ -47,6 +44,22 @@ export function duration(name: string, minMs = 1) {
       return ms;
     })
     .meta({ description: 'A duration with a unit, or a number of milliseconds.', example: '30s' });
+}
+
+/** Describes a field `ttlMs` whose object passes through `withTtlMs`. */
+export const OR_TTL = 'Or give `ttl`, a duration such as `30s`.';
+
+/**
+ * Accepts `ttl`, the name in query strings, for the field `ttlMs` of a JSON object. Returns any other input
+ * unchanged, so that its schema and the rules for unknown fields judge it.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function withTtlMs(input: unknown): unknown {
+  const { ttl, ttlMs } = fieldsOf(input);
+  const isGiven = ttl !== 0 && (typeof ttl === 'string' || typeof ttl === 'number');
+  if (!isGiven || ttlMs !== undefined) return input;
+  const { ttl: _, ...others } = fieldsOf(input);
+  return { ...others, ttlMs: parseDurationMs('ttl', String(ttl)) };
 }
 
 /** A lease id in hexadecimal, as responses and the CLI print it. */

@@ -27,7 +27,7 @@ import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
 import { sendBody } from '../../http/body_writer.ts';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';
 import { jsonText } from '../../http/packed_text.ts';
-import { flag } from './components.ts';
+import { flag, wholeNumber } from './components.ts';
 import { jsonBody, largeJsonBody } from './json_body.ts';
 import { HttpProblem } from './problem.ts';
 
@@ -36,6 +36,8 @@ export const BYTES_TYPE = 'application/octet-stream';
 
 /** Parameters of every route. */
 export const COMMON_QUERY = { strict: flag.describe('Rejects unknown parameters and fields.') };
+/** Every route with the parameter `ttl` takes the name that JSON bodies use too. */
+const TTL_MS_QUERY = { ttlMs: wholeNumber.optional().describe('Replaces `ttl`, in milliseconds.') };
 
 export type Method = 'GET' | 'HEAD' | 'PUT' | 'POST' | 'DELETE';
 /** Parameter schemas by name. Each parses a string from the request. */
@@ -133,16 +135,18 @@ export function route<
   },
 ): Route {
   const { inPath, query, headers, body, responses, handle, ...description } = definition;
+  const takesTtl = query !== undefined && 'ttl' in query;
+  const allQuery = { ...query, ...(takesTtl && TTL_MS_QUERY) };
   const unread = new UnreadInput({
     ...description,
-    query: Object.keys({ ...query, ...COMMON_QUERY }),
+    query: Object.keys({ ...allQuery, ...COMMON_QUERY }),
     headers: Object.keys(headers ?? {}),
     inPath: Object.keys(inPath ?? {}),
     readsBody: body !== undefined || description.bytes !== undefined,
   });
   return {
     ...description,
-    parameters: { path: inPath ?? {}, query: query ?? {}, header: headers ?? {} },
+    parameters: { path: inPath ?? {}, query: allQuery, header: headers ?? {} },
     body,
     responses,
     run: (incoming) => {
@@ -152,6 +156,7 @@ export function route<
       if (parseParams(COMMON_QUERY, inQuery).strict)
         api = { ...api, limits: { ...api.limits, strict: true } };
       unread.check(request, description.isStrict || api.limits.strict);
+      if (takesTtl) renameTtlMs(request.query);
       const inputs = {
         // List the fields explicitly, because an object spread is several times slower.
         api,
@@ -173,6 +178,14 @@ export function route<
       return handle(inputs);
     },
   };
+}
+
+/** Moves `ttlMs` to `ttl`, where the handlers read it. As in a body, a `ttlMs` of 0 counts as absent. */
+function renameTtlMs(query: URLSearchParams): void {
+  const text = query.get('ttlMs');
+  if (text === null || text === '0') return;
+  if (query.has('ttl')) warnings.warnOnce('ttl', 'a request has both ttl and ttlMs, so ttlMs is ignored');
+  else query.set('ttl', String(parseParams(TTL_MS_QUERY, () => text).ttlMs));
 }
 
 /** Defines a route that sends the result of `handle` as JSON. */
