@@ -47,7 +47,10 @@ export interface PutOptions<L = bigint> extends DeleteOptions {
   readonly ifAbsent?: boolean | undefined;
   /** The key expires this many milliseconds after the write. */
   readonly ttlMs?: number | undefined;
-  /** An existing key keeps its expiry, or its lack of one. `ttlMs` then applies only to a new key. */
+  /**
+   * An existing key keeps its expiry, or its lack of one. `ttlMs` then applies only to a new key. It does not
+   * keep the key's lease.
+   */
   readonly keepTtl?: boolean | undefined;
   /** Appends the write's revision to the key as 16 decimal digits, so that keys sort in write order. */
   readonly appendRevision?: boolean | undefined;
