@@ -61,6 +61,7 @@ const CONDA_PACKAGES = {
   deno: 'deno',
   mongod: 'mongodb',
   mongoexport: 'mongo-tools',
+  grpcurl: 'grpcurl',
   helm: 'kubernetes-helm',
   'kube-apiserver': 'kubernetes-server',
   node20: 'nodejs=20',

@@ -4,7 +4,7 @@
  * Addresses in the pages are replaced with unused loopback addresses. Long-running commands move to the
  * background after their first output.
  */
-// needs: etcdctl, nats-server, curl, jq, openssl, redis-server
+// needs: etcdctl, nats-server, curl, jq, openssl, redis-server, grpcurl
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../support/binaries.ts';
 import { killAll } from '../../support/processes.ts';
@@ -87,8 +87,8 @@ kvorum audit show one/audit | grep authRotate`,
 };
 
 const canRun =
-  requireBinaries(['etcdctl', 'nats-server', 'curl', 'jq', 'openssl', 'redis-server']) !== undefined &&
-  !(await skipUnlessPagesRun());
+  requireBinaries(['etcdctl', 'nats-server', 'curl', 'jq', 'openssl', 'redis-server', 'grpcurl']) !==
+    undefined && !(await skipUnlessPagesRun());
 /** Pages mostly wait for their nodes, so several run concurrently, each on its own addresses. */
 const lanes: Promise<void>[] = Array.from({ length: 3 }, () => Promise.resolve());
 for (const page of canRun ? PAGES : []) {

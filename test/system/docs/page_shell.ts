@@ -1,7 +1,9 @@
 /** Runs the commands of a documentation page in a shell, with its own addresses and directory. */
 import { type ExecFileException, execFile } from 'node:child_process';
+import { delimiter, dirname } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
+import { findBinary } from '../../support/binaries.ts';
 import { temporaryDirectory, UNMEASURED_MAIN } from '../../support/processes.ts';
 import { skipUnlessLinux, skipUnlessLoopbackRange } from '../../support/skip.ts';
 import { type Block, ROOT } from './blocks.ts';
@@ -69,6 +71,7 @@ npm() {
     'run chaos'*) shift 3; "$NODE" "$ROOT/build/test/system/chaos/main.js" "$@" --plan ;;
     'run mutants'*) "$NODE" "$ROOT/build/test/system/mutants/main.js" --help ;;
     'run limits'*) shift 3; "$NODE" "$ROOT/build/test/system/largest_requests/main.js" "$@" --help ;;
+    'run loads'*) shift 3; "$NODE" "$ROOT/build/test/system/memory_limit/main.js" "$@" --help ;;
     'run operator'*) shift 3; "$NODE" "$ROOT/build/test/system/operator/main.js" "$@" --seeds 1 ;;
     'run months'*) "$NODE" "$ROOT/build/test/system/months/main.js" --help ;;
     'run bench'*) "$NODE" "$ROOT/build/bench/main.js" "\${@:4}" --help ;;
@@ -109,6 +112,7 @@ export async function runPage(
     ROOT,
     MAIN: UNMEASURED_MAIN,
     NODE: process.execPath,
+    PATH: [process.env['PATH'], dirname(findBinary('grpcurl') ?? process.execPath)].join(delimiter),
     ETCDCTL_API: '3',
     KVORUM_ENDPOINTS: `${here}:7400`,
     KVORUM_DOOR_CLIENT_LISTEN: `${here}:7400`,

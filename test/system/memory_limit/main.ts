@@ -1,13 +1,12 @@
-/**
- * `npm run loads -- [--seed N] [--count 20] [--members 1] [--seconds 3] [--limit 512] [--node PATH]` runs
- * drawn loads against nodes with little memory (docs/internals/testing.md).
- * `--name`, `--api`, `--bytes`, `--connections`, `--callers` and `--stalls` replace what is drawn.
- */
+/** `npm run loads` runs drawn loads against nodes with little memory (docs/internals/testing.md). */
 import { parseArgs } from 'node:util';
 import { findBinary } from '../../support/binaries.ts';
 import { firstSeed } from '../../support/budget.ts';
 import { APIS, type Api, type Load } from './load.ts';
 import { runRounds } from './rounds.ts';
+
+const USAGE = `usage: npm run loads -- [--seed N] [--count 20] [--members 1] [--seconds 3] [--limit 512] [--node PATH]
+--name, --api, --bytes, --connections, --callers and --stalls replace what is drawn.`;
 
 const TEXT = { type: 'string' } as const;
 const text = (byDefault: number | string) => ({ ...TEXT, default: String(byDefault) });
@@ -19,21 +18,29 @@ const { values } = parseArgs({
     seconds: text(3),
     limit: text(512),
     node: text(process.execPath),
+    help: { type: 'boolean' },
     ...{ name: TEXT, api: TEXT, bytes: TEXT, connections: TEXT, callers: TEXT, stalls: TEXT },
   },
 });
 
-function refuse(name: keyof typeof values, allowed: string): never {
+if (values.help) {
+  console.log(USAGE);
+  process.exit(0);
+}
+
+type Flag = Exclude<keyof typeof values, 'help'>;
+
+function refuse(name: Flag, allowed: string): never {
   console.error(`--${name} is "${values[name]}", allowed: ${allowed}`);
   process.exit(2);
 }
 
-function numberOf(name: keyof typeof values, least = 1): number {
+function numberOf(name: Flag, least = 1): number {
   const value = /^\d+$/.test(values[name] ?? '') ? Number(values[name]) : -1;
   return value >= least ? value : refuse(name, `a whole number of at least ${least}`);
 }
 
-function oneOf<Word extends string>(name: keyof typeof values, words: readonly Word[]): Word {
+function oneOf<Word extends string>(name: Flag, words: readonly Word[]): Word {
   return words.find((word) => word === values[name]) ?? refuse(name, words.join(', '));
 }
 

@@ -90,8 +90,15 @@ export interface DescriptorFile {
   readonly symbols: ReadonlySet<string>;
 }
 
-/** Returns a descriptor for each package that the services and their messages use, by file name. */
+export type FileDescription = ReturnType<typeof File.create>;
+
+/** Returns the encoded descriptors of `describeFiles`, by file name. */
 export function descriptorFiles(services: readonly ServiceTable[]): ReadonlyMap<string, DescriptorFile> {
+  return new Map(describeFiles(services).map((file) => [file.name, encodeFile(file)]));
+}
+
+/** Describes each package that the services and their messages use. */
+export function describeFiles(services: readonly ServiceTable[]): FileDescription[] {
   const types = new Map<string, AnyMessageType>();
   const visit = (type: AnyMessageType): void => {
     if (types.has(type.name)) return;
@@ -105,7 +112,7 @@ export function descriptorFiles(services: readonly ServiceTable[]): ReadonlyMap<
     }
   }
   const packages = new Set([...types.keys(), ...services.map(({ name }) => name)].map(packageOf));
-  const files = [...packages].map((name) => {
+  return [...packages].map((name) => {
     const own = [...types.values()].filter((type) => packageOf(type.name) === name);
     return describeFile(
       name,
@@ -113,7 +120,6 @@ export function descriptorFiles(services: readonly ServiceTable[]): ReadonlyMap<
       services.filter((service) => packageOf(service.name) === name),
     );
   });
-  return new Map(files.map((file) => [file.name, file]));
 }
 
 /** Returns the package of a qualified name. Package parts are lower case, and type names are capitalized. */
@@ -131,7 +137,7 @@ function describeFile(
   packageName: string,
   types: readonly AnyMessageType[],
   services: readonly ServiceTable[],
-): DescriptorFile {
+): FileDescription {
   const name = fileName(packageName);
   const used = new Set<string>();
   const enums = new Map<string, EnumType>();
@@ -149,7 +155,7 @@ function describeFile(
   const dependencies = [...used].map(fileName);
   const enumsIn = (owner: string): EnumType[] =>
     [...enums.values()].filter((one) => one.name.slice(0, one.name.lastIndexOf('.')) === owner);
-  const file = File.create({
+  return File.create({
     name,
     package: packageName,
     dependency: dependencies,
@@ -158,14 +164,22 @@ function describeFile(
     service: services.map(describeService),
     syntax: 'proto3',
   });
+}
+
+function encodeFile(file: FileDescription): DescriptorFile {
   const out = new ByteOutput();
   File.encode(out, file);
-  const symbols = new Set([...types.map((type) => type.name), ...enums.keys()]);
-  for (const service of services) {
-    symbols.add(service.name);
-    for (const method of service.methods) symbols.add(`${service.name}.${method.name}`);
-  }
-  return { name, bytes: out.copyFrom(0), dependencies, symbols };
+  const withMembers = (name: string, members: readonly { readonly name: string }[]): string[] => [
+    name,
+    ...members.map((member) => `${name}.${member.name}`),
+  ];
+  const names = [
+    ...file.message_type.flatMap(({ name, enum_type }) => withMembers(name, enum_type)),
+    ...file.enum_type.map(({ name }) => name),
+    ...file.service.flatMap(({ name, method }) => withMembers(name, method)),
+  ];
+  const symbols = new Set(names.map((name) => `${file.package}.${name}`));
+  return { name: file.name, bytes: out.copyFrom(0), dependencies: file.dependency, symbols };
 }
 
 function describeMessage(
