@@ -1,9 +1,10 @@
 /** Tests every link and anchor in the Markdown files, and every mention of a page in code and deployments. */
-import { existsSync, readdirSync, statSync } from 'node:fs';
-import { join, posix } from 'node:path';
+import { readdirSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { test } from '../../support/suite.ts';
 import { PAGES, pathsBelow, ROOT, textOf } from './blocks.ts';
+import { anchorsOf, isBroken, linksOf, withoutBlocks } from './links.ts';
 
 const FOLDERS = ['assembly', 'bench', 'deploy', 'docs', 'scripts', 'src', 'test', 'transports'];
 /** Copies of earlier releases, and tests whose samples name pages that do not exist. */
@@ -13,47 +14,20 @@ const FILES = [...readdirSync(ROOT), ...FOLDERS.flatMap(pathsBelow)].filter(
   (path) => !EXEMPT.test(path) && statSync(join(ROOT, path)).isFile(),
 );
 
-const withoutBlocks = (text: string): string => text.replace(/^```[\s\S]*?^```$/gm, '');
-
-/** Follows GitHub's rules, which number a repeated heading. */
-function anchorsOf(text: string): Set<string> {
-  const anchors = new Set<string>();
-  for (const [, heading] of withoutBlocks(text).matchAll(/^#+ (.*)$/gm)) {
-    const slug = heading!
-      .toLowerCase()
-      .replace(/[^\p{L}\d _-]/gu, '')
-      .replaceAll(' ', '-');
-    let anchor = slug;
-    for (let n = 1; anchors.has(anchor); n++) anchor = `${slug}-${n}`;
-    anchors.add(anchor);
-  }
-  return anchors;
-}
-
-/** Returns the targets, as paths from the root. */
-function linksOf(page: string): string[] {
-  const prose = withoutBlocks(textOf(page)).replace(/`[^`\n]*`/g, 'code');
-  return [...prose.matchAll(/\]\((?!\w+:)([^)#]*)(#[^)]*)?\)/g)].map(
-    ([, path, anchor = '']) => (path === '' ? page : posix.join(posix.dirname(page), path!)) + anchor,
-  );
-}
-
-function isBroken(target: string): boolean {
-  const [path, anchor] = target.split('#');
-  return !existsSync(join(ROOT, path!)) || (anchor !== undefined && !anchorsOf(textOf(path!)).has(anchor));
-}
-
 function brokenIn(files: readonly string[], targetsOf: (file: string) => string[]): string[] {
   return files.flatMap((file) =>
     targetsOf(file)
-      .filter(isBroken)
+      .filter((target) => isBroken(target))
       .map((target) => `${file}: ${target}`),
   );
 }
 
 test('reports a target when its page or its heading is missing', () => {
   const targets = ['README.md#kvorum', 'README.md#none', 'docs/none.md', 'docs/guide/'];
-  assert.equal(targets.map(isBroken), [false, true, true, false]);
+  assert.equal(
+    targets.map((target) => isBroken(target)),
+    [false, true, true, false],
+  );
   assert.equal([...anchorsOf('# `a`: b\n```sh\n# c\n```\n## A b')], ['a-b', 'a-b-1']);
 });
 

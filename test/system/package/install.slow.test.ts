@@ -1,13 +1,15 @@
 /** Installs the packed file under Node 26, into a project whose tools have native parts. */
 // needs: node26
-import { cpSync, existsSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { VERSION } from '../../../src/foundation/version.ts';
+import { open } from '../../../src/index.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 import { PAGES, ROOT, textOf } from '../docs/blocks.ts';
+import { isBroken, linksOf } from '../docs/links.ts';
 import { INSTALL_LINE, installLineFor, UserShell } from './user_shell.ts';
 
 const SOURCES = [
@@ -63,6 +65,29 @@ test("the README's line installs the packed file without a compiler, and keeps o
     ['preinstall', 'install', 'postinstall', 'prepare'].filter((name) => name in scripts),
     [],
   );
+});
+
+test('packs every file that the packed manual links to, and no store of an example', async () => {
+  const clone = builtClone();
+  for (const name of [
+    'docs',
+    'deploy',
+    'examples',
+    ...readdirSync(ROOT).filter((one) => /\.md$|^LICENSE$/.test(one)),
+  ])
+    cpSync(join(ROOT, name), join(clone, name), { recursive: true });
+  await (await open({ path: join(clone, 'examples/shop/data') })).close();
+  await new UserShell(programs!.node26).run('npm pack; tar -xzf *.tgz', clone);
+  const packed = join(clone, 'package');
+  const pages = readdirSync(packed, { recursive: true, encoding: 'utf8' }).filter((name) =>
+    name.endsWith('.md'),
+  );
+  assert.ok(pages.includes('docs/README.md'));
+  assert.equal(
+    pages.flatMap((page) => linksOf(page, packed).filter((target) => isBroken(target, packed))),
+    [],
+  );
+  assert.not.ok(existsSync(join(packed, 'examples/shop/data')));
 });
 
 test('leaves package.json as it was when npm pack fails', async () => {
