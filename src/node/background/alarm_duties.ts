@@ -1,6 +1,9 @@
 /**
- * The leader's duties that end in an alarm: NOSPACE while no majority of voters has free space, and the
- * comparison of the nodes' hashes. A single full node raises no alarm, because the others go on without it.
+ * The leader's two background jobs that raise cluster-wide alarms, like etcd's NOSPACE and CORRUPT.
+ *
+ * `syncSpaceAlarm` raises NOSPACE while no majority of voters has free space, and clears it afterwards. One
+ * full node among three raises no alarm, because the other two can still commit. `compareHashes` has the
+ * nodes' key hashes compared, and logs the nodes that differ or do not answer.
  *
  * Invariant: an alarm that an operator has raised is never changed.
  */

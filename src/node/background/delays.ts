@@ -2,28 +2,47 @@
  * Measures how much this node's disk, processor and links hold up its work, for the node's facts
  * (docs/internals/decisions/0040_a_stalled_node_stands_aside.md).
  *
+ * monitor.ts calls `sample` five times a second, and gets three kinds of measurement:
+ * - Waits: how long a sync, append, flush or apply has made no progress. A long wait is a stall.
+ * - The delay that the disk and processor add to a typical write, as a lower and an upper bound
+ *   (`leastDelayMs`, `mostDelayMs`). These show a node that works, but is much slower than its peers.
+ * - On a follower, the duration of a linearizable read, which shows that the follower is behind.
+ *
  * Invariants:
- * - It does no disk I/O, and needs no thread of the pool, which a hung disk uses up.
- * - Neither one long pause nor the node's own load raises the least delay. A busy leader would otherwise
- *   hand over to a node that is then just as busy.
+ * - It does no disk I/O, and needs no thread of Node's thread pool, because a stalled disk blocks them all.
+ * - Neither one long pause nor the node's own load raises `leastDelayMs`. A busy leader would otherwise
+ *   transfer its leadership to a node that is then just as busy.
  */
 import type { Facts } from '../condition/facts.ts';
 import type { Uses } from '../replication/replicator.ts';
 
-/** A flush is many operations, and delays no write until the memtables run out. */
+/**
+ * A flush counts as a wait only beyond this time. It consists of many disk operations, and delays no write
+ * until all memtables are full.
+ */
 const FLUSH_GRACE_MS = 30_000;
-/** Equally slow disks wait at different moments, so nodes compare what they have seen in this period. */
+/**
+ * How long samples are kept. Equally slow disks are slow at different moments, so nodes compare whole periods
+ * instead of single samples.
+ */
 const MEMORY_MS = 10_000;
-/** The longest samples, which the least delay leaves out. */
+/** `leastDelayMs` ignores this many of the longest samples, so that a single pause does not raise it. */
 const OUTLIERS = 2;
-/** A busy event loop adds up to two turns to a measured sync. It delays a timer by half a turn. */
+/**
+ * This multiple of the timers' lateness is subtracted from a measured sync, to leave the disk's share. A busy
+ * event loop adds up to two turns to a sync, and makes a timer half a turn late on average.
+ */
 const LATENESS_FACTOR = 4;
-/** A write waits for the process when it arrives, and when it is acknowledged. */
+/** A write waits for the event loop twice: when it arrives, and when it is acknowledged. */
 const TURNS_OF_A_WRITE = 2;
 const READ_PROBE_MS = 1_000;
 
 const NEVER = Number.NEGATIVE_INFINITY;
-/** A term's last timed read: when it began, and how long it or the one before took. */
+/**
+ * The initial state of `#timeRead` in each term. `atMs` is when the last timed read began, and `tookMs` is
+ * how long the last finished one took. `lostAtMs` and `regainedAtMs` are when the node last knew no leader,
+ * and when it knew one again.
+ */
 const NO_READ = { term: 0, atMs: 0, tookMs: 0, isRunning: false, lostAtMs: NEVER, regainedAtMs: NEVER };
 
 type Host = Uses<
@@ -47,7 +66,7 @@ class Wait {
 class Recent {
   #samples: { readonly atMs: number; readonly ms: number }[] = [];
 
-  /** Returns them, largest first. */
+  /** Adds a sample unless `ms` is undefined, and returns all recent samples, largest first. */
   add(atMs: number, ms: number | undefined): number[] {
     this.#samples = this.#samples.filter((one) => atMs - one.atMs < MEMORY_MS);
     if (ms !== undefined) this.#samples.push({ atMs, ms });
@@ -76,11 +95,15 @@ export class Delays {
     this.#intervalMs = intervalMs;
   }
 
-  /** @param elapsedMs The observed time since the last sample, and `gapMs` the real time. */
+  /**
+   * @param elapsedMs The time since the last sample, capped so that a pause of the process hardly counts.
+   * @param gapMs The same time without the cap.
+   */
   sample(nowMs: number, elapsedMs: number, gapMs: number): Partial<Facts> {
     const { log, engine, readyLoop, applier, health, logRoom, raft, pendingInstall } = this.#host;
     const { sync, flush, append, room } = this.#waits;
-    // Work also waits for a full disk, a repair or a snapshot, each of which has its own remedy.
+    // Do not blame the disk's speed for waits on a full disk, a repair or a snapshot install. Each of those
+    // is handled elsewhere.
     const isExcused = logRoom.isFull || pendingInstall() !== undefined;
     const sample = (wait: Wait, step: unknown): number =>
       wait.sample(isExcused ? undefined : step, elapsedMs);
@@ -112,7 +135,10 @@ export class Delays {
     };
   }
 
-  /** The node is judged by the least delay, and its peers by the most, so that doubt moves nothing. */
+  /**
+   * Returns a lower and an upper bound on the delay of a write. assess.ts compares this node's lower bound
+   * with its peers' upper bounds, so that measurement error never moves the leadership.
+   */
   #delays(nowMs: number, gapMs: number, earlierSyncMs: number): Pick<Facts, 'leastDelayMs' | 'mostDelayMs'> {
     const { log, options, config, readyLoop } = this.#host;
     const { counts, sum } = log.syncSeconds;
@@ -122,12 +148,14 @@ export class Delays {
     // Only with `fsync` does a write wait for a sync.
     const hasSynced = now.syncs > before.syncs && config.storage.durability === 'fsync';
     const syncMs = Math.max(earlierSyncMs, (now.syncMs - before.syncMs) / (now.syncs - before.syncs));
-    // A slow timer may fall in step with a throttle, and then is never late.
+    // Also use the gaps between Raft's ticks, which are more frequent. The sampling timer alone may fall in
+    // step with the period of a CPU limit, and then never fires late.
     const lateMs = Math.max(0, gapMs - this.#intervalMs, readyLoop.longestTickGapMs - config.raft.tickMs);
     readyLoop.longestTickGapMs = 0;
     const syncs = this.#recent.syncs.add(nowMs, hasSynced ? syncMs : undefined);
     const late = this.#typical(this.#recent.late.add(nowMs, lateMs));
-    // A timer that is late while the process hardly runs shows a throttled or crowded machine.
+    // Count only the lateness that this process's own CPU use does not explain. That part shows a CPU limit
+    // or an overloaded machine.
     const cpuMs = now.cpuMs - before.cpuMs;
     const starved = this.#recent.starved.add(nowMs, cpuMs < gapMs / 4 ? lateMs : Math.max(0, lateMs - cpuMs));
     const diskMs = Math.max(0, this.#typical(syncs.slice(OUTLIERS)) - LATENESS_FACTOR * late);
@@ -137,21 +165,28 @@ export class Delays {
     };
   }
 
-  /** The mean in which each duration counts for the time that it has taken, as a random write meets it. */
+  /**
+   * Returns the mean of the durations, each weighted by its length but by at least one sampling interval. A
+   * write that arrives at a random time is more likely to meet a long delay than a short one.
+   */
   #typical(durations: readonly number[]): number {
     const weightOf = (ms: number): number => Math.max(ms, this.#intervalMs);
     const total = durations.reduce((sum, ms) => sum + weightOf(ms), 0);
     return durations.reduce((sum, ms) => sum + (ms * weightOf(ms)) / total, 0);
   }
 
-  /** A follower times a read of its own, which meets every cause of lag: its disk, its link, a snapshot. */
+  /**
+   * Returns how long a linearizable read takes on this follower, and starts one every `READ_PROBE_MS`. Such a
+   * read is delayed by every cause of lag: the disk, the link to the leader, or a snapshot install.
+   */
   #timeRead(nowMs: number): number {
     const { raft, reads, readyLoop, health } = this.#host;
     const { leader, term } = raft;
     if (term !== this.#read.term) this.#read = { ...NO_READ, term };
     const read = this.#read;
     if (raft.role === 'leader') return 0;
-    // Without a leader, the others may have none either. But if it comes back, they have gone on meanwhile.
+    // Knowing no leader does not count as lag, because the whole cluster may have none. It does count if this
+    // node has recently lost and regained the leader of this term: the others then kept working without it.
     if (leader === 0 && read.atMs > 0) read.lostAtMs = nowMs;
     else if (read.lostAtMs > read.regainedAtMs) read.regainedAtMs = nowMs;
     if (leader === 0 && nowMs - read.regainedAtMs > MEMORY_MS) return 0;

@@ -1,4 +1,11 @@
-/** The leader's proposals that delete expired keys and leases. */
+/**
+ * Deletes expired keys and leases. Only the leader looks for them, and it deletes them through the log, so
+ * that every node does so at the same index.
+ *
+ * Each key with a TTL has a row in the expiry index, which is sorted by expiry time (kv/expiry.ts). In each
+ * round, `KeyExpiry` scans the rows up to the current store time and proposes `expire` commands for their
+ * keys. `LeaseExpiry` does the same for the lease table, with `leaseExpire` commands.
+ */
 import { isCorruptionError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import {
@@ -18,9 +25,12 @@ import type { StoreClock } from '../replication/store_clock.ts';
 
 const MAX_EXPIRED_PER_COMMAND = 1_000;
 const SCAN_BYTES = 1024 * 1024;
-/** With more expired keys than this, a scan deletes them instead of searching them for its own. */
+/**
+ * `hasDue` examines at most this many expired keys to see whether one lies in a scan's range. If there are
+ * more, it assumes that one does.
+ */
 const MAX_EXAMINED_ROWS = 64;
-/** Bounds the deleted rows that a search for the next expiry passes. */
+/** `hasDue` looks only this far ahead for the next expiry, which bounds the tombstones that it must skip. */
 const LOOKAHEAD_MS = 100;
 const ALL_KEYS: KeyRange = { start: new Uint8Array(0), end: undefined };
 
@@ -100,8 +110,8 @@ export class KeyExpiry implements ExpiryBacklog {
   }
 
   /**
-   * Returns when the next key expires, or `latestMs` if none does before. Notes that time, which saves the
-   * scans until then a lookup. Never rejects.
+   * Returns the time at which the next key expires, or `latestMs` if none expires before that. Caches the
+   * time in `writer.nextExpiryMs`, so that `hasDue` needs no lookup until then. Never rejects.
    */
   nextDueMs(latestMs: number): MaybePromise<number> {
     const { writer, revision } = this.#options.stateMachine;
@@ -113,7 +123,10 @@ export class KeyExpiry implements ExpiryBacklog {
     return this.#readRows(latestMs, 1, note, 0);
   }
 
-  /** An unreadable expiry index must not fail the scans of intact keys. The round that follows reports it. */
+  /**
+   * Passes the expiry index's rows up to `untilMs` to `read`. Returns `ifUnreadable` on an error, because a
+   * corrupt index must not fail the scans of intact keys. The next round of expiry reports the error.
+   */
   #readRows<T>(
     untilMs: number,
     limit: number,

@@ -1,12 +1,14 @@
 /**
- * Decides whose history limits a leader applies. A script may open an application's store without the
- * application's settings, and the default limits would then drop history that the application keeps.
+ * Decides which limits on revision history a leader applies when it compacts. For example, an application
+ * keeps a month of history, and a script opens its store to read a key, without the application's settings.
+ * The default limits would then drop history that the application wants to keep.
  *
  * So an embedded store that has no limits of its own drops nothing until a caller sends a write. The node's
  * own commands, such as an expiry, do not count. They cannot make the history grow without bound, because
  * they only delete keys that exist.
  *
- * Invariant: on behalf of a guest, an owner drops only what the limits of both would drop.
+ * Invariant: in a shared directory, after a write by a guest process, the owner drops only the history that
+ * exceeds both its own limits and the guest's.
  */
 import { changesKeys } from '../../kv/alarms.ts';
 import { type CompactionRules, DISK_LIMIT_ONLY, hasChosenLimits } from '../../kv/compaction.ts';
@@ -17,7 +19,10 @@ import type { Caller } from '../../service/caller.ts';
 export class HistoryLimits {
   /** History is dropped only if it exceeds all of these, and never if there are none. */
   inForce: readonly CompactionRules[];
-  /** False once `inForce` is final. A field, because every write reads it. */
+  /**
+   * Whether the next writer can still change `inForce`. A field instead of a getter, because every write
+   * reads it.
+   */
   followsWriters: boolean;
   readonly #own: CompactionRules;
   readonly #leases: LeaseTable;
@@ -32,15 +37,22 @@ export class HistoryLimits {
     this.inForce = this.followsWriters ? [] : [own];
   }
 
-  /** Call it before the command waits for disk space, which only dropping history may free. */
+  /**
+   * Notes the caller if the command writes keys. Call this before the command waits for disk space, because
+   * dropping history may be the only way to free that space.
+   */
   noteCommand(command: Command, caller: Caller | undefined): void {
     if (this.#writesKeys(command)) this.noteWriter(caller);
   }
 
-  /** A caller without known limits is the owner's own program, or a guest of an earlier release. */
+  /**
+   * Puts the limits for this writer in force. A caller that sends no limits is the owner's own program or a
+   * guest of an earlier release, and makes the owner's limits final.
+   */
   noteWriter(caller: Caller | undefined): void {
     if (!this.followsWriters) return;
-    // An embedded store serves REST only to `kvorum console`.
+    // A REST caller of an embedded store is always `kvorum console`, which does not know the application's
+    // limits. So its writes let history be dropped only for disk space.
     const guest = caller?.door === 'rest' ? DISK_LIMIT_ONLY : caller?.history;
     if (this.inForce.length === 0) this.#onFirstWrite();
     this.followsWriters = guest !== undefined;

@@ -1,15 +1,17 @@
 /**
- * Bounds the Raft log. Requests a checkpoint when enough data was applied since the last flush, and truncates
- * entries that neither a restart nor a follower needs. Each round also lets the engine return idle memory.
+ * Bounds the size of the Raft log. About once a second, a round requests a checkpoint (a flush of the
+ * memtable, full or not) if enough data was applied since the last flush. It then truncates the entries that
+ * neither a restart nor a follower needs, and lets the engine free idle memory.
  *
  * Full memtables flush on their own. Checkpoints cover memtables that fill slowly while the log grows
  * (deletes, small overwrites). They also let LSM compaction drop newly compacted history. A single node that
- * is quiet or closes makes a checkpoint much earlier, and may then drop its whole log (`shrink`). A small one
- * that is written slowly flushes in steps that fit its size.
+ * is quiet or closes makes a checkpoint much earlier, and may then drop its whole log (`shrink`). A single
+ * node with little data and slow writes also flushes early, so that its log stays small compared with its
+ * tree.
  *
  * Invariants:
  * - The log is never truncated past the tree's durable index.
- * - Truncation never waits for a checkpoint: on a full disk, the flush needs the space that it frees.
+ * - Truncation never waits for a checkpoint: on a full disk, the flush needs the space that truncation frees.
  * - Entries are retained for followers that are replicating or loading a snapshot, up to
  *   `#maxFollowerLogBytes`, or two segments when disk space is low. Beyond that, the follower gets a
  *   snapshot.
@@ -29,29 +31,31 @@ import { LogSamples } from './log_samples.ts';
 /** The log may always grow to this size for a follower, unless disk space is low. */
 const FOLLOWER_LOG_BYTES = 1024 * 1024 * 1024;
 /**
- * It may also grow to this multiple of the tree. The time to create, send and install a snapshot grows with
- * the tree, and under full load about as much is logged meanwhile as the snapshot holds.
+ * For a follower, the log may also grow to this multiple of the tree's size. The time to create, send and
+ * install a snapshot grows with the tree, and under full load about as much is logged meanwhile as the
+ * snapshot holds.
  */
 const FOLLOWER_LOG_TREE_FACTOR = 3;
-/** For that, it takes at most the space that it could use divided by this. */
+/** Beyond `FOLLOWER_LOG_BYTES`, the log may take at most the disk space available to it divided by this. */
 const FOLLOWER_LOG_SPACE_DIVISOR = 3;
-/** Force a flush when it would make this many memtables' worth of history reclaimable. */
+/** Force a flush when it would let merges drop this many memtables' worth of compacted history. */
 const FREED_MEMTABLES = 2;
 /** A node is quiet once it has applied nothing for this long. */
 const QUIET_MS = 10_000;
-/** Less than this is replayed faster than it is flushed. */
+/** `shrink` ignores less log than this, because replaying it at startup is faster than flushing it. */
 const MIN_SHRINK_BYTES = 256 * 1024;
 /**
- * Shrinking must be worth the tree's size divided by this. Small flushes cost a large tree many merges, and
- * without the log a replica that was away must load the whole tree.
+ * `shrink` runs only if it frees at least the tree's size divided by this. Small flushes cost a large tree
+ * many merges, and without the log a replica that was away must load the whole tree.
  */
 const TREE_DIVISOR = 8;
-/** This much is worth a checkpoint, however large the tree is. */
+/** `shrink` makes a checkpoint for this many unflushed bytes, however large the tree is. */
 const AMPLE_CHECKPOINT_BYTES = 4 * 1024 * 1024;
 
 /**
- * Under slow writes, the log may grow to the tree's size divided by this, or a part of a memtable. Smaller
- * flushes would fill level 0 before their history has expired, and a merge would copy all of it.
+ * A single node with slow writes flushes early once its unflushed log exceeds both the tree's size and the
+ * memtable's size, each divided by its divisor here. Smaller flushes would fill level 0 before their history
+ * has expired, and a merge would copy all of it.
  */
 const SLOW_TREE_DIVISOR = 3;
 const SLOW_MEMTABLE_DIVISOR = 4;
@@ -159,7 +163,11 @@ export class Housekeeping {
     );
   }
 
-  /** A backup always holds the last entries, and its snapshot may leave nothing to flush. */
+  /**
+   * Whether more than a segment of the log is both flushed and archived by a continuous backup, and so can be
+   * truncated. This needs its own test: a backup always retains the last entries, which fails `#mayDropLog`,
+   * and the backup's snapshot may have left nothing to flush.
+   */
   get #hasSpentSegment(): boolean {
     const { engine, log, config, archivedUpTo } = this.#options;
     const index = Math.min(engine.durable?.index ?? 0, archivedUpTo?.() ?? 0);
@@ -213,11 +221,13 @@ export class Housekeeping {
     if (isUrgent || isDue || engine.history.unflushedBytes > FREED_MEMTABLES * config.memtableSizeBytes)
       this.#startCheckpoint();
     else if (nowMs - this.#durableSinceMs >= QUIET_MS && this.#isLogLargeForTree) {
-      // The next round's checkpoint then covers all of the old segment.
+      // Start a new segment now. The next round's checkpoint then covers the whole old segment, which can
+      // therefore be deleted.
       this.#hasRolled = true;
       await log.roll();
     }
-    // The last segment may hold all that the store has to give back.
+    // Truncation never deletes the last segment, which may be the only space left to free. So start a new
+    // one.
     if (this.#options.health.policy.freesSpace && log.sizeBytes() > this.#worthBytes)
       await this.#roll.start(log, durableIndex);
     if (applier.appliedIndex !== this.#seen.index)
@@ -227,7 +237,10 @@ export class Housekeeping {
     engine.releaseIdleMemory();
   }
 
-  /** A frozen memtable no longer shrinks by deletes, so one that is far too large for the disk stays open. */
+  /**
+   * Whether a flush of the active memtable could fit on the disk. If it clearly cannot, the memtable is left
+   * active, because deletes can still shrink its flush. They cannot shrink a frozen memtable.
+   */
   get #mayFlushFit(): boolean {
     const { engine, log, config, health } = this.#options;
     const liveBytes = log.bytesAfter(engine.durable?.index ?? 0) - engine.history.unflushedBytes;

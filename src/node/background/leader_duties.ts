@@ -1,8 +1,11 @@
 /**
  * The leader's background tasks: key and lease expiry (expiry.ts), and history compaction.
  *
- * All of them go through the log, so every node acts at the same index. Apply rechecks expiry against the
- * entry's timestamp, so a key rewritten meanwhile survives.
+ * The leader calls `run` several times a second. If a key's TTL has passed, or the history exceeds its
+ * limits, `run` proposes an `expire` or a `compact` command.
+ *
+ * All of these tasks go through the log, so every node acts at the same index. Apply rechecks expiry against
+ * the entry's timestamp, so a key rewritten meanwhile survives.
  *
  * Invariants:
  * - At most one compact command is in flight.
@@ -28,7 +31,7 @@ import type { HistoryLimits } from './history_limits.ts';
 import { OverdueExpiry, type OverdueExpiryOptions } from './overdue_expiry.ts';
 
 const PIN_GRACE_MS = 5_000;
-/** The pause between two searches for a key with a TTL while the store clock lags. */
+/** While the store clock lags, `#catchUpClock` searches for keys with a TTL at most this often. */
 const CATCH_UP_PAUSE_MS = 5_000;
 
 export interface LeaderDutiesOptions extends OverdueExpiryOptions {
@@ -43,7 +46,7 @@ export interface LeaderDutiesOptions extends OverdueExpiryOptions {
 export class LeaderDuties {
   readonly #options: LeaderDutiesOptions;
   readonly keyExpiry: KeyExpiry;
-  /** The expiry that calls wait for. */
+  /** Lets client calls wait for the deletion of keys and leases whose expiry is overdue. */
   readonly expiry: OverdueExpiry;
   readonly #leases: LeaseExpiry;
   #catchUpAtMs = Number.NEGATIVE_INFINITY;
@@ -96,7 +99,10 @@ export class LeaderDuties {
     await Promise.all([this.#leases.expireAllDue(term), this.keyExpiry.expireAllDue()]);
   }
 
-  /** Drops the store clock's lag if that shortens no TTL. */
+  /**
+   * Steps a lagging store clock forward to the wall clock, but only if no lease and no key with a TTL exists.
+   * The step would make those expire early.
+   */
   async #catchUpClock(): Promise<void> {
     const { clock, storeClock, stateMachine, settledIndex } = this.#options;
     if (!storeClock.canCatchUp || clock.monotonicMs() < this.#catchUpAtMs) return;
@@ -142,11 +148,12 @@ const FREE_SPACE_DIVISOR = 3;
  * Computes the size limit for revision history.
  *
  * The limit is `node.historyBytes` if set. Otherwise it is the larger of the live data size and
- * `DEFAULT_BYTES`, so an emptied store releases its space, and recent history may take `RECENT_BYTES`. Either
+ * `DEFAULT_BYTES`, so an emptied store frees its space, and recent history may take `RECENT_BYTES`. Either
  * limit is capped at a fraction of the free space, so history shrinks before the disk fills.
  *
  * Invariant: while the disk has ample space, data deleted within `DELETE_GRACE_MS` counts against no limit
- * but `node.historyBytes`. A delete takes no new space, and must not compact the history that undoes it.
+ * but `node.historyBytes`. A delete takes no new space, and must not cause the compaction of the history from
+ * which a user could undo it.
  *
  * Returns the oldest revision that fits within the history size limit, or 0 if all revisions fit.
  */

@@ -1,9 +1,12 @@
 /**
- * Tells a leader whether its own links are slow, or those of the whole cluster. It cannot find that out by
- * itself, because its questions wait in the same queues as its entries.
+ * Lets followers find out whether the leader's network links are slower than their own, so that such a leader
+ * can give up its leadership. The leader cannot measure that itself, because its queries wait in the same
+ * queues as its entries.
  *
- * A follower whose reads are slow times small queries to the leader. If those are slow too, it measures its
- * links to the other voters with ever larger queries, and adds the result to the next small ones.
+ * A follower whose reads are slow times small queries to the leader. If those round trips are slow too, it
+ * probes its links to the other voters with ever larger, padded queries. It then adds both timings to its
+ * next queries to the leader, as a `Complaint`. The leader stands aside if a quorum of followers has much
+ * faster links (assess.ts).
  *
  *     query := { link: COMPLAINT } | { link: PADDING }      answer := { link: true }      (status_queries.ts)
  *
@@ -22,11 +25,14 @@ import type { Uses } from '../replication/replicator.ts';
 
 const TIMEOUT_MS = 30_000;
 const FRESH_MS = 3_000;
-/** Of these last trips, a third must be slow, which one pause does not cause. */
+/**
+ * The number of recent round trips to the leader that are kept. More than a third of them must be slow, so
+ * that a single pause causes no complaint.
+ */
 const TRIPS = 20;
-/** A period ends after this long without a slow read. */
+/** A `Period` of slow reads ends after this long without a slow read. */
 const FORGET_MS = 10_000;
-/** The last is larger than the burst that a rate limit lets pass. */
+/** The sizes of the probes. The largest exceeds the burst that a network's rate limit lets through. */
 const PROBE_BYTES = [4, 16, 64, 256, 1024].map((kib) => kib * 1024);
 
 const querySchema = lazy(() => {
@@ -84,7 +90,8 @@ export class LinkCheck {
     const { priority, mostDelayMs, readMs } = health.facts;
     const nowMs = clock.monotonicMs();
     const { leader: before, slowAtMs = 0 } = this.#period ?? {};
-    // Heartbeats wait in the queue too, so a follower may no longer know the leader that it complains to.
+    // Keep the period while no leader is known. A slow link delays heartbeats too, so this follower may have
+    // timed out on the very leader that it must complain to.
     if (nowMs - slowAtMs > FORGET_MS || (leader !== 0 && leader !== before)) this.#period = undefined;
     if (readMs >= SLOW_MS && leader !== 0 && leader !== id)
       this.#period = Object.assign(this.#period ?? { leader, trips: [] }, { slowAtMs: nowMs });
@@ -104,7 +111,10 @@ export class LinkCheck {
     });
   }
 
-  /** Times how long the other voters of a majority take to receive a probe, as they would an entry. */
+  /**
+   * Measures how long this node would need to replicate to a majority without the leader. The probes grow
+   * until one takes a quarter of `tripMs`, or the largest has been sent.
+   */
   async #measure(period: Period, tripMs: number): Promise<void> {
     const { raft, health, clock } = this.#host;
     const { voters } = health.facts.configuration;
@@ -122,7 +132,10 @@ export class LinkCheck {
     }
   }
 
-  /** An older release answers too, with an error. */
+  /**
+   * Sends one query, and resolves with whether the peer answered. An older release does not know the query,
+   * but its reply is still good for timing.
+   */
   #ask(peer: NodeId, link: string | (Complaint & { id: NodeId })): Promise<boolean> {
     return askPeer(this.#rpc, peer, { link }, z.unknown(), TIMEOUT_MS).then(
       () => true,

@@ -1,11 +1,15 @@
 /**
- * Finds the log index that lies `logRetainBytes` back. The applier only counts bytes, so housekeeping samples
- * that count together with the applied index.
+ * Finds the index up to which the log can be truncated so that its last `logRetainBytes` remain for followers
+ * that return. The applier counts only the total bytes that it has applied, so housekeeping.ts records
+ * samples of that total with the applied index.
+ *
+ * For example, with the samples (index 10, 1 MiB) and (index 50, 5 MiB), 7 MiB applied and 4 MiB to retain,
+ * `retainedFrom` returns 10.
  *
  * Invariants:
  * - Samples are spaced by bytes, not by time. A quiet node takes none, and no node holds many more than
  *   `STEPS`, provided that `retainedFrom` or `dropOld` follows each `add`.
- * - Skipping a sample only retains more log: at most one step.
+ * - Skipping a sample only retains more log: at most `logRetainBytes / STEPS` more.
  */
 
 const STEPS = 1024;

@@ -2,6 +2,10 @@
  * Replaces a voter that has been unresponsive for a set time with a caught-up learner. The leader decides
  * from its own observations.
  *
+ * For example, a cluster has voters 1, 2 and 3, and learner 4 as a spare. When node 3 has been silent for
+ * `membership.replaceAfterMs`, the leader proposes one change that removes 3 and promotes 4. The cluster can
+ * then survive another failure without an operator.
+ *
  * An unresponsive member may be dead or only partitioned, so all of these must hold when the change is
  * proposed:
  * - A majority of voters is responsive and caught up. Anything less suggests a partition, which a membership
@@ -105,7 +109,10 @@ export class MemberReplacement {
     );
   }
 
-  /** The learners that are ready for promotion, highest match first. A slow one beats a dead voter. */
+  /**
+   * The learners that are ready for promotion, highest match first. A slow learner qualifies too, because it
+   * is still better than a dead voter.
+   */
   #spares(): PeerFacts[] {
     return this.#working(this.#host.health.facts.configuration.learners)
       .filter(({ report }) => report && report.uptimeMs >= MIN_SPARE_UPTIME_MS && isSound(report.condition))
@@ -121,7 +128,10 @@ export class MemberReplacement {
     return `only ${working} of ${voters.length} voters are reachable and caught up`;
   }
 
-  /** Returns '' if enough of the new voters have the data. A node in repair may still acknowledge entries. */
+  /**
+   * Returns '' if a majority of the new voters reports intact data, and otherwise the problem. Being caught
+   * up does not prove that, because a node in repair may still acknowledge entries.
+   */
   #dataProblem(dead: Member, spare: Member): string {
     const { health, raft, stateMachine } = this.#host;
     const { configuration, peers } = health.facts;

@@ -1,9 +1,16 @@
 /**
- * Samples the facts that no part of the node reports by itself, and carries out what follows from the facts
- * (condition/): it moves the leadership, throttles the engine, and logs each change of the condition.
+ * Connects the pure health logic in condition/ to the running node. Every `SAMPLE_MS`, the monitor samples
+ * the facts that no part of the node reports by itself, such as disk delays and the peers' status. It also
+ * carries out the decisions: it transfers leadership, throttles the engine, and logs each change of the
+ * condition.
  *
- * Invariant: only observed time counts. After a pause of this process, the peers may have answered or been
- * paused too, and the disk may have been done long ago.
+ * For example, the leader's disk stalls. The monitor samples the growing wait and polls the peers, and
+ * assess.ts finds that a quorum of them is much faster. The monitor then makes Raft "stand aside": the node
+ * gives up its leadership and does not campaign until it has recovered.
+ *
+ * Invariant: a gap between two samples counts as at most `MAX_STEP_MS`, so that a pause of this process is
+ * not blamed on the peers or the disk. The peers may have answered or been paused too, and the disk may have
+ * finished long ago.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -30,7 +37,10 @@ const HAND_OVER_MESSAGES = {
 const FULL =
   'the disk is full: writes are rejected until space is freed; deletes are accepted while reserved space remains';
 
-/** The troubles that no other part logs: their test, and what to log at their start and at their end. */
+/**
+ * The troubles that only the monitor logs. Each row has a test of the condition, a log level, the message for
+ * when the test becomes true, and the message for when it becomes false. An empty message is not logged.
+ */
 const TROUBLES: readonly [(condition: Condition) => boolean, 'warn' | 'error', string, string][] = [
   [
     ({ space, refused }) => space === 'full' || refused === 'write',
@@ -80,7 +90,10 @@ interface Parts {
   readonly watches: { abandon(): void };
 }
 
-/** The last question to a peer, and the last answer with the time of its question. */
+/**
+ * The state of polling a peer's status. `askedMs` is when the last request was sent, and `answer.atMs` is
+ * when the request for that answer was sent.
+ */
 interface Poll {
   askedMs: number;
   isRunning: boolean;
@@ -158,7 +171,10 @@ export class Monitor {
     };
   }
 
-  /** Each peer is asked by itself, so that a silent one does not age the reports of the others. */
+  /**
+   * Requests a peer's status, at most once in `POLL_MS`. Peers are polled independently, so that a silent one
+   * does not delay the reports of the others.
+   */
   #poll(id: NodeId): void {
     const { clock, logger } = this.#host;
     const atMs = clock.monotonicMs();

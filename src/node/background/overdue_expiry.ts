@@ -2,6 +2,10 @@
  * Keeps a sole voter's calls from seeing keys and leases that expired while its timers stood still: the
  * machine slept, the process was paused, or the wall clock was set. A call may arrive before any timer fires.
  *
+ * For example, a key has a TTL of one minute, and the laptop sleeps for an hour. The first call afterwards
+ * reads `backlog`, which notices that the wall clock has jumped and starts a round of expiry. The call can
+ * then wait for the whole round, or have only its own keys deleted first (`expireIfDue`).
+ *
  * Invariants:
  * - While the timers run, a check costs one reading of the wall clock.
  * - No call is delayed if nothing is known to be due.
@@ -9,7 +13,10 @@
 import type { KeyRange, MaybePromise } from '../../foundation/record.ts';
 import type { ExpiryBacklog, KeyExpiry, LeaseExpiry, LeaseExpiryOptions } from './expiry.ts';
 
-/** Several intervals of the leader's duties. */
+/**
+ * The leader calls `check` several times a second. A gap longer than this between two checks, by the wall
+ * clock, means that the timers stood still or the clock was set.
+ */
 const OVERDUE_MS = 1_000;
 
 export interface OverdueExpiryOptions extends LeaseExpiryOptions {
@@ -31,13 +38,19 @@ export class OverdueExpiry implements ExpiryBacklog {
     this.#checkedWallMs = options.clock.wallMs();
   }
 
-  /** Starts a round if one is overdue. */
+  /**
+   * Resolves when the overdue keys and leases are deleted, or is undefined if there are none. Reading it runs
+   * `check` if the timers have missed it.
+   */
   get backlog(): Promise<void> | undefined {
     if (Math.abs(this.#options.clock.wallMs() - this.#checkedWallMs) > OVERDUE_MS) this.check();
     return this.#round?.all ?? this.#keys.backlog;
   }
 
-  /** Also waits for the expired leases, because any key may belong to one. */
+  /**
+   * Deletes those of `keys` that have expired. First waits for the removal of expired leases, because any key
+   * may belong to one.
+   */
   async expireIfDue(keys: readonly Uint8Array[]): Promise<void> {
     const copies = keys.map((key) => new Uint8Array(key));
     await this.#round?.leases;

@@ -1,13 +1,16 @@
 /**
- * Runs a node's background jobs (jobs.ts), with one timer for each interval.
- * While the node has nothing to do it may sleep.
- * One slow timer then runs all the tasks, at the latest when something is due.
+ * Runs a node's background jobs (jobs.ts). Jobs with the same interval share one timer, and form one task.
+ *
+ * An idle embedded store should not wake its process many times a second, so its node may sleep. One slow
+ * timer then replaces the others and runs all tasks, at the latest when a key or lease is due to expire
+ * (sleeper.ts). New work, such as a put, wakes the node and restarts the normal timers.
  *
  * Invariants:
- * - A job that returns a promise does not run again before that has settled.
+ * - A job that returns a promise does not run again before that promise has settled.
  * - Sleep only delays the tasks. It never leaves one out.
- * - Every timer is periodic, because the real ports take those from the timers that were in force at their
- *   creation. A node that wakes under a test's fake timers thus keeps running when they are removed.
+ * - Every timer is periodic, because for periodic timers the real ports use the timer functions that they
+ *   captured at their creation. A node that wakes while a test has installed fake timers thus keeps running
+ *   after the test removes them.
  */
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports, TimerHandle, Timers } from '../../foundation/ports.ts';
@@ -72,11 +75,14 @@ function tasksOf(
 }
 
 export interface Sleeper {
-  /** Whether nothing needs the tasks' intervals, and nothing was done since the last call. */
+  /**
+   * Whether no work needs the tasks to run at their normal intervals, and no entry was applied since the last
+   * call.
+   */
   isIdle(): boolean;
   /** Returns how long the node may sleep. Never rejects. */
   sleepMs(): MaybePromise<number>;
-  /** Has `wake` called when work arrives, or stops that. */
+  /** Registers `wake` to be called when work arrives. Undefined removes the callback. */
   notifyOfWork(wake: (() => void) | undefined): void;
 }
 
@@ -85,7 +91,7 @@ export class PeriodicTasks {
   readonly #timers: Timers;
   readonly #sleeper: Sleeper | undefined;
   #handles: TimerHandle[] = [];
-  /** Stands for the current sleep, whose length may still be unknown. */
+  /** A token for the current sleep. A callback compares it to detect that the node has woken meanwhile. */
   #sleep: object | undefined;
 
   /** Starts the tasks. Without `sleeper` they never sleep. */
@@ -110,7 +116,10 @@ export class PeriodicTasks {
       this.#handles.push(this.#timers.every(MIN_SLEEP_MS, () => this.#trySleep(sleeper)));
   };
 
-  /** Leaves the running timers alone until the length of the sleep is known. */
+  /**
+   * Puts the node to sleep if it is idle, and otherwise calls `otherwise`. The running timers stay until the
+   * length of the sleep is known, which may take a disk read.
+   */
   #trySleep(sleeper: Sleeper, otherwise?: () => void): void {
     if (!sleeper.isIdle()) return otherwise?.();
     const sleep = {};

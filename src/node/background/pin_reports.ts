@@ -1,9 +1,11 @@
 /**
- * Tells the leader which revision the scans on this follower still read.
+ * Reports to the leader the oldest revision that scans on this follower still read, so that history
+ * compaction does not make those scans fail. For a scan at revision 100, the follower sends `{ pin: 100 }`
+ * every second.
  *
  * The leader decides when to compact, but any node may serve a scan. A follower therefore reports its lowest
- * pinned revision, and the leader pins it too, until the reports stop. A leader of an earlier release
- * ignores them.
+ * pinned revision, and the leader pins it too, until the reports stop. A leader of an earlier release ignores
+ * them.
  *
  *     query := { pin: REVISION }        answer := { pin: true }        as in status_queries.ts
  *

@@ -1,6 +1,9 @@
 /**
  * Repairs on-disk corruption by replacing the whole store with a snapshot from a peer.
  *
+ * For example, a read on a follower finds a checksum mismatch, and the node calls `reportCorruption`. The
+ * repair pauses apply, asks the peers for a snapshot (the leader first), installs one and resumes apply.
+ *
  * Reads of corrupt data fail with CORRUPT, and other reads continue. If apply hits the corruption, an entry
  * may be partly applied. Reads, flushes and apply then stop (`blocked`) until the snapshot is installed. A
  * leader transfers leadership first. A single node cannot be repaired: reads of the corrupt range keep
@@ -94,9 +97,15 @@ export class Repair {
   #stuckIndex = 0;
   /** The longest request for a chunk in this download, answered or not. */
   #chunkMs = 0;
-  /** Whether the tree has listed damaged files at each report, and so can tell when they are gone. */
+  /**
+   * Whether every reported corruption lay in files that the tree lists as damaged. If so, a single node
+   * counts as repaired once that list is empty.
+   */
   #isInListedFiles = false;
-  /** The number of installed snapshots when the state was last found wanting. */
+  /**
+   * The number of installed snapshots when corruption or data loss was last reported. Only a later install
+   * counts as the repair.
+   */
   #installsAtReport = 0;
   #blocked: { readonly over: Promise<void>; readonly end: () => void } | undefined;
   readonly #sleep: InterruptibleSleep;
@@ -166,7 +175,8 @@ export class Repair {
     const isSingleNode = hasNoPeers(raft.status().configuration, raft.id);
     if (isSingleNode && stuck)
       return this.#replicator.fail(error instanceof KvError ? withSalvageAdvice(error) : error);
-    // Blocked without a repair means `markDataLost`, where no entry is partly applied.
+    // If apply is stuck, the snapshot must also cover the partly applied entry. The exception is a node that
+    // `markDataLost` has blocked before any repair runs: it has applied no part of that entry.
     if (stuck && (this.#running || this.#blocked === undefined)) this.#stuckIndex = applier.appliedIndex + 1;
     if (stuck && this.#blocked === undefined) this.#block();
     // An install resumes apply, which may hit new corruption before the repair has ended.
@@ -231,7 +241,10 @@ export class Repair {
     return encodeJson({});
   }
 
-  /** Whether a snapshot, pulled or pushed, has replaced the state that was reported, or none is needed. */
+  /**
+   * Whether the repair is done: a snapshot, pulled or pushed, has been installed since the last report, or a
+   * single node's damaged files have left its tree.
+   */
   get #isRepaired(): boolean {
     const { snapshots, applier, engine, health } = this.#replicator;
     if (health.condition.data === 'damaged' && this.#isInListedFiles)
@@ -307,7 +320,8 @@ export class Repair {
         logger.warn("failed to repair the store from a peer's snapshot", { peer, error });
         // Another peer's snapshot would not fit either.
         if (hasCode(error, 'NO_SPACE')) return;
-        // The leader has dropped its snapshot for space, but only it can slow the writes for the next.
+        // The leader has dropped its snapshot to free disk space. Retry with the leader instead of another
+        // peer, because only the leader can throttle writes so that the next transfer finishes.
         if (hasCode(error, 'NOT_FOUND') && peer === raft.leader && engine.isDiscarded) return;
       }
       if (this.#shouldAbort(wasLeader) || snapshots.installing || snapshots.installedCount > installedCount)
@@ -339,8 +353,9 @@ export class Repair {
   }
 
   /**
-   * Outlasts a lost message or connection, because a download that fails starts from its beginning. Waits
-   * twice as long as a chunk has taken, because releases up to 0.6.0 send large ones over any link.
+   * Fetches one chunk, and retries after a lost message or connection, because a failed download must start
+   * from the beginning. The timeout grows to twice the slowest request so far, because releases up to 0.6.0
+   * send large chunks even over a slow link.
    */
   async #readChunk(peer: NodeId, body: Uint8Array): Promise<Uint8Array> {
     const { clock } = this.#replicator;

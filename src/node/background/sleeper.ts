@@ -1,4 +1,10 @@
-/** Decides when an embedded store's node may sleep (periodic_tasks.ts), and for how long. */
+/**
+ * Decides when an embedded store's node may sleep, that is, slow down its background timers
+ * (periodic_tasks.ts), and for how long.
+ *
+ * The node may sleep if it has no peers and no pending work. For example, if the next key expires in 4 s and
+ * nothing is watched, it sleeps for 4 s. A write, a waiting call or a new watch wakes it earlier.
+ */
 import { hasNoPeers } from '../../raft/configuration.ts';
 import type { SpaceGauge } from '../directory/space_gauge.ts';
 import type { Uses } from '../replication/replicator.ts';
@@ -8,8 +14,9 @@ import type { Sleeper } from './periodic_tasks.ts';
 /** A sleeping node still looks at its disk, its history and its memory this often. */
 const MAX_SLEEP_MS = 10_000;
 /**
- * Timers stand still while a machine is suspended. A call notices that by itself (overdue_expiry.ts), but a
- * watch or a waiting worker learns of what fell due only from a timer.
+ * The longest sleep while a watch is open. Timers stand still while a machine is suspended, so keys may be
+ * overdue when it resumes. A call detects that by itself (overdue_expiry.ts), but a watch or a waiting queue
+ * worker learns of an expiry only when a timer fires.
  */
 const MAX_WATCHED_SLEEP_MS = 2_000;
 

@@ -1,6 +1,9 @@
 /**
  * Applies committed entries to the state machine, in order, exactly once.
  *
+ * The ready loop passes committed entries to `enqueue`. The applier runs their commands, gives the results to
+ * the local callers that proposed them (proposals.ts), and reports the new applied index to the loop.
+ *
  * The applier first loads the keys that an entry reads, which is synchronous unless the tree needs disk I/O.
  * It then applies the whole entry synchronously. Long backlogs, such as the replay at startup, are applied in
  * time slices to keep the event loop responsive.
@@ -76,7 +79,10 @@ interface Loop {
 export class Applier {
   readonly #options: ApplierOptions;
   readonly #loop: Loop;
-  /** The slots before `#head` are cleared: under load the queue never empties, and entries may be large. */
+  /**
+   * Committed entries that wait to be applied, from `#head` on. Earlier slots are cleared so that their
+   * entries can be garbage-collected: under load the queue never empties, and entries may be large.
+   */
   #queue: (Entry | undefined)[] = [];
   #head = 0;
   #backlogBytes = 0;
@@ -125,7 +131,10 @@ export class Applier {
     return this.#appliedBytes;
   }
 
-  /** Calls `call` once, with the entry that brings `appliedBytes` to `atBytes`. Replaces an earlier call. */
+  /**
+   * Calls `call` once, after the entry that brings `appliedBytes` to `atBytes` is applied. Replaces any
+   * callback that was registered before.
+   */
   whenApplied(atBytes: number, call: () => void): void {
     this.#alarm = { atBytes, call };
   }
@@ -143,7 +152,10 @@ export class Applier {
     else if (this.#isUrgent) this.#interrupt?.();
   }
 
-  /** Whether a lease renewal waits for the next entry, which then need not wait for the engine. */
+  /**
+   * Whether a proposed lease renewal is still unapplied and the engine can take one more memtable. Entries
+   * are then applied even though flushes are behind, because a late renewal loses its lease.
+   */
   get #isUrgent(): boolean {
     const { proposals, engine } = this.#options;
     return this.#index < (proposals.renewalIndex ?? 0) && engine.hasHeadroom;
@@ -193,7 +205,7 @@ export class Applier {
   pause(): Promise<void> {
     this.#paused = true;
     if (!this.#busy) return Promise.resolve();
-    // On a full disk, the engine never catches up.
+    // Stop waiting for flushes, because on a full disk they never finish.
     this.#interrupt?.();
     return new Promise((resolve) => this.#idleWaiters.push(resolve));
   }
@@ -361,7 +373,10 @@ export class Applier {
   }
 }
 
-/** REQUIRES: a command entry. */
+/**
+ * Returns the keys and ranges that an entry's commands read, so that the engine can load them first.
+ * REQUIRES: a command entry.
+ */
 export function readsOf(
   entry: Entry,
   stateMachine: StateMachine,

@@ -3,13 +3,15 @@
  * leader would otherwise never close the gap.
  *
  * A batch of writes waits for a multiple of the time that recent batches took to commit. The multiple rises
- * while the follower takes less than twice what is written, and falls otherwise. This needs no estimate of
- * the cluster's capacity, and limits no rate: writes that arrive during the delay join the batch.
+ * while the follower acknowledges less than twice the bytes that are written, and falls otherwise. For
+ * example, with commits of 2 ms, the delay grows to 6 ms within three seconds. This needs no estimate of the
+ * cluster's capacity, and limits no rate: writes that arrive during the delay join the batch.
  *
  * Invariants:
  * - A write is delayed by at most `MAX_FACTOR` commit times, and by at most `MAX_DELAY_MS`.
  * - Only a follower that is new to this leader, was silent or needed a snapshot can cause a delay, and only
- *   while it acknowledges entries. It loses that right once it stays caught up, or its lag stops shrinking.
+ *   while it acknowledges entries. It causes no more delay once it stays caught up, or its lag stops
+ *   shrinking.
  */
 
 import type { NodeId, RaftCore } from '../../raft/types.ts';
@@ -21,11 +23,17 @@ const FACTOR_RISE_PER_S = 1;
 const FACTOR_FALL_PER_S = 0.5;
 const MAX_DELAY_MS = 100;
 const SMOOTHING = 0.1;
-/** A follower was away after this much silence. Each quorum check causes a shorter one. */
+/**
+ * A follower that has been silent for this long counts as returning. Shorter silences are normal, because
+ * each of Raft's quorum checks marks all followers as inactive until they answer again.
+ */
 const AWAY_MS = 1_500;
-/** A follower must stay caught up for this long, because it may still have entries left to apply. */
+/**
+ * A follower counts as returning until it has been caught up for this long, because it may still have entries
+ * left to apply.
+ */
 const CAUGHT_UP_MS = 10_000;
-/** A follower is given up after this long without a new lowest lag. */
+/** The leader stops delaying writes for a follower whose lag has reached no new minimum for this long. */
 const PATIENCE_MS = 30_000;
 
 interface CatchUpThrottleOptions {

@@ -2,15 +2,20 @@
  * Compares the store clock (store_clock.ts) with this node's wall clock, and rejects reads at wall-clock
  * times that the store clock may have misdated.
  *
- * A node cannot know which of two clocks is wrong, or since when. So it translates no time. It rejects all of
- * them while the clocks disagree, and afterwards those from before they agreed again.
+ * For example, a cluster's machines sleep for an hour, and its store clock then lags by an hour. Entries
+ * written at 12:00 are stamped 11:00, so a read "as of 11:30" would wrongly include them. `assertReliable`
+ * rejects that read.
+ *
+ * A node cannot know which of two clocks is wrong, or since when. So it never corrects a requested time. It
+ * rejects every time while the clocks disagree (`isOff`), and afterwards the times from before they agreed
+ * again (`reliableFromMs`).
  *
  *     clock.json := { formatVersion, isOff, reliableFromMs, lagMs, checksum }    missing until they disagree
  *
  * `lagMs` is how far the store clock is behind. Release 0.3.0 neither writes nor reads it.
  *
  * Invariants:
- * - A wall clock that jumps away and back within one process costs no past times.
+ * - If the wall clock jumps away and back while one process runs, reads at earlier times work again.
  * - A member saves a new lag before it acknowledges an entry, so no restart shortens that entry's TTL.
  */
 import * as z from 'zod';
@@ -29,7 +34,10 @@ import { SLEW, type StoreClock } from './store_clock.ts';
 const FORMAT_VERSION = 1;
 const FILE = 'clock.json';
 const AGREED_OFFSET_MS = MAX_CLOCK_OFFSET_MS / 2;
-/** Half the time that slewing needs from disagreement to agreement. Only a jump is faster. */
+/**
+ * Half the time that slewing needs to bring the offset from `MAX_CLOCK_OFFSET_MS` down to `AGREED_OFFSET_MS`.
+ * If the clocks agree again sooner than this, one of them has jumped.
+ */
 const JUMP_MS = (MAX_CLOCK_OFFSET_MS - AGREED_OFFSET_MS) / SLEW / 2;
 
 const schema = lazy(() =>
@@ -59,7 +67,7 @@ export class ClockCheck {
   #saving: Promise<void> | undefined;
   /** When this process last saw the clocks disagree. */
   #offAt: Moment | undefined;
-  /** When they began to disagree, by the monotonic clock. */
+  /** When the clocks began to disagree, by the monotonic clock. */
   #offSinceMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: ClockCheckOptions) {
@@ -74,7 +82,7 @@ export class ClockCheck {
     // Even a damaged file shows that the clocks once disagreed.
     this.#state = parse(await disk.readFile(`${path}/${FILE}`)) ?? { isOff: true, reliableFromMs: 0 };
     this.#saved = this.#state;
-    // Any lag is possible if none was saved.
+    // Without a saved lag, assume the largest: the store clock then continues from the last applied entry.
     if (this.#state.isOff) storeClock.resume(this.#state.lagMs ?? Number.POSITIVE_INFINITY);
   }
 
@@ -91,7 +99,10 @@ export class ClockCheck {
     this.#startSaving();
   }
 
-  /** Compares the clocks. While a change is being saved, returns a promise for that, which never rejects. */
+  /**
+   * Compares the clocks. If clock.json is being written, returns a promise for the end of that write. The
+   * promise never rejects.
+   */
   whenSaved(): Promise<void> | undefined {
     this.#compare();
     return this.#saving;
@@ -147,7 +158,10 @@ export class ClockCheck {
     if (this.#state !== before) this.#startSaving();
   }
 
-  /** Whether the clocks agree again because of the wall clock, or disagreed only for a moment. */
+  /**
+   * Whether the disagreement has ended by a jump of the wall clock, or lasted only a moment. In both cases
+   * the store clock is taken to have been right, so reads at earlier times stay allowed.
+   */
   #hasJumpedBack(): boolean {
     if (this.#offAt === undefined) return false;
     const { monotonicMs, wallMs } = momentOf(this.#options.clock);

@@ -1,7 +1,9 @@
 /**
  * Scales the memtable, table and log segment sizes down to fit a small disk.
  *
- * The store truncates, flushes and compacts in these whole units. Reclaiming space on a full disk takes free
+ * For example, with 128 MiB available, `fitToDisk` limits each of the three to 4 MiB.
+ *
+ * The store truncates, flushes and compacts in these whole units. Freeing space on a full disk takes free
  * space for a few of them (docs/internals/decisions/0019_space_for_reclaiming.md), so a small disk needs
  * small units. The configured sizes are upper bounds and apply unchanged if the disk can hold
  * `MIN_UNITS_PER_DISK` units.

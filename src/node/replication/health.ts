@@ -1,4 +1,9 @@
-/** Holds the node's one record of facts, and the condition and policy that follow from it (condition/). */
+/**
+ * Holds the node's current facts, and the condition and policy that the pure functions in condition/ derive
+ * from them. Every part of the node reports here and reads its decisions here, so all act on the same view.
+ *
+ * For example, after `health.note({ hasRefusedWrite: true })`, `health.policy.expectsRoom` is false.
+ */
 import { KvError } from '../../foundation/errors.ts';
 import type { Condition } from '../../service/condition.ts';
 import { type Assessment, assess, UNASSESSED } from '../condition/assess.ts';
@@ -12,7 +17,7 @@ export class Health {
   policy: Policy = policyOf(UNASSESSED);
   /** Builds the error for aborted calls. Changes once, when the node fails. */
   endReason: StopReason = STOPPING;
-  /** Called after each assessment, with the one before it. */
+  /** Called after each assessment, with the previous assessment. */
   onAssessed: ((before: Assessment) => void) | undefined;
 
   constructor(facts: Facts) {

@@ -1,11 +1,21 @@
-/** Tells whether the log and the memtables have room for the next entry, and whether to wait for some. */
+/**
+ * Decides whether the log and the memtables have space for the next entry, and whether a write should wait
+ * for space or fail.
+ *
+ * proposals.ts asks `stopsWrites` before it builds an entry, and keeps the commands queued while that is
+ * true, for example while flushes are behind. On a full disk it stays true for at most `FULL_DISK_WAIT_MS`.
+ * The commands then reach `hasSpace`, and fail with NO_SPACE if the disk is still full.
+ */
 import { KvError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import type { NodeStorage } from '../directory/node_storage.ts';
 import type { Health } from './health.ts';
 
-/** Longer than the log's retry interval and than an idle attempt to reclaim space (condition/assess.ts). */
+/**
+ * How long writes wait on a full disk. It exceeds the log's retry interval and `IDLE_FREEING_MS`
+ * (condition/assess.ts), so that the node can try to free space before a write fails.
+ */
 const FULL_DISK_WAIT_MS = 3_000;
 /** An upper bound on the size of an entry excluding its commands. */
 const ENTRY_OVERHEAD_BYTES = 64 * 1024;
@@ -30,17 +40,26 @@ export class LogRoom {
     return this.#options.log.diskFull || this.#options.engine.noSpace;
   }
 
-  /** While only writes that free space are admitted, they go on although no flush fits yet. */
+  /**
+   * Whether writes must wait because a flush has run out of disk space. While the node is freeing space, it
+   * admits only writes that help, such as deletes. Those continue as long as the memtables can take them.
+   */
   get #awaitsFlush(): boolean {
     const { engine, health } = this.#options;
     return engine.noSpace && (engine.behind || !health.policy.freesSpace);
   }
 
-  /** The error of a write that has waited for space until `REPLY_MS` before its deadline. */
+  /**
+   * The error for a write that is still waiting for space `REPLY_MS` before its deadline. It fails that early
+   * so that the client gets NO_SPACE instead of its own timeout.
+   */
   readonly timeoutError = (): KvError =>
     this.spaceError('the disk is full, and the write timed out while the store was freeing space; try again');
 
-  /** Whether the log can append `bytes` and memtables can flush. The answer becomes a fact. */
+  /**
+   * Whether the log can append `bytes` and memtables can flush. Also records the answer in the node's facts
+   * (`hasRefusedWrite`).
+   */
   hasSpace(bytes: number): boolean {
     const { log, health } = this.#options;
     const hasSpace = log.hasSpace(bytes) && !this.#awaitsFlush;
@@ -64,7 +83,7 @@ export class LogRoom {
       !(this.#awaitsFlush || (log.diskFull && !log.hasSpace(bytes)))
     )
       return false;
-    // A merge or a log cut may free space. On a disk that stays full, proposals are rejected instead.
+    // A merge or a log truncation may free space. On a disk that stays full, proposals are rejected instead.
     const nowMs = clock.monotonicMs();
     this.#fullSinceMs ??= nowMs;
     return nowMs - this.#fullSinceMs < FULL_DISK_WAIT_MS;

@@ -1,4 +1,7 @@
-/** Builds the status that a node gives to its clients and peers. */
+/**
+ * Builds the status that a node gives to its clients and peers, as `kvorum status` shows it: its Raft
+ * position, revision, health and metrics. `statusOf` collects these from the node's parts, and does no I/O.
+ */
 import { isLearnerOrJoining } from '../../raft/configuration.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import { conditionMetrics, healthOf } from '../../service/condition.ts';

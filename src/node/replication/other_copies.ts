@@ -2,13 +2,17 @@
  * Finds out whether a majority of the other voters has the data that this node wants to delete
  * (docs/internals/discarding.md).
  *
+ * For example, a follower has no space for a snapshot beside its old tables. It may delete those tables
+ * first, but only after `askForCopies` has shown that the cluster does not depend on them.
+ *
  * A voter proves its copy by creating a snapshot, which every release does on request. It flushes and reads
  * all its tables for that, so the copy is durable and intact. The snapshot writes no file and is not fetched.
  *
  * Invariants:
  * - Only an answer counts. A voter that is away may have lost its disk, whatever it once acknowledged.
- * - A node asks only while it installs a snapshot, and proves nothing meanwhile (repair.ts). So of two nodes
- *   that delete their data at the same time, the later one has not counted the earlier.
+ * - A node asks only while it installs a snapshot, and during an install it refuses to prove its own copy
+ *   (repair.ts). So of two nodes that delete their data at the same time, the later one has not counted the
+ *   earlier.
  */
 
 import * as z from 'zod';
@@ -19,9 +23,12 @@ import { conditionOf, lacksSpace } from '../../service/condition.ts';
 import { encodeJson, PEER_SNAPSHOT, PEER_STATUS } from '../../wire/peer_codec.ts';
 import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
 
-/** Nothing is applied while this node waits for an answer. */
+/** Short, because this node's applier is paused while it waits for an answer. */
 const TIMEOUT_MS = 2_000;
-/** These releases would write the snapshot to a file, which may not fit. They never empty their tree. */
+/**
+ * Releases up to 0.5 are not asked for a snapshot, because they would write it to a file, which may not fit.
+ * They never delete their tables to make space, so a healthy status is enough proof.
+ */
 const WRITES_SNAPSHOT_FILES = /^0\.[0-5]\./;
 const INTACT = 'intact';
 const VERIFYING = 'it is verifying its tables';
@@ -40,13 +47,16 @@ const snapshotSchema = lazy(() => z.object({ made: z.object({}).optional() }));
 export interface Copies {
   /** How many more voters must prove their copy. At 0, this node may delete its own. */
   readonly lackingCopies: number;
-  /** Whether enough voters are still reading their tables. */
+  /** Whether a majority will be reached if the voters that are still verifying their tables succeed. */
   readonly isPending: boolean;
   /** Why each of the other voters does not count. */
   readonly reasons: readonly string[];
 }
 
-/** Returns how many holders are missing from a majority. A joint configuration needs one of each list. */
+/**
+ * Returns how many more voters must satisfy `holds` to form a majority. A joint configuration needs a
+ * majority of both the new and the outgoing voters.
+ */
 export function lackingCopies(
   { voters, votersOutgoing }: Pick<Configuration, 'voters' | 'votersOutgoing'>,
   holds: (id: NodeId) => boolean,
@@ -55,7 +65,10 @@ export function lackingCopies(
   return Math.max(0, lackingIn(voters), votersOutgoing.length > 0 ? lackingIn(votersOutgoing) : 0);
 }
 
-/** Asks the other voters for all entries up to `index`. Returns as soon as a majority has proved them. */
+/**
+ * Asks each other voter to prove that it has all entries up to `index`. Returns as soon as a majority has
+ * done so, or when every call has ended.
+ */
 export async function askForCopies(
   rpc: PeerRpc,
   configuration: Configuration,
@@ -95,7 +108,7 @@ async function askForCopy(rpc: PeerRpc, peer: NodeId, index: number): Promise<st
     if (WRITES_SNAPSHOT_FILES.test(version)) return INTACT;
     const answer = await rpc.call(peer, PEER_SNAPSHOT, encodeJson({ minIndex: index }), TIMEOUT_MS);
     if (parsePeerJson(snapshotSchema(), answer).made !== undefined) return INTACT;
-    // On a full disk the flush may never end.
+    // The peer must flush before it has a snapshot. On a full disk that may never end, so do not wait.
     return lacksSpace(condition) ? `its health is ${health}` : VERIFYING;
   } catch (error) {
     if (error instanceof KvError) return error.message;

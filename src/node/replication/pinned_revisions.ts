@@ -2,11 +2,14 @@
  * Temporarily protects revisions from automatic compaction while a paginated read, such as a scan, uses them.
  * Clients renew the pin of a slow scan (scan_holds.ts), and followers report theirs (pin_reports.ts).
  *
+ * For example, a scan at revision 100 calls `touch(100)` for each page. `lowest` then returns at most 100,
+ * and the leader does not compact beyond it (leader_duties.ts), so the next page is still readable.
+ *
  * Invariant: a pin expires a fixed time after its last use, or up to `PERIOD_MS` later, so an abandoned scan
  * cannot retain history forever.
  */
 const PIN_MS = 30_000;
-/** A follower repeats its report every second. */
+/** How long a follower's report pins a revision. The follower repeats the report every second. */
 const REPORT_MS = 10_000;
 const PERIOD_MS = 1_000;
 
@@ -34,7 +37,10 @@ export class PinnedRevisions {
     return Math.min(this.#own.lowest(), this.#reported.lowest());
   }
 
-  /** As `lowest`, without the reports, which two nodes would otherwise renew for each other. */
+  /**
+   * Like `lowest`, but only for this node's own readers. A follower reports this value. If it included the
+   * reports that it has received, two nodes could keep renewing each other's pin.
+   */
   lowestOwn(): number {
     return this.#own.lowest();
   }

@@ -1,12 +1,15 @@
 /**
  * Batches commands into Raft proposals and tracks the callers waiting for their results.
  *
- * Commands that arrive in one event loop turn become one log entry, or several if they exceed
- * `maxEntryBytes` or `MAX_ENTRY_COST_BYTES`. Each waiter is tied to a position in an entry and resolves when
- * that entry is applied. If an entry of another term is applied at that index, the command was never
- * committed and definitely had no effect.
+ * For example, three puts call `add`, and each gets a promise. The ready loop calls `flush`, which proposes
+ * one entry with all three commands. When the applier has applied it, `resolveApplied` resolves the promises.
  *
- * Lease renewals overtake writes that are throttled or stalled, because a late renewal loses its lease.
+ * Commands that arrive in one event loop turn become one log entry, or several if they exceed `maxEntryBytes`
+ * or `MAX_ENTRY_COST_BYTES`. Each waiter is tied to a position in an entry and resolves when that entry is
+ * applied. If an entry of another term is applied at that index, the command was never committed and
+ * definitely had no effect.
+ *
+ * Lease renewals overtake writes that are throttled or stopped, because a late renewal loses its lease.
  *
  * Invariants:
  * - Every waiter is settled exactly once.
@@ -60,24 +63,34 @@ interface Batch {
 }
 
 /**
- * What the commands of one entry may read, rewrite and return (calls/write_costs.ts). A costlier command gets
- * an entry of its own. An entry is applied in one step and into one memtable, and its commands share the
- * state machine's limit on rewritten bytes.
+ * The limit on the total cost of one entry: the stored bytes that its commands read, rewrite and return
+ * (calls/write_costs.ts). A costlier command gets an entry of its own. The limit exists because an entry is
+ * applied in one step and into one memtable, and its commands share the state machine's limit on rewritten
+ * bytes.
  */
 export const MAX_ENTRY_COST_BYTES = 8 * 1024 * 1024;
 
 /** Placeholder for a command that is already in the log. */
 const NO_COMMAND = new Uint8Array(0);
 
-/** Half of a smaller batch does not pay for a sync of its own. */
+/** Smaller batches are not answered in two halves (`#endsLockstep`): the extra sync would not pay off. */
 const MIN_HALVED_COMMANDS = 64;
 
-/** A rate limit delays a write by at most this, and only a write that has more time than this. */
+/**
+ * The rate limit during a snapshot transfer (`maxBytesPerMs`) delays a write by at most this long. A write
+ * with a shorter timeout is not delayed at all.
+ */
 const MAX_PACE_MS = 1_500;
-/** It leaves the write this much of its time, and a multiple of the time that the last commit took. */
+/**
+ * The rate limit ends its delay early enough for the write to commit: `SPARED_MS` plus `SPARED_COMMITS` times
+ * the duration of the last commit before the write's deadline.
+ */
 const SPARED_MS = 500;
 const SPARED_COMMITS = 4;
-/** It holds no more than this: behind such a backlog, further writes may time out in their client. */
+/**
+ * The rate limit does not delay a queue that exceeds either of these. Behind such a backlog, further writes
+ * could time out while they still wait in their client.
+ */
 const MAX_PACED_COMMANDS = 256;
 const MAX_PACED_BYTES = 4 * 1024 * 1024;
 
@@ -92,7 +105,7 @@ interface ProposalsOptions {
   readonly logRoom: Pick<LogRoom, 'hasSpace' | 'stopsWrites' | 'isFull' | 'spaceError' | 'timeoutError'>;
   readonly clock: Clock;
   readonly slowWrites: SlowWrites;
-  /** Given if the callers run on this thread. See `#endsLockstep`. */
+  /** Set only if the callers run on this thread, as in an embedded store. Enables `#endsLockstep`. */
   readonly timers?: Pick<Timers, 'afterIo'> | undefined;
 }
 
@@ -112,13 +125,13 @@ export class Proposals {
   #tracedBatches = 0;
   #renewalQueued = false;
   #lastCommittedMs = Number.POSITIVE_INFINITY;
-  /** Resolves the second half of the last batch. */
+  /** Resolves the callers in the second half of the last batch, which `#endsLockstep` has held back. */
   #heldHalf: (() => void) | undefined;
   /** The index of the last lease renewal that this node has proposed. */
   renewalIndex = 0;
   /** Set while writes are delayed for a follower that is catching up. */
   throttle: Pick<CatchUpThrottle, 'delayMs' | 'recordCommit'> | undefined;
-  /** Limited while a follower takes a snapshot (condition/snapshot_pace.ts). */
+  /** The write rate limit. Finite only while a follower catches up from a snapshot (snapshot_pace.ts). */
   maxBytesPerMs = Number.POSITIVE_INFINITY;
   #lastProposedMs = 0;
   #commitMs = 0;
@@ -130,7 +143,7 @@ export class Proposals {
   failed = 0;
   /** The limits attached to entries that this node proposes (entry_codec.ts). */
   readonly encodedLimits: Uint8Array;
-  /** What a replay reads from `encodedLimits`. */
+  /** `encodedLimits` decoded again, so that a synchronous write applies the same limits as a log replay. */
   readonly decodedLimits: StateMachineLimits;
 
   constructor(options: ProposalsOptions) {
@@ -155,7 +168,10 @@ export class Proposals {
     return count;
   }
 
-  /** Returns the error for a write that does not fit beside the pending ones and `waitingBytes`. */
+  /**
+   * Returns OVERLOADED if a write of `bytes`, the pending writes and `waitingBytes` together exceed
+   * `maxPendingBytes`. A write is always accepted if nothing else is pending or waiting.
+   */
   overloadBy(bytes: number, waitingBytes = 0, what = 'pending writes'): KvError | undefined {
     const { maxPendingBytes } = this.#options;
     const heldBytes = this.pendingBytes + waitingBytes;
@@ -166,7 +182,7 @@ export class Proposals {
 
   /**
    * Queues a command for the next `flush`. The bytes must not change until they are applied. The applier
-   * reuses `decoded`, unless the call has only borrowed it.
+   * reuses `decoded`, unless its buffers may change after the call returns (`call.borrowed`).
    * @throws KvError OVERLOADED if too many bytes are already pending
    */
   add(
@@ -374,8 +390,10 @@ export class Proposals {
   }
 
   /**
-   * Returns whether local callers wait for this entry's results. If the entry has overwritten theirs,
-   * rejects them, and the callers of all later entries of earlier terms, which can no longer commit either.
+   * Returns whether local callers wait for the results of the committed entry at `index` and `term`.
+   *
+   * If this node proposed an entry of another term at that index, that entry is lost and its callers are
+   * rejected. So are the callers of all later entries from terms before `term`, which cannot commit either.
    */
   hasWaiters(index: number, term: number): boolean {
     const batch = this.#inFlight.get(index);
@@ -418,9 +436,12 @@ export class Proposals {
   }
 
   /**
-   * Callers that get their answers together write again together, and the thread then idles during each sync.
-   * If half of them are answered a turn later, one half works while the other's sync runs. That doubles the
-   * syncs, so it pays only if a sync is shorter than the work between two.
+   * Whether to answer half of this batch's callers one turn later.
+   *
+   * Callers on this thread that are answered together also write again together, and the thread then idles
+   * during each log sync. Split into two groups, one group works while the other's sync runs. That doubles
+   * the number of syncs, so it pays only if a commit takes less time than the callers' work between two
+   * commits.
    */
   #endsLockstep({ waiters, proposedMs, committedMs }: Batch): boolean {
     if (waiters.length < MIN_HALVED_COMMANDS || this.#options.timers === undefined || this.pending)

@@ -1,14 +1,16 @@
 /**
  * Linearizable reads that bypass the log, using ReadIndex (Raft thesis, section 6.4).
  *
- * Concurrent reads share one round. They wait until the leader confirms its leadership with heartbeats sent
- * after the reads arrived, and then until this node has applied the resulting read index.
+ * A read calls `await barrier.wait()`, and then reads the local state. Concurrent reads share one ReadIndex
+ * request, called a round. They wait until the leader confirms its leadership with heartbeats sent after the
+ * reads arrived, and then until this node has applied the resulting read index.
  *
  * Invariants:
  * - A read only joins a round that has not started.
  * - At most `MAX_ROUNDS` rounds are in flight.
- * - A round has no deadline. Each read fails at its own, or up to a step and two sweeps later.
- * - A read looks at no clock: its time counts from the next round or sweep.
+ * - A round has no deadline. Each read fails at its own deadline, or later by up to `TIMEOUT_STEP_MS` and two
+ *   intervals of `sweep`.
+ * - `wait` never reads the clock. A read's timeout starts with the next round or `sweep`.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { ReadState } from '../../raft/types.ts';
@@ -18,7 +20,10 @@ import { MAX_WAITERS, tooManyWaiters } from '../waiters.ts';
 const MAX_ROUNDS = 2;
 const TIMEOUT_STEP_MS = 50;
 
-/** The reads of a round whose timeouts lie within one step. They share a promise. */
+/**
+ * The reads of a round whose timeouts round up to the same multiple of `TIMEOUT_STEP_MS`. They share one
+ * promise and one deadline.
+ */
 interface Group {
   readonly promise: Promise<void>;
   readonly resolve: () => void;
@@ -51,7 +56,10 @@ export class ReadBarrier {
   readonly #options: ReadBarrierOptions;
   /** The groups of the next round. */
   #waiting: Group[] = [];
-  /** Those that new reads may join, by timeout. Most rounds have only the first, and so fill no map. */
+  /**
+   * The groups that new reads may still join: the first one here, and any others in `#otherOpen`, keyed by
+   * timeout. Most rounds have only one group, and so never use the map.
+   */
   #firstOpen: Group | undefined;
   readonly #otherOpen = new Map<number, Group>();
   readonly #inFlight = new Map<number, Round>();
@@ -65,10 +73,10 @@ export class ReadBarrier {
 
   /**
    * Resolves when a read that starts now may be served from the applied state.
-   * @param timeoutMs Defaults to the node's.
+   * @param timeoutMs Defaults to the node's request timeout.
    */
   wait(timeoutMs = this.#options.timeoutMs): Promise<void> {
-    // A client could leave such reads behind, and disconnect.
+    // Limit the reads with a long timeout, because a client could start any number of them and disconnect.
     const isLong = timeoutMs > this.#options.timeoutMs;
     if (isLong && this.#longReads >= MAX_WAITERS) return Promise.reject(tooManyWaiters());
     const group = this.#openGroup(Math.ceil(timeoutMs / TIMEOUT_STEP_MS) * TIMEOUT_STEP_MS);

@@ -1,5 +1,10 @@
 /**
- * The ready loop: drives the pure Raft core with the real log, transport and state machine.
+ * The ready loop drives the pure Raft core, which does no I/O, with the real log, transport and state
+ * machine.
+ *
+ * For example, `propose` queues a command and schedules a cycle of the loop. The cycle proposes the queued
+ * commands, takes Raft's `Ready`, sends the new entry to the followers and appends it to the log. Once a
+ * majority has the entry, a later cycle passes it to the applier (applier.ts).
  *
  * The messages, proposals and reads of one event loop turn are processed as a batch: one log entry for all
  * proposals, one ReadIndex round for all reads, and one vectored write to the log and to each peer.
@@ -44,20 +49,29 @@ import type { Snapshots } from './snapshots.ts';
 import type { StoreClock } from './store_clock.ts';
 
 /**
- * The loop yields to I/O after this many consecutive turns, so that a caller awaiting puts in a loop cannot
+ * The loop yields to I/O after this many consecutive cycles, so that a caller awaiting puts in a loop cannot
  * starve timers.
  */
 const CYCLES_BETWEEN_IO = 128;
-/** A large write counts as several turns, because a flush needs many rounds of I/O for each memtable. */
+/**
+ * A write counts as one more cycle for each this many bytes. Large writes fill memtables quickly, so the loop
+ * must yield more often to let the I/O of flushes run.
+ */
 const BYTES_PER_CYCLE = 8 * 1024;
-/** Reads yield to I/O after this many in a row, for the same reason. */
+/** Reads yield to I/O after this many in a row, so that a loop of reads cannot starve timers. */
 const READS_BETWEEN_IO = 512;
-/** Entries that the leader has not sent again within this time wait for no disk. */
+/**
+ * After this follower has dropped an append for lack of log space, it counts as waiting for its disk for this
+ * long (`awaitedSpace`). Each resend that it drops starts the time again.
+ */
 const REFUSAL_MS = 1_500;
 const FORGET_PEER_MS = 5_000;
 /** The maximum number of peers known only from their introduction, not from the configuration. */
 const MAX_UNLISTED_PEERS = 64;
-/** Beyond this, responses to the leader's probes are lost, or they would pile up while a disk hangs. */
+/**
+ * The limit on `Ready`s that wait for a log write. At the limit, the responses of a `Ready` that writes
+ * nothing are dropped. Otherwise responses to the leader's probes would pile up while the disk stalls.
+ */
 const MAX_WAITING_APPENDS = 4_096;
 /** An upper bound on the size of a log record excluding its data. */
 const RECORD_OVERHEAD_BYTES = 64;
@@ -87,8 +101,8 @@ interface ReadyLoopOptions {
   readonly clockCheck: Pick<ClockCheck, 'whenSaved'>;
   readonly timers: Timers;
   /**
-   * When the loop runs. 'turn': at the end of the current turn (lowest latency for one caller). 'io': after
-   * polling I/O (largest batches).
+   * When a scheduled cycle runs. 'turn': at the end of the current event loop turn (lowest latency for one
+   * caller). 'io': after polling I/O (largest batches).
    */
   readonly batching: 'turn' | 'io';
   readonly listener: LoopListener;
@@ -97,7 +111,7 @@ interface ReadyLoopOptions {
 export class ReadyLoop {
   readonly applier: Applier;
   readonly outbox: RaftOutbox;
-  /** Called before each turn. */
+  /** Called when a cycle is scheduled or begins. It wakes a sleeping node (sleeper.ts). */
   onWork: (() => void) | undefined;
   readonly #options: ReadyLoopOptions;
   readonly #raft: RaftCore;
@@ -105,7 +119,7 @@ export class ReadyLoop {
   #running = false;
   /** Set while proposals wait for the engine or for space in the log. */
   #writable: Promise<void> | undefined;
-  /** The last index at which the log could not take the leader's entries. */
+  /** The log's last index when this follower last dropped an append that the log could not take. */
   #refusedAtIndex: number | undefined;
   #refusedAtMs = 0;
   #appendsDone = 0;
@@ -122,7 +136,7 @@ export class ReadyLoop {
   leaderChanges = 0;
   /** The time of the last tick at which this node knew a leader. */
   leaderSeenMs = Number.NEGATIVE_INFINITY;
-  /** Since its reader last reset it. */
+  /** The longest time between two Raft ticks. delays.ts resets it with each sample. */
   longestTickGapMs = 0;
   readonly #knownPeers = new Map<NodeId, string>();
   /** Peers that have introduced themselves but are not yet in the local configuration. */
@@ -150,12 +164,15 @@ export class ReadyLoop {
     return elapsedMs(this.#options.clock, this.#lastTick) > ms;
   }
 
-  /** Identifies the oldest append that is not durable yet, if any. */
+  /**
+   * A number that identifies the oldest append that is not durable yet, or undefined if there is none. If two
+   * samples see the same number, the disk has completed no append in between (delays.ts).
+   */
   get awaitedAppend(): number | undefined {
     return this.#appendsInFlight > 0 ? this.#appendsDone : undefined;
   }
 
-  /** Identifies the current wait of new entries for the engine or for space in the log, if any. */
+  /** Like `awaitedAppend`, but identifies the current wait of new entries for a flush or for log space. */
   get awaitedSpace(): object | number | undefined {
     const { log, clock } = this.#options;
     const isRefusing =
@@ -184,12 +201,15 @@ export class ReadyLoop {
     return result;
   }
 
-  /** True if the loop is live and has no turn or append in progress (single_node_writer.ts). */
+  /** True if the loop is live and has no cycle or append in progress (single_node_writer.ts). */
   get idle(): boolean {
     return !this.#running && !this.#failed && !this.#stopped && this.#appendsInFlight === 0;
   }
 
-  /** Counts a write within the call. Returns false at the turn limit, where writes must wait for I/O. */
+  /**
+   * Counts a synchronous write (single_node_writer.ts) as one cycle. Returns false after `CYCLES_BETWEEN_IO`
+   * cycles in a row: the write must then be queued, so that pending I/O runs first.
+   */
   tryBeginCycle(): boolean {
     if (this.#cycles >= CYCLES_BETWEEN_IO) return false;
     this.#cycles++;
@@ -197,7 +217,10 @@ export class ReadyLoop {
     return true;
   }
 
-  /** Returns the result of a write within the call. At the turn limit, only after pending I/O. */
+  /**
+   * Ends a synchronous write and returns its `result`. After `CYCLES_BETWEEN_IO` cycles in a row, returns a
+   * promise for the result instead, which makes the caller yield to pending I/O.
+   */
   endCycle<T>(result: T, entryBytes: number): T | Promise<T> {
     this.#cycles += Math.floor(entryBytes / BYTES_PER_CYCLE);
     return this.#cycles < CYCLES_BETWEEN_IO ? result : this.#afterIo(result);
@@ -265,7 +288,7 @@ export class ReadyLoop {
     return isRefused;
   }
 
-  /** Schedules a turn only if there is work. Most ticks and many peer responses produce none. */
+  /** Schedules a cycle only if there is work. Most ticks and many peer responses produce none. */
   scheduleIfNeeded(): void {
     if (this.#scheduled || this.#running || this.#failed || this.#stopped) return;
     const { proposals, reads } = this.#options;
@@ -275,7 +298,7 @@ export class ReadyLoop {
     if (hasProposals || reads.canStartRound || roleChanged || raft.hasReady()) this.schedule();
   }
 
-  /** Schedules a turn of the ready loop. */
+  /** Schedules a cycle, unless one is already scheduled or running. */
   schedule(): void {
     // Work that arrives while the loop is running is handled by that run.
     if (this.#scheduled || this.#running || this.#failed || this.#stopped) return;
@@ -320,7 +343,7 @@ export class ReadyLoop {
     if (this.#knownPeers.size > 0 || this.#unlistedPeers.size > 0) this.#options.transport.flush();
   }
 
-  /** Schedules a turn once the throttle's delay is over, the engine has caught up or the log has space. */
+  /** Schedules a cycle once the throttle's delay is over, the engine has caught up or the log has space. */
   #scheduleWhenWritable(): void {
     const { engine, log, proposals, timers } = this.#options;
     const { delayMs } = proposals;
@@ -353,7 +376,8 @@ export class ReadyLoop {
     if (ready.snapshotWanted > 0) snapshots.createInBackground();
     if (ready.snapshotChunks.length > 0) snapshots.installer.receive(ready.snapshotChunks);
     if (ready.committed.length > 0) {
-      // The mark of a replayed raise may have been lost.
+      // Entries from before the restart may raise the feature level, and the file that records the raise
+      // (level_mark.ts) may have been lost. `admits` writes that file again if needed.
       if (ready.committed[0]!.index <= this.#lastIndexAtStart) storage.levelMark.admits(ready.committed);
       proposals.noteCommitted(ready.committed);
       applier.enqueue(ready.committed);
@@ -370,7 +394,9 @@ export class ReadyLoop {
       return;
     }
     let done = this.#options.log.append(hardState, entries, ready.mustSync);
-    // A node without peers gains no lag, and only entries grant TTLs.
+    // If the store clock's lag behind the wall clock has changed, acknowledge the entries only once the lag
+    // is saved (clock_check.ts). Otherwise a restart could shorten the TTLs that they grant. A node without
+    // peers skips this: it steps its store clock forward instead of lagging.
     const saving =
       this.#knownPeers.size > 0 && entries.length > 0 ? this.#options.clockCheck.whenSaved() : undefined;
     if (saving !== undefined) done = Promise.all([done, saving]).then(() => undefined);
@@ -485,7 +511,7 @@ export class ReadyLoop {
     this.#options.listener.roleChanged();
   }
 
-  /** Runs a call into Raft. An error fails the node, whoever the caller is. */
+  /** Runs a call into Raft. If the call throws, the node fails, and the caller sees no error. */
   guard(work: () => void): void {
     if (this.#failed) return;
     try {
@@ -529,17 +555,24 @@ export class ReadyLoop {
 
 const LARGE_COMMIT_BYTES = 64 * 1024;
 const LARGE_COMMIT_DELAY_MS = 5;
-/** An append within this time of a commit extends a streak. */
+/** An append that follows a commit within this time extends the streak of back-to-back writes. */
 const STREAK_GAP_MS = 1;
-/** Longer than the gap, because a timer can fire up to a millisecond early. */
+/**
+ * The delay of a commit notice during a streak. It exceeds `STREAK_GAP_MS`, because a timer can fire up to a
+ * millisecond early.
+ */
 const STREAK_DELAY_MS = 2;
-/** A writer that waits for a follower between writes meets a delay at most once in this many writes. */
+/**
+ * Commit notices are delayed only after this many back-to-back writes. A client that waits to see each write
+ * on a follower ends the streak when it meets a delay, so it meets one at most this often.
+ */
 const MIN_STREAK = 8;
-/** How long after its last request a peer counts as forwarding. */
+/** For this long after a peer's last request, the peer is assumed to be forwarding client calls. */
 const FORWARDING_MS = 1_000;
 
 /**
- * Sends Raft messages, and delays a commit notice if the next append is likely to carry it.
+ * Sends Raft messages. A commit notice is an empty append that only gives a follower the new commit index.
+ * The outbox delays a notice in two cases, in which the next append is likely to carry that index anyway:
  *
  * - After a large batch: a follower then applies one batch while its disk syncs the next.
  * - While writes follow each other closely: this saves a quarter of the system calls of a lone writer.

@@ -1,8 +1,12 @@
 /**
- * One copy of the replicated store: Raft, the ready loop, proposals, the applier and snapshots over a node's
- * storage. Each call and background job lists the parts that it needs (`Uses`).
+ * Constructs and connects the parts that make one copy of the replicated store: Raft, the ready loop,
+ * proposals, the applier and snapshots, all over a node's storage.
  *
- * Invariant: a part that takes the replicator as its options is constructed after the fields that it reads.
+ * The rest of the node reaches those parts through the `Replicator`. Each call and background job lists the
+ * ones that it needs in its type: `Uses<'raft' | 'health'>` gives it those two parts and the settings.
+ *
+ * Invariant: some parts receive the half-built replicator as their options, as in `new LogRoom(this)`. Each
+ * is constructed after the fields that its constructor reads.
  */
 
 import { KvError } from '../../foundation/errors.ts';
@@ -43,11 +47,14 @@ import type { SnapshotListener } from './snapshot_host.ts';
 import { Snapshots } from './snapshots.ts';
 import { StoreClock } from './store_clock.ts';
 
-/** The node, as its replicator sees it. */
+/** The callbacks through which the replicator reports to the node and queries it. */
 type ReplicatorListener = LoopListener & SnapshotListener;
 
 type Settings = 'options' | 'config' | 'electionTimeoutMs' | 'ports' | 'clock' | 'timers' | 'logger';
-/** The named parts of the replicator, its settings, and the functions that hold no part's state. */
+/**
+ * The view of the replicator that a call or job gets: the parts named in `Part`, plus the settings and three
+ * helper functions that every user may have.
+ */
 export type Uses<Part extends keyof Replicator> = Pick<
   Replicator,
   Part | Settings | 'checkOpen' | 'deadline' | 'fail'
@@ -75,7 +82,7 @@ export class Replicator {
   /** Throws if the node is stopping, has failed or was removed. */
   readonly checkOpen: () => void;
   readonly logRoom: LogRoom;
-  /** What other parts add to the status. */
+  /** Functions that add metrics to the node's status. */
   readonly metrics: MetricsSource[] = [];
   readonly startedMs: number;
   readonly catchUpThrottle: CatchUpThrottle;
@@ -87,7 +94,10 @@ export class Replicator {
   readonly clockCheck: ClockCheck;
   readonly readyLoop: ReadyLoop;
   readonly applier: Applier;
-  /** Proposes the commands of clients. Only an embedded store without `fsync` writes within the call. */
+  /**
+   * Proposes the commands of clients. An embedded store without `fsync` uses the synchronous
+   * `SingleNodeWriter`, and every other node the ready loop.
+   */
   readonly writer: SingleNodeWriter | ReadyLoop;
 
   constructor(options: NodeOptions, storage: NodeStorage, listener: ReplicatorListener) {
@@ -109,7 +119,8 @@ export class Replicator {
     this.stateMachine = stateMachine;
     engine.onFailure = this.fail;
     engine.onDamage = (error) => {
-      // A replay would need the records that cached overwrites skip.
+      // The version cache lets an overwrite skip reading the old record. A log replay after a restart does
+      // read that record and would fail if it is corrupt, so stop using the cache.
       stateMachine.versionCache.suspend();
       listener.damaged(error, false);
     };
@@ -214,7 +225,10 @@ export class Replicator {
     );
   }
 
-  /** Resolves when this node has applied every write that was proposed before the call, or `isPointless`. */
+  /**
+   * Resolves when this node has applied every write that was proposed before the call, or as soon as
+   * `isPointless` returns true.
+   */
   async awaitOwnLog(deadlineMs: number, timedOut: () => KvError, isPointless: () => boolean): Promise<void> {
     await this.waiters.until(() => isPointless() || !this.proposals.queued, deadlineMs, timedOut);
     const { lastIndex } = this.raft;
@@ -250,7 +264,10 @@ export class Replicator {
 
   readonly fail = (error: unknown): void => this.readyLoop.fail(error);
 
-  /** Returns a promise for the end of the running repair or snapshot install, if any. No read runs before. */
+  /**
+   * Returns a promise for the end of the repair or snapshot install that blocks reads, or undefined if there
+   * is none.
+   */
   readonly pendingInstall = (): Promise<void> | undefined =>
     this.listener.pendingRepair() ?? this.snapshots.installer.pendingInstall;
 

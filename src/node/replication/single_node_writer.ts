@@ -1,7 +1,10 @@
 /**
- * The writer of an embedded store without `fsync`. It logs, commits and applies a write within the call,
- * without a promise or a queue. The steps are those of the ready loop (ready_loop.ts), which takes any write
- * that may have to wait.
+ * The fast path for writes to an embedded store without `fsync`. Such a write waits for no peer and no sync,
+ * so this writer saves the cost of a promise and a queue.
+ *
+ * For a put on an idle store, `propose` logs, commits and applies the command, and returns its result
+ * synchronously ("within the call"). The steps are those of the ready loop (ready_loop.ts), which takes any
+ * write that may have to wait.
  *
  * Invariants:
  * - A write runs within the call only when nothing else is in flight, so writes keep their call order.
@@ -40,7 +43,7 @@ interface SingleNodeWriterOptions {
 export class SingleNodeWriter {
   readonly #options: SingleNodeWriterOptions;
   readonly #entry = new ReusedEntry(MAX_ENTRY_BYTES);
-  /** Applying notifies watchers, which may issue another write. */
+  /** Guards against reentry: applying a write notifies watchers, which may issue another write. */
   #isWriting = false;
 
   constructor(options: SingleNodeWriterOptions) {

@@ -1,4 +1,10 @@
-/** The parts of the replicator that snapshots use. Some are constructed later, so read them on use. */
+/**
+ * The interfaces through which the snapshot code (snapshots.ts, snapshot_installer.ts, snapshot_space.ts)
+ * reaches the rest of the node. The replicator is the `SnapshotHost`.
+ *
+ * The snapshot code is constructed before Raft, the applier and the ready loop. So it must read a field such
+ * as `host.raft` when it needs it, and never copy that field in a constructor.
+ */
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Clock, Ports, Timers } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
@@ -17,7 +23,7 @@ export interface SnapshotListener {
   pendingRepair(): Promise<void> | undefined;
   /** Called before the tree is emptied to make space. The state is then incomplete. */
   treeDiscarded(): void;
-  /** Returns the lowest index of a snapshot that can complete the state. */
+  /** Returns the lowest index of a snapshot that can repair the local state. */
   minRepairIndex(): number;
   snapshotInstalled(): void;
   /** Returns the size of a peer's tables, or undefined if the peer does not say. */

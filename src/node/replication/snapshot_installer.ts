@@ -1,5 +1,7 @@
 /**
- * Builds tables from a snapshot while it arrives, pushed by the leader or pulled by a repair (repair.ts).
+ * Installs a snapshot from a peer: builds tables from the chunks as they arrive, and then switches the node
+ * to those tables. The snapshot itself is never stored. The leader pushes one to a follower that lacks
+ * truncated entries (`receive`), and a corrupt node pulls one (`pull`, repair.ts).
  *
  * An install has these steps, each durable before the next:
  * - Space is freed, if need be by emptying the tree (snapshot_space.ts).
@@ -11,7 +13,8 @@
  *
  * Invariants:
  * - At most one snapshot is installed at a time, and no entry is applied meanwhile.
- * - Reads and appends are blocked from the last record until the state machine has switched too.
+ * - Reads and appends are blocked during the switchover: from the snapshot's last record until both the
+ *   engine and the state machine hold the new state.
  */
 
 import { corruptFile, hasCode, KvError } from '../../foundation/errors.ts';
@@ -35,7 +38,10 @@ const NOT_READY_RETRY_MS = 2;
 const COMMIT_POLL_MS = 200;
 /** A transfer ends after this long without a chunk. */
 const MAX_IDLE_MS = 300_000;
-/** After this long without a chunk, a copy of an earlier one means that the answer was lost. */
+/**
+ * A duplicate chunk is normally ignored. After this long without a chunk it is answered, because the leader
+ * has probably not received the first answer.
+ */
 const LOST_ANSWER_MS = 2_000;
 
 /** Returns the chunk of a peer's snapshot at an offset. */
@@ -59,7 +65,7 @@ export class SnapshotInstaller {
   #isClosed = false;
   #transfer: Transfer | undefined;
   #switchover: { readonly over: Promise<void>; readonly end: () => void } | undefined;
-  /** The index of the last snapshot offered, unless a repair asked for it. */
+  /** The index of the last snapshot if the leader pushed it, or Infinity if a repair pulled it. */
   #pushedIndex = Number.POSITIVE_INFINITY;
 
   constructor(host: SnapshotHost, unpinTables: () => void) {
@@ -78,9 +84,11 @@ export class SnapshotInstaller {
   }
 
   /**
-   * Whether entries must be dropped. A node that has emptied its tree acknowledges none, so that the newest
-   * committed entry is always on a majority that has all data. The exception is a new leader that must commit
-   * before it can give this node a snapshot.
+   * Whether this follower must drop the leader's entries. It does so during the switchover, and while its
+   * tree is emptied, so that the newest committed entry is always on a majority that has all data.
+   *
+   * An emptied node does accept entries while the leader's commit index is below what the repair needs. Such
+   * a leader is new, and must commit an entry before it can send a recent enough snapshot.
    */
   refusesEntries(leaderCommit: number): boolean {
     const { engine, listener } = this.#host;
@@ -95,7 +103,7 @@ export class SnapshotInstaller {
     this.#transfer?.incoming.abort('the node is stopping');
   }
 
-  /** Ends a transfer that its sender has given up. */
+  /** Aborts a transfer that its sender has abandoned. Called periodically. */
   sweep(elapsedMs: number): void {
     const { raft } = this.#host;
     if (raft.commitIndex >= this.#pushedIndex) this.space.reset();
@@ -170,9 +178,11 @@ export class SnapshotInstaller {
       if (!incoming.isComplete && (await incoming.wantsMore())) return incoming.receivedBytes;
       if ((await transfer.over) === undefined) return undefined;
     }
-    // Two followers that ask each other for a copy at the same moment are both refused.
+    // Add jitter after a refusal for too few copies. Two followers that ask each other for proof of a copy at
+    // the same moment both refuse (other_copies.ts), and must not retry in step.
     await this.#sleep(RETRY_MS * (this.space.lacksCopies ? 1 + this.#host.ports.random.next() : 1));
-    // Releases up to 0.5.0 offer a snapshot with a whole chunk. Asking for the last byte makes waiting cheap.
+    // A leader of 0.5.0 or older answers a request for offset 0 with a whole chunk. While this node waits for
+    // disk space, it asks such a leader for the last byte instead, to save traffic.
     const lastByte = snapshot.sizeBytes - 1;
     const isOlderLeader = offset === 0 ? data.length > OFFER_BYTES : offset === lastByte;
     return isOlderLeader && this.space.shortage !== undefined ? lastByte : 0;
@@ -226,7 +236,8 @@ export class SnapshotInstaller {
     const { configuration } = state;
     try {
       await this.space.free(neededBytes, incoming, configuration, this.#unpinTables);
-      // Until now, chunks would have delayed the voters' answers on a slow link.
+      // Start to buffer chunks only here. `free` may have queried the other voters, and on a slow link the
+      // chunks would have delayed their answers.
       incoming.readAhead();
       await engine.install(
         applied,
@@ -241,7 +252,8 @@ export class SnapshotInstaller {
       throw error;
     }
     try {
-      // A log that holds the entry is kept, because other nodes may rely on the later ones.
+      // Reset the log only if the snapshot's last entry is not committed here. Otherwise the log may hold
+      // later entries that this node has acknowledged, and other nodes may rely on them.
       if (raft.commitIndex < index) {
         await backUpAppliedState(storage.stateBackup, configuration, index, applied);
         await this.#resetLog(index, term);
@@ -264,8 +276,9 @@ export class SnapshotInstaller {
   }
 
   /**
-   * Yields the records, and ends when the engine may switch to them: the snapshot's last entry is committed
-   * here, or the log lacks it and so holds no committed entry after it.
+   * Yields the snapshot's records, and then waits until the engine may switch to them. That is safe if the
+   * snapshot's last entry is committed on this node. It is also safe on a non-leader whose log lacks that
+   * entry, because such a log holds no committed entry after it, and can be reset.
    */
   async *#thenSwitch(
     records: AsyncIterable<StoredRecord[]>,
@@ -286,7 +299,10 @@ export class SnapshotInstaller {
     }
   }
 
-  /** The engine has already switched, so on a full disk this retries until space is free. */
+  /**
+   * Resets the log to the snapshot's position. On a full disk it retries until space is free, because the
+   * engine has already switched and cannot go back.
+   */
   async #resetLog(index: number, term: number): Promise<void> {
     const { log, logger } = this.#host;
     for (;;) {
@@ -323,7 +339,10 @@ function isSame(a: SnapshotKey, b: SnapshotKey): boolean {
   return a.index === b.index && a.term === b.term && a.sizeBytes === b.sizeBytes;
 }
 
-/** Once the engine has switched there is no rollback: the next startup continues from the new contents. */
+/**
+ * Whether the node can keep running after this install error and try again. A `PartialInstallError` stops the
+ * node: the engine cannot roll back, so the next startup continues from the new contents.
+ */
 function isRetryable(error: unknown): boolean {
   return hasCode(error, 'CORRUPT', 'NO_SPACE', 'CLOSED');
 }

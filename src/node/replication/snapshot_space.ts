@@ -2,10 +2,14 @@
  * Decides before a transfer whether a snapshot fits on the disk, and frees the space for it
  * (docs/internals/decisions/0041_a_snapshot_needs_no_second_copy.md).
  *
+ * The installer (snapshot_installer.ts) first calls `admit`, which fails with NO_SPACE if the snapshot cannot
+ * be made to fit. It then calls `free`, which deletes old snapshot files, then damaged trees that were set
+ * aside, and last the node's own tables. `free` stops as soon as there is enough space.
+ *
  * Invariants:
- * - No tree is deleted unless the snapshot is expected to fit then, and not otherwise.
+ * - A tree is deleted only if the snapshot does not fit beside it, and is expected to fit without it.
  * - The node's copy of the data is deleted only if a majority of the other voters has one (other_copies.ts).
- *   While its tree is damaged, what it has set aside is part of that copy.
+ *   During a repair, damaged trees and old snapshot files count as part of the node's copy.
  * - The applied state is backed up before a tree is deleted, so that the node can start without it.
  */
 
@@ -24,14 +28,17 @@ import { damagedTrees } from '../directory/damaged_storage.ts';
 import { freeBytesOf } from '../directory/space_gauge.ts';
 import type { SnapshotHost } from './snapshot_host.ts';
 
-/** Tables add filters and indexes to the records. */
+/** Tables are estimated at this multiple of the snapshot's size, because they add filters and indexes. */
 const TABLE_FACTOR = 1.05;
-/** After an install has filled the disk, the next waits for between these multiples of that space. */
+/**
+ * If an install fills the disk, the next attempt requires more free space than the failed one had: between
+ * these two multiples of it.
+ */
 const MIN_GROWTH = 1.1;
 const MAX_GROWTH = 1.5;
-/** No tables are larger than this multiple of their snapshot. */
+/** The upper bound on `#learnedFactor`. */
 const MAX_TABLE_FACTOR = 3;
-/** For the manifest and the new log, besides its preallocation. */
+/** Extra space for the manifest and the new log, in addition to the log's preallocation. */
 const MARGIN_BYTES = 256 * 1024;
 const RETRY_MS = 1_000;
 const MAX_RETRY_MS = 60_000;
@@ -43,10 +50,10 @@ const COPIES_POLL_MS = 200;
 const SILENT_COPIES_POLLS = 25;
 
 export class SnapshotSpace {
-  /** Set from a refusal until a snapshot fits or is no longer needed. */
+  /** Why the last snapshot was refused. Cleared when a snapshot fits or none is needed any more. */
   shortage: SnapshotShortage | undefined;
   readonly #host: SnapshotHost;
-  /** Bytes of tables for each byte of a snapshot, once an estimate has proved too low. */
+  /** The estimated ratio of table bytes to snapshot bytes. 0 until an install has run out of space. */
   #learnedFactor = 0;
   #overflows = 0;
   readonly #roll = new SingleRoll();
@@ -63,8 +70,9 @@ export class SnapshotSpace {
   }
 
   /**
-   * Returns the space that the snapshot needs. REQUIRES: the applier is paused.
-   * @param configuration The snapshot's, if it is known already.
+   * Checks that the snapshot fits, at least after `free`, and returns the bytes that it needs. REQUIRES: the
+   * applier is paused.
+   * @param configuration The snapshot's configuration, if it is known already.
    * @throws KvError NO_SPACE, CLOSED; DiskError
    */
   async admit(incoming: IncomingSnapshot, from: NodeId, configuration?: Configuration): Promise<number> {
@@ -77,7 +85,8 @@ export class SnapshotSpace {
       MARGIN_BYTES;
     let neededBytes = withMargin(key.sizeBytes);
     if ((await this.#freeBytes()) < neededBytes) {
-      // Tables may be compressed, and share the prefixes of keys. The sender's show by how much.
+      // Compression and shared key prefixes can make the tables smaller than the snapshot. The size of the
+      // sender's tables is then the better estimate.
       neededBytes = withMargin(Math.min(key.sizeBytes, (await listener.treeBytesOf(from)) ?? key.sizeBytes));
       await this.#cutLog(key);
       let setAsideBytes = await snapshotFileBytes(disk, `${path}/snapshots`);
@@ -86,21 +95,23 @@ export class SnapshotSpace {
       const shortBytes = neededBytes - (await this.#freeBytes());
       const missingBytes = shortBytes - setAsideBytes - treeBytes;
       if (missingBytes > 0) throw this.#refuse({ neededBytes, missingBytes });
-      // `free` asks again. Asking now saves starting a transfer in vain.
+      // If this node must delete its own copy, check now that the other voters have theirs. `free` checks
+      // again, but failing here avoids starting a transfer in vain.
       const shortage = {
         neededBytes,
         missingBytes: shortBytes - (listener.isRepairing() ? 0 : setAsideBytes),
       };
       if (shortage.missingBytes > 0) await this.#requireCopies(incoming, configuration, shortage);
     }
-    // A quota can fail writes although the file system reports free space.
+    // Back off after an install that filled the disk, even if there seems to be space: a disk quota can fail
+    // writes although the file system reports free space.
     if (clock.monotonicMs() < this.#retryAtMs)
       throw new KvError('NO_SPACE', 'the last snapshot filled the disk; retrying later');
     return neededBytes;
   }
 
   /**
-   * Frees what is needed, the least valuable first. REQUIRES: the applier is paused.
+   * Deletes files until `neededBytes` are free, the least valuable first. REQUIRES: the applier is paused.
    * @throws KvError NO_SPACE, CLOSED; DiskError
    */
   async free(
@@ -127,7 +138,8 @@ export class SnapshotSpace {
     for (const tree of await damagedTrees(disk, path)) {
       if (!(await isShort())) break;
       if (listener.isRepairing()) await requireCopies();
-      // Its manifest may be the only other source of the applied state, and its tables make space for that.
+      // Delete the tables first, to make space for the backup of the applied state. Delete the manifest only
+      // after that backup, because it may hold the only copy of the state.
       await disk.removeTree(`${tree.path}/tables`);
       await storage.backUpState();
       await disk.removeTree(tree.path);
@@ -162,7 +174,8 @@ export class SnapshotSpace {
   async overflowed({ key, wantedBytes }: IncomingSnapshot, admittedBytes: number): Promise<void> {
     const freeBytes = await this.#freeBytes();
     this.#retryAtMs = this.#host.clock.monotonicMs() + backoffMs(RETRY_MS, MAX_RETRY_MS, this.#overflows++);
-    // Otherwise something else took the space, and the estimate may be right.
+    // The estimate was too low only if the admitted space is still free. Otherwise something else has taken
+    // the space, and the estimate may be right.
     if (freeBytes >= admittedBytes) {
       const mostBytes = Math.max(freeBytes * MAX_GROWTH, key.sizeBytes * TABLE_FACTOR);
       const bytes = Math.min(mostBytes, freeBytes * Math.max(MIN_GROWTH, key.sizeBytes / wantedBytes));
@@ -193,14 +206,15 @@ export class SnapshotSpace {
     const { raft, log, applier, listener } = this.#host;
     const { index, term } = incoming.key;
     for (let poll = 0; ; poll++) {
-      // A node that lags may know voters that were replaced long ago.
+      // A lagging node's configuration may list voters that were replaced long ago, so use the snapshot's.
       const lags = raft.commitIndex < index && log.term(index) !== term;
       const configuration = (lags ? ofSnapshot : undefined) ?? raft.status().configuration;
       const copies = await listener.askForCopies(configuration, applier.appliedIndex);
       incoming.throwIfAborted();
       const { lackingCopies, isPending, reasons } = copies;
       if (lackingCopies === 0) break;
-      // A new leader must apply entries to hand over its leadership.
+      // A leader does not wait for the voters: its applier is paused here, and it must apply entries to
+      // transfer its leadership.
       if (!isPending || raft.role === 'leader') throw this.#refuse({ ...shortage, lackingCopies }, reasons);
       if (poll >= SILENT_COPIES_POLLS) this.#report({ ...shortage, lackingCopies }, reasons);
       await sleep(this.#host, COPIES_POLL_MS);
@@ -208,18 +222,22 @@ export class SnapshotSpace {
     if (this.lacksCopies) this.shortage = undefined;
   }
 
-  /** A leader would count its own log towards a majority. */
+  /**
+   * Whether this node may delete its tables. A sole voter has the only copy. A leader would go on counting
+   * itself towards the majority that commits an entry, although it lacks the data.
+   */
   get #mayDiscardTree(): boolean {
     const { raft } = this.#host;
     return raft.role !== 'leader' && !isSoleVoter(raft.status().configuration, raft.id);
   }
 
-  /** Drops the flushed entries of a log that the snapshot will replace. */
+  /** Frees space by truncating the flushed entries, if the snapshot will replace the log anyway. */
   async #cutLog({ index, term }: SnapshotKey): Promise<void> {
     const { log, engine, storage, applier } = this.#host;
     const { durable } = engine;
     if (durable === undefined || log.term(index) === term) return;
-    // The last segment may also hold the zeros for a large append that never came.
+    // Start a new segment, so that the last one can be deleted too. It may be large even with few entries,
+    // because space is preallocated for appends.
     const rolling = this.#roll.start(log, durable.index);
     if (rolling === undefined && durable.index < log.firstIndex()) return;
     await rolling;

@@ -1,9 +1,16 @@
 /**
- * Creates the snapshots that followers, repairs and clients read (outgoing_snapshot.ts), and drops them.
+ * Creates, keeps and drops the snapshots that this node sends to followers, to peers in repair and to
+ * clients. A snapshot is no file: it pins the tree's tables and is encoded as it is read
+ * (outgoing_snapshot.ts).
+ *
+ * For example, when Raft wants a snapshot for a follower, `createInBackground` flushes, pins the tables and
+ * measures the snapshot's size. Raft then finds it with `latest` and takes its chunks with `read`. `sweep`
+ * drops it once it is idle, because pinned tables keep their disk space even after a merge has replaced them.
  *
  * Invariants:
- * - At most one snapshot is being created at a time, and none of an incomplete state.
- * - A snapshot keeps no deleted table while disk space is low.
+ * - At most one snapshot is being created at a time, and none while an install or a repair leaves the local
+ *   state incomplete.
+ * - While disk space is low, a snapshot that pins a replaced table is dropped.
  */
 
 import { ByteSemaphore } from '../../foundation/byte_semaphore.ts';
@@ -14,9 +21,12 @@ import { decodeNodeState } from '../node_state.ts';
 import type { SnapshotHost } from './snapshot_host.ts';
 import { SnapshotInstaller } from './snapshot_installer.ts';
 
-/** Older snapshots stay, so that running transfers can finish. */
+/** Up to this many snapshots are kept, so that a new one does not end the transfers of older ones. */
 const MAX_SNAPSHOTS = 3;
-/** Shares of the memory budget, on top of it: to encode snapshots for clients, and for their last chunks. */
+/**
+ * The memory for snapshot downloads by clients, as fractions of the node's memory budget and in addition to
+ * it. The first is for encoding, and the second for the chunk that each download holds.
+ */
 const CLAIMS_SHARE = 1 / 4;
 const CHUNKS_SHARE = 1 / 8;
 
@@ -26,7 +36,7 @@ export class Snapshots implements SnapshotSource {
   readonly chunkMemory: ByteSemaphore;
   readonly #host: SnapshotHost;
   readonly #claimMemory: ByteSemaphore;
-  /** Oldest first. Only the last may be unmeasured. */
+  /** Oldest first. Only the last one may still be measuring its size, and so lack an entry in `#metas`. */
   #snapshots: OutgoingSnapshot[] = [];
   readonly #metas = new WeakMap<OutgoingSnapshot, SnapshotMeta>();
   #creating: Promise<OutgoingSnapshot> | undefined;
@@ -51,7 +61,10 @@ export class Snapshots implements SnapshotSource {
     return this.#snapshots.some(({ isBeingSent }) => isBeingSent);
   }
 
-  /** The index after which followers need the log: that of the oldest snapshot being read, or the newest. */
+  /**
+   * The index after which the log must be kept for followers: that of the oldest snapshot being sent, or else
+   * of the newest snapshot. 0 if there is no snapshot.
+   */
   get neededIndex(): number {
     return (this.#snapshots.find(({ isBeingSent }) => isBeingSent) ?? this.find())?.applied.index ?? 0;
   }
@@ -98,7 +111,7 @@ export class Snapshots implements SnapshotSource {
     for (const snapshot of this.#snapshots) snapshot.drop();
   }
 
-  /** Drops the snapshots that take disk space. */
+  /** Drops the snapshots that cost disk space, because they pin tables that the tree has replaced. */
   freeSpace(): void {
     for (const snapshot of this.#snapshots) if (snapshot.keepsDeletedFiles) snapshot.drop();
   }
@@ -170,12 +183,15 @@ export class Snapshots implements SnapshotSource {
     return this.#creating;
   }
 
-  /** Frees the garbage that a snapshot would pin, if the writes during its transfer need that space. */
+  /**
+   * Merges the tree's garbage away before a snapshot pins it, if it exceeds half of the spare disk space. The
+   * writes during the transfer may need that space.
+   */
   async #makeRoom(): Promise<void> {
     const { engine, health, logger } = this.#host;
     const { garbageBytes = 0, hiddenBytes = 0 } = engine.stats().tree;
     if (garbageBytes + hiddenBytes <= health.assessment.space.spareBytes / 2) return;
-    // Merges would copy the tables of a running transfer.
+    // A running transfer pins the tables, so a merge would write new ones and free nothing.
     if (this.#snapshots.some((one) => one.isClaimed || one.unsentBytes > 0)) return;
     this.#dropAll();
     try {
@@ -204,7 +220,8 @@ export class Snapshots implements SnapshotSource {
     );
     this.#snapshots = [...this.#snapshots.filter(({ isDropped }) => !isDropped), snapshot];
     await snapshot.measure();
-    // A RocksDB snapshot has a reader limit. Keep a full one while a client has it open.
+    // A RocksDB snapshot accepts only a limited number of readers. One that has reached that limit is exempt
+    // from `MAX_SNAPSHOTS` while a client still reads it.
     const counted = this.#snapshots.filter((one) => one.acceptsReaders || !one.isClaimed);
     if (counted.length > MAX_SNAPSHOTS) counted[0]!.drop();
     const { sizeBytes } = snapshot;

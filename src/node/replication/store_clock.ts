@@ -1,22 +1,29 @@
 /**
  * The store clock: the time that the leader stamps on log entries, and the basis of all TTLs.
  *
- * It must not follow the current leader's wall clock, because a wrong one would expire leases early or never.
- * Store time therefore runs on monotonic clocks. The leader broadcasts its time several times a second. Each
- * follower keeps the offset from its own monotonic clock and continues from it if elected. The leader slews
- * towards its wall clock by at most 1%, so store time stays close to the time of day. Only a node that has
- * received no time since startup begins from its wall clock, and never earlier than the applied store time.
+ * For example, a key that is put at store time T with a TTL of 10 s expires at store time T + 10 s, whichever
+ * node leads by then.
+ *
+ * Store time must not follow the current leader's wall clock, because a wrong one would expire leases early
+ * or never. Store time therefore runs on monotonic clocks. The leader broadcasts its time several times a
+ * second. Each follower keeps the offset from its own monotonic clock and continues from it if elected. The
+ * leader slews towards its wall clock by at most 1%, so store time stays close to the time of day. Only a
+ * node that has received no time since startup begins from its wall clock, and never earlier than the applied
+ * store time.
  *
  * Monotonic clocks stand still while a machine sleeps. A sole voter has no peer to disagree with, so it
- * follows its wall clock forward at once. Any other cluster lags afterwards. TTLs are granted in the lagging
- * time, so a restart keeps the lag (clock_check.ts saves it), and it is dropped only while no TTL runs.
+ * follows its wall clock forward at once. In any other cluster, store time lags behind the wall clock
+ * afterwards. TTLs are granted in the lagging time, so a restart keeps the lag (clock_check.ts saves it), and
+ * the lag is dropped at once only while no key with a TTL and no lease exists.
  *
  * Invariants:
  * - `nowMs` is never earlier than the applied store time. While a node is leader it never decreases, except
- *   that a sole voter takes back an unused step when its wall clock is corrected.
+ *   that a sole voter undoes a forward step that no applied entry has recorded when its wall clock is set
+ *   back.
  * - Across a leader change it may step back by up to one message delay, which includes a pause of the
- *   receiver. A late sample looks like a leader that is behind, and only following it keeps TTLs from ending
- *   early. The state machine hides the step by using the largest entry time so far.
+ *   receiver. A follower cannot distinguish a delayed message from a leader whose time is earlier, and must
+ *   adopt that time so that no TTL ends early. The state machine hides the step by using the largest entry
+ *   time so far.
  * - Between steps, its rate differs from the monotonic clock's by at most `SLEW`.
  */
 import type { Clock } from '../../foundation/ports.ts';
@@ -31,7 +38,10 @@ const SETTLE_MS = 1_000;
  * leader with a slow monotonic clock.
  */
 export const WINDOW_MS = 1_000;
-/** A smaller offset is left to slewing, unless a sole voter is behind. */
+/**
+ * The store clock drops a lag, or undoes a step, only for an offset above this. Slewing corrects smaller
+ * ones. A sole voter's forward steps have no such minimum.
+ */
 const MIN_STEP_MS = 1_000;
 
 export class StoreClock {
@@ -39,7 +49,10 @@ export class StoreClock {
   readonly #appliedMs: () => number;
   readonly #isSoleVoter: () => boolean;
   #known = false;
-  /** How far the store time is behind the wall clock. A sole voter follows only what exceeds it. */
+  /**
+   * How far the store time is behind the wall clock. A sole voter steps forward only by the distance beyond
+   * this lag, because existing TTLs were granted in the lagging time.
+   */
   #lagMs = 0;
   /** Whether this node began with the lag of an earlier run, and has followed no leader since. */
   #hasResumed = false;
@@ -82,7 +95,10 @@ export class StoreClock {
     this.#hasResumed = lagMs > 0;
   }
 
-  /** Whether `catchUp` may drop a lag. A running cluster does not trust a single wall clock that far. */
+  /**
+   * Whether `catchUp` may drop the lag: on a sole voter, or on a node that has restarted with a saved lag and
+   * followed no leader since. A running cluster only slews, because its leader's wall clock may be wrong.
+   */
   get canCatchUp(): boolean {
     return this.#lagMs > MIN_STEP_MS && (this.#hasResumed || this.#isSoleVoter());
   }
@@ -122,7 +138,10 @@ export class StoreClock {
     return Math.floor(Math.max(nowMs + stepMs, this.#appliedMs()));
   }
 
-  /** Like `estimateMs`, for a caller that relies on no later entry being older: no step is taken back. */
+  /**
+   * Like `estimateMs`, but also promises that no later entry gets an earlier time: the forward steps made so
+   * far will not be undone. A continuous backup relies on that (log_pages.ts).
+   */
   promiseMs(): number {
     if (this.#known && this.#isSoleVoter()) this.adjust();
     this.#steppedMs = 0;
@@ -183,7 +202,10 @@ export class StoreClock {
     this.#clearSamples();
   }
 
-  /** Returns the step that is due when the store time is `behindMs` behind the wall clock. */
+  /**
+   * Returns how far to step the store time when it is `behindMs` behind the wall clock. Only a sole voter
+   * steps: forward by the distance beyond its known lag, or back by at most `#unusedMs`.
+   */
   #stepMs(behindMs: number): number {
     const jumpMs = Math.floor(behindMs - this.#lagMs);
     const stepMs = jumpMs < -MIN_STEP_MS ? Math.max(jumpMs, -this.#unusedMs()) : Math.max(jumpMs, 0);
