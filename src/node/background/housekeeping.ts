@@ -45,8 +45,8 @@ const QUIET_MS = 10_000;
 /** `shrink` ignores less log than this, because replaying it at startup is faster than flushing it. */
 const MIN_SHRINK_BYTES = 256 * 1024;
 /**
- * `shrink` runs only if it frees at least the tree's size divided by this. Small flushes cost a large tree
- * many merges, and without the log a replica that was away must load the whole tree.
+ * `shrink` is worthwhile once it frees the tree's size divided by this. Small flushes cost a large tree many
+ * merges, and without the log a replica that was away must load the whole tree.
  */
 const TREE_DIVISOR = 8;
 /** `shrink` makes a checkpoint for this many unflushed bytes, however large the tree is. */

@@ -1,24 +1,35 @@
 /**
- * Turns the facts into the node's condition. Each threshold here has its reason
- * (docs/operations/self_protection.md has the resulting table).
+ * Turns the facts about a node (facts.ts) into its condition: a state for each of its data, disk space,
+ * speed, lag and so on (service/condition.ts). The thresholds are all here, so that the node's parts cannot
+ * disagree about its health. docs/operations/self_protection.md has the resulting table.
+ *
+ * `assess(facts, previous)` is pure. For example, if a log sync has waited for `STALL_MS` and two election
+ * timeouts, the node's `pace` becomes `stalled`. If a quorum of peers also reports much shorter waits, the
+ * node "stands aside": it gives up its leadership, and does not campaign until it has recovered.
  *
  * Invariants:
  * - Assessing the same facts again changes nothing.
- * - A node stands aside only for a quorum of other voters that are much faster. Equally slow nodes thus move
- *   nothing, and neither does a node that the quorum needs.
+ * - A node stands aside only for a quorum of other voters that are much faster. So the leadership does not
+ *   move if all nodes are equally slow, or if no quorum exists without the slow node.
  */
 import { electionResult } from '../../raft/configuration.ts';
 import { type Condition, HEALTHY, isHealthy, lacksSpace } from '../../service/condition.ts';
 import type { Complaint, Facts, PeerFacts, PeerReport, SpaceReading } from './facts.ts';
 
 const MIB = 1024 * 1024;
-/** Writes resume with this share of `neededBytes` to spare, so that they do not flap with each new table. */
+/**
+ * After space has run short, writes resume only once this fraction of `neededBytes` (facts.ts) is writable.
+ * Without that margin, each new table would stop them again.
+ */
 const RESUME_SHARE = 0.25;
 /** Throttling starts when the space beyond `neededBytes` drops below this multiple of it. */
 const THROTTLE_FACTOR = 2;
 /** This share of `neededBytes` must be free at all times, for the log and a flush. */
 const HEADROOM_SHARE = 2 / 3;
-/** Reclaiming ends after this long without a gain in free space: if idle, and if still busy. */
+/**
+ * The state `reclaiming` becomes `full` when free space has not grown for this long: the first if no flush or
+ * merge is pending, and the second even if one is.
+ */
 const IDLE_FREEING_MS = 1_000;
 const BUSY_FREEING_MS = 10_000;
 
@@ -26,27 +37,39 @@ const STALL_MS = 3_000;
 /** A stall ends after `CALM_MS` with waits below `PROMPT_MS`, and not between two slow syncs. */
 const PROMPT_MS = 1_000;
 const CALM_MS = 2_000;
-/** A stalled node stands aside for peers whose longest wait is shorter by this factor. */
+/** A node whose disk stalls gives up leading only if a quorum's longest waits are shorter by this factor. */
 const STALL_FACTOR = 3;
-/** A node is slow from this delay on, at `SLOW_FACTOR` times its peers'. It recovers at half of either. */
+/**
+ * A node is slow if it delays a write by at least `SLOW_MS`, and by `SLOW_FACTOR` times as much as a quorum
+ * of its peers. It recovers when its delay falls below half of either threshold.
+ */
 export const SLOW_MS = 50;
 const SLOW_FACTOR = 4;
-/** A 0.6.0 node samples its disk latency, so it may report up to this much too little. */
+/** A 0.6.0 node reports only sampled disk waits, which may understate its delay by up to this much. */
 const SAMPLING_ERROR_MS = 450;
-/** A follower is behind once its reads have taken `PROMPT_MS` for this long. An election is shorter. */
+/**
+ * A follower is behind once its linearizable reads have been taking at least `PROMPT_MS` for this long. An
+ * election delays reads too, but ends sooner.
+ */
 const BEHIND_MS = 2_000;
 
-/** The account of disk space. It changes only with a new reading. */
+/** What the node has concluded about its disk space. The byte counts change only with a new reading. */
 export interface SpaceAccount {
   readonly state: Condition['space'];
   readonly reading: SpaceReading | undefined;
   /** Bytes that can be written before space is low. */
   readonly spareBytes: number;
-  /** The same without the space that the reserve file and a running merge still hold. */
+  /**
+   * Like `spareBytes`, but only what is free on the disk now, less the headroom for the log and a flush. It
+   * excludes the space that the reserve file and a running merge still hold.
+   */
   readonly writableBytes: number;
   /** How much to slow writes, from 0 to 1. */
   readonly pressure: number;
-  /** While reclaiming: the most free space so far, when it was reached, and when the store was last busy. */
+  /**
+   * In the state `reclaiming`: the most free space so far, when it was reached, and when work that may free
+   * space was last pending.
+   */
   readonly progress: { readonly freeBytes: number; readonly gainedMs: number; readonly busyMs: number };
 }
 
@@ -55,9 +78,12 @@ export interface Assessment {
   readonly space: SpaceAccount;
   /** On a leader, the best state of `space` that a majority of voters has. Silent ones count as ample. */
   readonly majoritySpace: 'ample' | 'reclaiming' | 'full';
-  /** Whether this node may be slower than its peers, and needs their reports to tell. */
+  /** Whether this node may be slower than its peers. The monitor then polls their status to find out. */
   readonly isSuspect: boolean;
-  /** The last times at which a wait for the disk was long, and at which reads were prompt. */
+  /**
+   * `waitedAtMs` is the last time at which a wait for the disk had reached `PROMPT_MS`. `currentAtMs` is the
+   * last time at which a linearizable read took less than that.
+   */
   readonly waitedAtMs: number;
   readonly currentAtMs: number;
   readonly lastIndexAtStall: number;
@@ -95,7 +121,8 @@ export function assess(facts: Facts, previous: Assessment): Assessment {
 
   const currentAtMs = facts.readMs < PROMPT_MS ? nowMs : previous.currentAtMs;
   const isBehind = nowMs - currentAtMs >= BEHIND_MS;
-  // A node that stands aside may know no leader, and then cannot time a read.
+  // The second case covers a node that has stepped down because its disk stalls. It may know no leader, and
+  // then cannot time a read, so `isBehind` would miss it.
   const isStuck =
     (isBehind && facts.sinceApplyMs >= STALL_MS) || (isAside && isStalled && facts.blockedMs >= PROMPT_MS);
 
@@ -129,7 +156,11 @@ function hasQuorum({ configuration, peers }: Facts, test: (peer: PeerFacts) => b
   return electionResult(configuration, new Map(passing.map(({ id }) => [id, true]))) === 'won';
 }
 
-/** A slow node still serves, so it gives way only to healthy peers. Their reads may be slow because it is. */
+/**
+ * Whether a peer is healthy and `SLOW_FACTOR` times quicker than this node. A slow node still serves, so it
+ * steps down only for healthy peers. A peer that is merely `behind` counts as healthy, because this node's
+ * slowness may be the cause.
+ */
 function isQuicker({ condition, mostDelayMs, longestWaitMs }: PeerReport, ownDelayMs: number): boolean {
   const delayMs = mostDelayMs ?? (longestWaitMs ?? Number.POSITIVE_INFINITY) + SAMPLING_ERROR_MS;
   const isFit = isHealthy(condition.lag === 'behind' ? { ...condition, lag: 'current' } : condition);
@@ -137,8 +168,11 @@ function isQuicker({ condition, mostDelayMs, longestWaitMs }: PeerReport, ownDel
 }
 
 /**
- * Whether a follower would get this leader's load across much sooner. A busy leader only seems far away, and
- * one with a higher priority may be far away on purpose.
+ * Whether a follower's complaint shows that it would replicate this leader's load much faster.
+ *
+ * The round trip must far exceed this leader's own delay, because a busy leader answers late even over a fast
+ * link. It must reach `PROMPT_MS` if this leader has the higher priority: the operator may want a distant
+ * leader.
  */
 function hasFasterLinks({ priority, tripMs, probeMs, probeBytes }: Complaint, own: Facts): boolean {
   const leastMs = Math.max(priority < own.priority ? PROMPT_MS : SLOW_MS, 2 * SLOW_FACTOR * own.mostDelayMs);
@@ -150,15 +184,17 @@ function waitsLess(
   ownWaitMs: number,
   index: number,
 ): boolean {
-  // Its disk may have hung since it answered.
+  // Add the report's age, because the peer's disk may have stalled since it answered.
   if (longestWaitMs !== undefined) return STALL_FACTOR * (longestWaitMs + ageMs) < ownWaitMs;
-  // Releases before 0.6.0 report no waits, but apply only what is on their disks.
+  // Releases before 0.6.0 report no waits. They apply only entries that are on their disk, so a peer that has
+  // applied this node's last entry from the start of the stall has a working disk.
   return appliedIndex >= index && STALL_FACTOR * STALL_MS < ownWaitMs;
 }
 
 /**
  * Freeing space needs space: a delete must be logged and flushed, and a merge writes new files before it
- * removes old ones. So a store reclaims once only `neededBytes` remain, and is full when that frees no more.
+ * removes old ones. So the store enters the state `reclaiming` and starts to free space while `neededBytes`
+ * are still left. It becomes `full` when that work gains no more space.
  */
 function assessSpace({ space: reading, mayFreeAtMs }: Facts, before: SpaceAccount): SpaceAccount {
   let { state, progress } = before;
@@ -182,7 +218,7 @@ function assessSpace({ space: reading, mayFreeAtMs }: Facts, before: SpaceAccoun
   }
   if (state === 'full') return { ...account, state };
   if (!wasShort || freeBytes >= progress.freeBytes + MIB) progress = progressFrom(atMs, freeBytes);
-  // Work that has itself run out of space frees nothing.
+  // A flush or merge that has itself run out of space frees nothing, so it does not count as pending work.
   else if (reading.isFreeing && !hasFailedWrite) progress = { ...progress, busyMs: atMs };
   const isInVain = atMs - progress.busyMs >= IDLE_FREEING_MS || atMs - progress.gainedMs >= BUSY_FREEING_MS;
   return { ...account, progress, state: isInVain ? 'full' : 'reclaiming' };

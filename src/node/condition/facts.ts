@@ -1,9 +1,13 @@
 /**
  * Everything that a node knows about its own health and that of its peers, as one plain record.
  *
- * This folder decides, and does no I/O: assess.ts turns the facts into a condition, policy.ts the condition
- * into what the node does, and successor.ts ranks the next leaders. The parts of the node report facts to
- * replication/health.ts, and background/monitor.ts samples the rest and carries the decisions out.
+ * For example, `waitMs: 4000` says that some work has waited four seconds for the disk. Whether that is a
+ * stall is decided elsewhere, by pure functions that a test can call with any record of facts.
+ *
+ * This folder holds those functions, and does no I/O: assess.ts turns the facts into a condition, policy.ts
+ * the condition into what the node does, and successor.ts ranks the next leaders. The parts of the node
+ * report facts to replication/health.ts, and background/monitor.ts samples the rest and carries the decisions
+ * out.
  */
 import type { Configuration, NodeId } from '../../raft/types.ts';
 import type { Condition } from '../../service/condition.ts';
@@ -16,7 +20,7 @@ export interface SpaceReading {
   readonly reserveBytes: number;
   /** Whether the reserve file was emptied, perhaps before the last start. */
   readonly isReserveSpent: boolean;
-  /** What running merges will give back. */
+  /** The bytes that running merges occupy and will free when they finish. */
   readonly temporaryBytes: number;
   /** The free space that the store needs to recover from a full disk. */
   readonly neededBytes: number;
@@ -28,14 +32,17 @@ export interface SpaceReading {
 
 /** What a peer has said about itself. */
 export interface PeerReport {
-  /** The time since it was asked. */
+  /** The time since this node requested the report. */
   readonly ageMs: number;
   readonly condition: Condition;
   readonly priority: number;
   readonly uptimeMs: number;
   readonly appliedIndex: number;
   readonly commitIndex: number;
-  /** As in `Facts`. Releases before 0.6.0 report neither, and 0.6.0 no delay. */
+  /**
+   * The peer's own `Facts` of the same names. Releases before 0.6.0 report neither, and 0.6.0 reports only
+   * `longestWaitMs`.
+   */
   readonly longestWaitMs: number | undefined;
   readonly mostDelayMs: number | undefined;
 }
@@ -43,22 +50,25 @@ export interface PeerReport {
 /** What a follower says if its link to the leader is slow (background/link_check.ts). */
 export interface Complaint {
   readonly priority: number;
-  /** How long its small queries to the leader take. */
+  /** How long the follower's small queries to the leader take. */
   readonly tripMs: number;
-  /** How long it has taken to send this many bytes to a majority without the leader. */
+  /** How long the follower took to send `probeBytes` to a majority that excludes the leader. */
   readonly probeMs: number;
   readonly probeBytes: number;
 }
 
-/** Only a leader knows how a peer replicates. Other nodes list it as inactive, with a match of 0. */
+/**
+ * What this node knows about one peer. Only a leader knows a peer's replication progress. On other nodes,
+ * `isActive` is false and `match` is 0.
+ */
 export interface PeerFacts {
   readonly id: NodeId;
-  /** Whether it has answered since Raft last checked its quorum. */
+  /** Whether the peer has answered since Raft last checked its quorum. */
   readonly isActive: boolean;
   readonly silentMs: number;
   readonly match: number;
   readonly state: 'probe' | 'replicate' | 'snapshot';
-  /** Undefined unless it has answered recently. */
+  /** The peer's status. Undefined unless the peer has recently answered a poll. */
   readonly report: PeerReport | undefined;
   readonly complaint: Complaint | undefined;
 }
@@ -66,7 +76,9 @@ export interface PeerFacts {
 export interface Facts {
   readonly priority: number;
   readonly electionTimeoutMs: number;
-  /** The time that this node has observed. A pause of its process counts as half a second. */
+  /**
+   * The monitor's clock, which advances with each sample. A pause of the process adds at most half a second.
+   */
   readonly nowMs: number;
 
   readonly isStopping: boolean;
@@ -79,12 +91,18 @@ export interface Facts {
   readonly isEmptied: boolean;
 
   readonly space: SpaceReading | undefined;
-  /** When the store was last allowed to free what it had to keep, on the clock of `SpaceReading.atMs`. */
+  /**
+   * When a first write allowed the store to drop its history (history_limits.ts), on the clock of
+   * `SpaceReading.atMs`. A store that was `full` then tries again to free space.
+   */
   readonly mayFreeAtMs: number;
   readonly hasRefusedWrite: boolean;
   readonly hasRefusedSnapshot: boolean;
 
-  /** How long any work has been waiting for the disk, and how long of that entries have. */
+  /**
+   * `waitMs` is how long a sync, flush, append or apply has been waiting for the disk. `blockedMs` counts
+   * only the waits that hold up log entries: for an append, for space or for apply.
+   */
   readonly waitMs: number;
   readonly blockedMs: number;
   /** The longest wait or flush of the last ten seconds. */
@@ -99,11 +117,11 @@ export interface Facts {
   readonly isLeader: boolean;
   /** How long this node has led in its term. */
   readonly tenureMs: number;
-  /** How often it has tried to hand its leadership over in that time, and its tenure at the last try. */
+  /** The number of leadership transfers that this node has tried in its term, and `tenureMs` at the last. */
   readonly handOvers: number;
   readonly handOverAtMs: number;
   readonly lastIndex: number;
-  /** The most bytes of its log that were uncommitted at once in the last ten seconds. */
+  /** The most bytes of this node's log that were uncommitted at once in the last ten seconds. */
   readonly queuedBytes: number;
   readonly configuration: Configuration;
   readonly peers: readonly PeerFacts[];

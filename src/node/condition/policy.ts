@@ -1,41 +1,73 @@
-/** What a node does in each condition. Its parts read these decisions and do not judge the facts. */
+/**
+ * Turns the node's condition (assess.ts) into decisions. The node's parts read these decisions instead of
+ * interpreting the facts themselves, so that the reaction to each trouble is defined in one place.
+ *
+ * For example, when `space` is `reclaiming`, `policyOf` sets `freesSpace`. Housekeeping reads that, and stops
+ * retaining log for absent followers. `handOver` decides when a leader transfers its leadership.
+ */
 import type { NodeId } from '../../raft/types.ts';
 import { isDamaged, isHealthy } from '../../service/condition.ts';
 import type { Assessment } from './assess.ts';
 import type { Facts } from './facts.ts';
 import { successors } from './successor.ts';
 
-/** Longer than an election timeout, after which Raft aborts a transfer. */
+/**
+ * How long a leader with a full disk waits before it retries a leadership transfer. It exceeds an election
+ * timeout, after which Raft aborts the previous transfer.
+ */
 const FULL_RETRY_MS = 3_000;
-/** Priorities move the leadership no more often than this. Each failure doubles it, because writes stall. */
+/**
+ * A leader waits this long before it transfers leadership to a voter with a higher priority. Each failed
+ * attempt doubles the wait, because writes stop during a transfer.
+ */
 const MIN_TENURE_MS = 30_000;
 const MAX_TENURE_MS = 16 * MIN_TENURE_MS;
-/** A node that has just restarted may fail again. */
+/**
+ * The minimum uptime of a voter that gets the leadership for its priority. A node that has just restarted may
+ * fail again.
+ */
 const MIN_UPTIME_MS = 30_000;
 
 export interface Policy {
-  /** What a leader does with a write that may grow the store. It admits all others. */
+  /**
+   * What a leader does with a write that may grow the store. Other writes, such as deletes, are always
+   * admitted.
+   */
   readonly growingWrites: 'admit' | 'wait' | 'refuse';
-  /** Whether the node's own writes can succeed, so that they may skip the queue or wait for room. */
+  /**
+   * Whether the node expects its log writes to succeed. Only then may a write take the synchronous path
+   * (single_node_writer.ts). It also lets a write wait briefly on a full disk (log_room.ts).
+   */
   readonly expectsRoom: boolean;
-  /** Whether the node may use space to save work, and may put off giving space back. */
+  /** Whether space is ample, so that the node may spend some on optional work, such as an early flush. */
   readonly spendsSpace: boolean;
-  /** Whether it empties its reserve file. */
+  /** Whether the node empties its reserve file. */
   readonly spendsReserve: boolean;
-  /** Whether it gives up its snapshots, and the log that it keeps for others. */
+  /** Whether the node drops its snapshots, and the log that it retains for followers and backups. */
   readonly freesSpace: boolean;
-  /** Whether a leader drops the history, without which deletes free nothing. */
+  /** Whether a leader compacts the revision history to free space. Until it does, deletes free nothing. */
   readonly dropsHistory: boolean;
   readonly raisesSpaceAlarm: boolean;
-  /** Whether it tells its clients to use other nodes, and answers forwarded writes before it applies them. */
+  /**
+   * Whether the node tells its clients to use other nodes, and answers forwarded writes before it applies
+   * them.
+   */
   readonly divertsClients: boolean;
-  /** Whether it ends its watches and refuses calls that require a leader. */
+  /** Whether the node ends its watches and refuses calls that require a leader. */
   readonly isLeftBehind: boolean;
-  /** Whether its watches get progress notifications, which pass for a sign that they are current. */
+  /**
+   * Whether watches get progress notifications. A lagging node sends none, because a client takes one as
+   * proof that its watch is up to date.
+   */
   readonly reportsProgress: boolean;
-  /** Whether a follower could take over if only its leader's links are at fault. */
+  /**
+   * Whether this follower is fit to lead. Its own lag is ignored, because the leader's links may cause it.
+   */
   readonly mayLead: boolean;
-  /** Whether its scans may hold up the cluster's compaction. Those of a stuck node would do so for ever. */
+  /**
+   * Whether this node's scans may delay the cluster's history compaction (pin_reports.ts). A node that cannot
+   * apply entries stays at one revision, so its scans would delay compaction forever.
+   */
   readonly pinsHistory: boolean;
 }
 
@@ -46,7 +78,7 @@ export function policyOf({ condition, majoritySpace }: Assessment): Policy {
   const expectsRoom = life === 'running' && !isDamaged(condition) && space !== 'full' && refused !== 'write';
   const divertsClients = lag !== 'current' || candidacy === 'aside' || data === 'missing';
   return {
-    // A full leader whose majority has space is about to hand over.
+    // If only the leader's disk is full, writes wait instead of failing: a leadership transfer is coming.
     growingWrites: majoritySpace === 'full' ? 'refuse' : dropsHistory ? 'wait' : 'admit',
     expectsRoom,
     spendsSpace: space === 'ample',

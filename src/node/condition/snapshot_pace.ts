@@ -1,30 +1,41 @@
 /**
  * Limits a leader's write rate while a follower takes a snapshot and then the log after it.
  *
- * Until the follower is caught up, no write gives space back: the log is kept for it, and the snapshot
- * pins the overwritten tables. A leader that runs low drops both, and the transfer starts again. So writes
- * get a share of the bytes that reach the follower, small enough for the space to last.
+ * Until the follower is caught up, the leader can free no disk space: the log is kept for the follower, and
+ * the snapshot pins the overwritten tables. A leader that runs low drops both, and the transfer starts again.
+ * So the write rate is limited to a share of the rate at which bytes reach the follower, small enough for the
+ * space to last. The code calls that "helping" the follower.
+ *
+ * For example, a follower without data receives 10 MB/s and lacks 1 GB, and the leader has 1 GB to spare. The
+ * share is then 1 / `SPACE_FACTOR`, and `update` limits writes to 2.5 MB/s.
  *
  * Invariants:
  * - Writes are slowed only while bytes reach the follower, and at most until it is caught up.
- * - A follower that has its data slows them only if the space would not last, and for `MAX_HELP_MS` in all.
+ * - A follower that still has an intact, older copy of the data slows writes only if the space would not
+ *   last, and for `MAX_HELP_MS` in all.
  */
 import type { NodeId } from '../../raft/types.ts';
 import type { PeerFacts } from './facts.ts';
 
-/** A byte goes into the log and into a table. As much again is left for error. */
+/** The disk space assumed for each written byte: once in the log, once in a table, and doubled for safety. */
 const SPACE_FACTOR = 4;
-/** With this share, a follower is caught up after twice the time that it would need without writes. */
+/**
+ * The largest ratio of the write rate to the transfer rate. At this ratio, a follower catches up in twice the
+ * time that it would need without writes.
+ */
 const MAX_SHARE = 0.5;
-/** Small writes never wait long. */
+/** The lowest limit on the write rate, so that small writes never wait long. */
 const MIN_BYTES_PER_MS = 16;
 const MAX_HELP_MS = 13_000;
-/** That time is saved until this part of it suffices for the snapshot. Writes then get only a small share. */
+/**
+ * For a follower with an intact copy, the leader spends `MAX_HELP_MS` only once the rest of the snapshot can
+ * be sent in this fraction of the remaining help time. Writes are then limited to `BRIEF_SHARE`.
+ */
 const SNAPSHOT_PART = 2 / 3;
 const BRIEF_SHARE = 0.05;
-/** Help ends when nothing has reached the follower for this long. */
+/** The limit on writes is lifted when nothing has reached the follower for this long. */
 const MAX_IDLE_MS = 5_000;
-/** A follower may be helped anew after it has kept up for this long. */
+/** A follower gets a fresh `MAX_HELP_MS` after it has stayed caught up for this long. */
 const FORGET_MS = 60_000;
 const UNLIMITED = Number.POSITIVE_INFINITY;
 
@@ -40,17 +51,17 @@ export interface PaceFacts {
   readonly spareBytes: number;
 }
 
-/** A follower, from when it needs a snapshot. */
+/** The progress of a follower, tracked from the moment at which it needs a snapshot. */
 class Rescue {
   match = 0;
   isCaughtUp = false;
   caughtUpMs = 0;
-  /** Whether it had no complete copy while it waited for the snapshot. */
+  /** Whether the follower had no complete copy while it waited for the snapshot. */
   lackedData = false;
   needsHelp = false;
   helpedMs = 0;
   idleMs = 0;
-  /** The rate at which bytes reach it. */
+  /** The smoothed rate at which snapshot or log bytes reach the follower. */
   bytesPerMs = 0;
 }
 

@@ -1,4 +1,10 @@
-/** Ranks the voters as the next leader, whether this one stops, is damaged, full or slow, or is outranked. */
+/**
+ * Ranks the other voters as candidates for the next leader. A leader needs that whenever it gives up its
+ * leadership: because it stops, is corrupt, has a full disk, is slow, or a voter has a higher priority.
+ *
+ * For example, `successors(facts)` puts a healthy, caught-up voter before one with a full disk, even if the
+ * second has the higher priority.
+ */
 import { isHealthy } from '../../service/condition.ts';
 import type { Facts, PeerFacts } from './facts.ts';
 

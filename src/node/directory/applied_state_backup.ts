@@ -1,6 +1,7 @@
 /**
- * A backup of the applied state outside the LSM tree. It preserves the membership at the start of the log if
- * the tree's manifest is lost (damaged_storage.ts).
+ * A backup of the applied state outside the LSM tree. The applied state holds the membership, and once the
+ * log is truncated, the tree's manifest may have the only copy. If that manifest is then corrupted, the node
+ * reads this file to learn its peers, starts, and fetches a snapshot from one of them (damaged_storage.ts).
  *
  *     applied.state := "KVAPPLD\n"  version:u16 (1)  zero:u16  stateLength:u32  index:u64  term:u64
  *                      state  crc:u32
@@ -49,7 +50,11 @@ export class AppliedStateBackup {
     return this.#lock.run(() => this.#write(cutIndex, applied));
   }
 
-  /** Leaves no copy of a state before `index`, whose sessions may hold erased values. @throws DiskError */
+  /**
+   * Deletes the backup unless it is known to be at or after `index`. An older state may contain values that
+   * `kvorum reclaim` erases, in the results that its sessions keep.
+   * @throws DiskError
+   */
   removeBefore(index: number): Promise<void> {
     return this.#lock.run(async () => {
       if (this.#index < index) {

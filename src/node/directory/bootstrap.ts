@@ -1,4 +1,11 @@
-/** Cluster bootstrap: builds the initial membership and the cluster ID. */
+/**
+ * Builds the identity (identity.ts) with which a new cluster's node starts: its cluster ID, node ID and
+ * initial membership. There is one function for each origin of a cluster: a single node, a list of initial
+ * members, a restore and a recovery.
+ *
+ * Initial members must agree on the cluster ID before they can communicate. So three servers that are started
+ * with the same member list each hash that list, and get the same ID.
+ */
 import { createHash } from 'node:crypto';
 import { KvError } from '../../foundation/errors.ts';
 import type { Random } from '../../foundation/ports.ts';
@@ -23,7 +30,8 @@ export function singleNodeIdentity(
 
 /**
  * Creates the identity of an initial member. Several members derive the same cluster ID from their list. A
- * sole initial member draws one, so that after losing its disk it cannot pass for the member that it was.
+ * sole initial member picks a random ID. If it loses its disk and bootstraps again, members that joined it
+ * then see a different cluster.
  */
 export function initialMemberIdentity(
   random: Random,

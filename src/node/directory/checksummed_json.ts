@@ -1,5 +1,7 @@
 /**
- * Small checksummed JSON files in the data directory.
+ * Writes and verifies the small JSON files of a data directory, such as node.json. Each carries a checksum,
+ * because a flipped bit can leave valid JSON with a wrong value. For example, `writeChecksummedJson` stores
+ * `{ a: 1 }` as `{ "a": 1, "checksum": "..." }`, and `verifyChecksummed` checks and strips that field.
  *
  * The `checksum` field is the hexadecimal CRC-32 of the rest of the document, serialized as JSON without
  * whitespace.

@@ -1,4 +1,25 @@
-/** What a node does at its start when its tree or its log is damaged. */
+/**
+ * Decides what a node does at startup when its LSM tree or its log is damaged.
+ *
+ * A damaged tree cannot be opened, or ends before the log starts. If other voters have the data, the node
+ * still starts. It renames a tree that fails to open to `tree.damaged-N`, deleting nothing, and opens an
+ * empty one. It does not read, apply, flush or serve data until a peer's snapshot is installed (repair.ts).
+ * It keeps voting and appending entries. That is safe because, unlike a wiped node, it still has its log,
+ * term, vote and membership.
+ *
+ * The membership comes from an applied state at or after the start of the log: the old tree's manifest, the
+ * backup (applied_state_backup.ts) or a file in `snapshots/`. A log that was never truncated is simply
+ * replayed in full.
+ *
+ * A damaged log prevents startup, and this file only builds the advice for the operator. Losing the log loses
+ * the node's term, vote and acknowledged entries. A cluster member must not resume as if it had them, because
+ * its peers may rely on them. A single node has no such obligations, but also no peer with a copy of its
+ * data.
+ *
+ * Invariants:
+ * - Nothing is modified unless the node can then start.
+ * - After a crash at any point, the next start makes the same decision.
+ */
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { AppliedState } from '../../foundation/record.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
@@ -15,25 +36,7 @@ import type { Identity } from './identity.ts';
 const DAMAGED_TREE_PATTERN = /^tree\.damaged-(\d{1,6})$/;
 const PAGE_BYTES = 4 * 1024 * 1024;
 
-/**
- * Recovery for a node whose log and vote are intact, but whose LSM tree cannot be opened or ends before the
- * log starts.
- *
- * If other voters have the data, the node still starts. It renames the tree to `tree.damaged-N`, deleting
- * nothing, and opens an empty one. It does not read, apply, flush or serve data until a peer's snapshot is
- * installed (repair.ts). It keeps voting and appending entries. That is safe because, unlike a wiped node, it
- * still has its log, term, vote and membership.
- *
- * The membership comes from an applied state at or after the start of the log: the old tree's manifest, the
- * backup (applied_state_backup.ts) or a file in `snapshots/`. A log that was never truncated is simply
- * replayed in full.
- *
- * Invariants:
- * - Nothing is modified unless the node can then start.
- * - After a crash at any point, the next start makes the same decision.
- *
- * Whether a directory entry is a damaged tree that was set aside.
- */
+/** Whether a directory entry is a damaged tree that was set aside. */
 export function isDamagedTreeName(name: string): boolean {
   return DAMAGED_TREE_PATTERN.test(name);
 }
@@ -155,15 +158,7 @@ async function damagedTreeNumbers(disk: Disk, path: string): Promise<number[]> {
 /** Matches the names that salvage gives to corrupt log directories (offline/salvage.ts). */
 export const DAMAGED_LOG_PATTERN = /^log\.damaged-(\d{1,6})$/;
 
-/**
- * Builds the recovery advice for a Raft log that is corrupt or has lost durable data.
- *
- * Losing the log loses the node's term, vote and acknowledged entries. A cluster member must not resume as if
- * it had them, because its peers may rely on them. A single node has no such obligations, but also no peer
- * of its data.
- *
- * Whether this node has or had peers, judging by the files other than its log.
- */
+/** Whether this node has or had peers, judging by the files other than its log. */
 export async function hasPeers(
   disk: Disk,
   path: string,

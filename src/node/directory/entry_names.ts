@@ -1,4 +1,8 @@
-/** Recognizes the entries that repairs and offline commands create in a data directory. */
+/**
+ * Patterns for the names of the files and folders that repairs and offline commands create in a data
+ * directory, such as `tree.damaged-1` or `log.before-recovery-2`. Callers use them to distinguish Kvorum's
+ * own entries from a user's files, for example before they delete the remains of an interrupted restore.
+ */
 
 const REPLACED = 'log|loss|lost-keys|tree|snapshots|(node|epochs|lineage)[.]json';
 const SUFFIXES = 'recovered|salvaging|salvaged|damaged-[0-9]+|before-recovery-[0-9]+';

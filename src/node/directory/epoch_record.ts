@@ -1,6 +1,7 @@
 /**
  * Persists this node's epoch and each other voter's latest known epoch in `epochs.json`
- * (docs/internals/formats/epochs.md).
+ * (docs/internals/formats/epochs.md). Epochs expose a member that has lost its disk or was restored from an
+ * old copy. Such a member has forgotten its votes and acknowledged entries, and would break Raft's safety.
  *
  * A node begins a new epoch at each start and periodically while running. An epoch is an incrementing number
  * plus a random mark. The node persists it before announcing it, and peers persist it before replying. A

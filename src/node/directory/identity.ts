@@ -1,6 +1,7 @@
 /**
- * The node identity stored in a data directory. It is written at creation and checked at every start. Only
- * `tree` ever changes (rocksdb_conversion.ts).
+ * Reads and writes node.json, which says which node of which cluster a data directory belongs to. A restarted
+ * node takes its IDs from this file, and a directory without the file counts as new. The file is written at
+ * creation and checked at every start. Only `tree` ever changes (rocksdb_conversion.ts).
  *
  *     node.json := { formatVersion, clusterId, nodeId, tree, configuration, promote, checksum }
  *

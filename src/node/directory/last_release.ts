@@ -1,12 +1,15 @@
 /**
  * Records the newest release that has opened a data directory, so that an older release can name it in
- * errors. Also records the feature level of the release that created the directory (upgrade/features.ts),
- * and the lowest one that the node has heard of in its cluster.
+ * errors. Also records the feature level of the release that created the directory (upgrade/features.ts), and
+ * the lowest feature level that the node has heard of in its cluster.
+ *
+ * For example, after a downgrade the older release finds a format that it does not know. `withReleaseHint`
+ * then adds "Open it with Kvorum X" to the UNSUPPORTED_VERSION error.
  *
  *     release.json := { release, firstLevel, lowestLevel?, checksum }      see checksummed_json.ts
  *
  * Invariants:
- * - The file does not describe the stored data.
+ * - The file says nothing about the format of the stored data, so a corrupt file is treated as missing.
  * - `release` never decreases, `lowestLevel` never increases, and `firstLevel` never changes.
  * - A directory without the file was created by release 0.1.0.
  */
@@ -63,12 +66,12 @@ export class ReleaseRecord {
     this.#savedLevel = lowestLevel;
   }
 
-  /** The level of the oldest release that any member, present or past, is known to have run. */
+  /** The feature level of the oldest release that any member, present or past, is known to have run. */
   get lowestLevel(): number {
     return this.#lowestLevel;
   }
 
-  /** Notes that a member has run a release of this level. */
+  /** Notes that a member has run a release of this feature level. */
   observe(level: number): void {
     this.#lowestLevel = Math.min(this.#lowestLevel, level);
   }

@@ -1,14 +1,21 @@
 /**
- * Marks a data directory with its feature level (upgrade/features.ts), so that a release that does not
- * support the level refuses the directory before it writes. See docs/internals/formats/log.md.
+ * Marks a data directory with its feature level (upgrade/features.ts). After a downgrade, a release that does
+ * not support that feature level then refuses the directory before it writes anything
+ * (docs/internals/formats/log.md).
  *
- * The mark is a file in `log/` that has the level in its name. Releases up to 0.3.0 take it for a segment in
- * a newer format. That is the only check on which all of them fail with UNSUPPORTED_VERSION, and it does not
- * tell them apart, so the levels that one of them supports have no mark.
+ * For example, a follower receives an entry that raises the feature level. `admits` returns false and starts
+ * to write the mark, so the follower drops the entry. It accepts the leader's resend once the mark is
+ * durable.
+ *
+ * The mark is a file in `log/` that has the feature level in its name. Releases up to 0.3.0 take it for a
+ * segment in a newer format. That is the only way to make all of those releases fail with
+ * UNSUPPORTED_VERSION. But any mark locks all of them out, so the feature levels that one of them supports
+ * have no mark.
  *
  * Invariants:
- * - The mark is durable before the log or the tree holds its level.
- * - Only startup lowers it, after a raise that has reached neither.
+ * - The mark is durable before the log or the tree holds its feature level.
+ * - Only startup lowers the mark, and only if the higher feature level has reached neither the log nor the
+ *   tree.
  */
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
@@ -20,11 +27,11 @@ import { asStorageError } from '../stop_reason.ts';
 import { levelOfRecord, levelSetBy, refuseNewerLevel, SUPPORTED_LEVEL } from '../upgrade/features.ts';
 import { replaceFile } from './checksummed_json.ts';
 
-/** The first level that no release up to 0.3.0 supports. */
+/** The first feature level that no release up to 0.3.0 supports. */
 const FIRST_MARKED_LEVEL = 3;
 const READ_BYTES = 1024 * 1024;
 
-/** Returns the levels of the marks in a log directory. A crash during a raise leaves two. */
+/** Returns the feature levels of the marks in a log directory. A crash during a raise leaves two. */
 async function marksIn(disk: Disk, logPath: string): Promise<number[]> {
   const names = (await disk.exists(logPath)) ? await disk.list(logPath) : [];
   return names.flatMap((name) => parseLevelMarkName(name) ?? []);
@@ -47,7 +54,7 @@ export class LevelMark {
 
   /**
    * Reads the mark of a log directory, and writes nothing.
-   * @throws KvError UNSUPPORTED_VERSION if this release does not support its level; DiskError
+   * @throws KvError UNSUPPORTED_VERSION if this release does not support the marked feature level; DiskError
    */
   static async read(disk: Disk, logPath: string): Promise<LevelMark> {
     const level = Math.max(0, ...(await marksIn(disk, logPath)));
@@ -55,12 +62,15 @@ export class LevelMark {
     return new LevelMark(disk, logPath, level);
   }
 
-  /** The marked level, or 0 without a mark. */
+  /** The marked feature level, or 0 without a mark. */
   get level(): number {
     return this.#level;
   }
 
-  /** Resolves when the directory may hold `level`. @throws KvError NO_SPACE, STORAGE_FAILED */
+  /**
+   * Durably raises the mark to the feature level `level`, if needed.
+   * @throws KvError NO_SPACE, STORAGE_FAILED
+   */
   raise(level: number): Promise<void> {
     const raised = this.#lastRaise.then(() => (this.#covers(level) ? undefined : this.#set(level)));
     // The caller receives the error through the returned promise.
@@ -69,7 +79,8 @@ export class LevelMark {
   }
 
   /**
-   * Returns whether the mark covers these entries. If not, it begins to raise the mark.
+   * Returns whether the mark covers the feature level that these entries set, so that they may be logged. If
+   * not, starts to raise the mark in the background.
    * @throws KvError PROTOCOL
    */
   admits(entries: readonly Entry[]): boolean {
@@ -86,7 +97,7 @@ export class LevelMark {
     return false;
   }
 
-  /** Passes on a snapshot's records, and raises the mark before the one that holds the level. */
+  /** Yields a snapshot's records unchanged. Raises the mark before the record that sets the feature level. */
   async *raisingFor(records: AsyncIterable<StoredRecord[]>): AsyncGenerator<StoredRecord[]> {
     for await (const page of records) {
       const level = page.reduce((highest, record) => Math.max(highest, levelOfRecord(record)), 0);
@@ -96,8 +107,9 @@ export class LevelMark {
   }
 
   /**
-   * At startup, restores a lost or damaged mark, and takes back that of a failed raise.
-   * @param flushedLevel Reads the level in the tree, which holds the entries up to `flushedIndex`.
+   * At startup, restores a lost or damaged mark, and lowers a mark whose feature level never reached the log
+   * or the tree.
+   * @param flushedLevel Reads the feature level in the tree, which holds the entries up to `flushedIndex`.
    * @throws KvError UNSUPPORTED_VERSION, STORAGE_FAILED
    */
   async align(flushedLevel: () => Promise<number>, flushedIndex: number, log: SegmentedLog): Promise<void> {
@@ -111,7 +123,8 @@ export class LevelMark {
       }
       if (level >= FIRST_MARKED_LEVEL || this.#level > 0) await this.#set(level);
     } catch (error) {
-      // Neither may prevent startup. The mark stays as it is, and whatever needs the damaged data reports it.
+      // A full disk or corruption must not prevent startup here. The mark stays as it is, and the corruption
+      // is reported when the data is read.
       const isFull = error instanceof KvError && error.code === 'NO_SPACE';
       if (!isFull && !isCorruptionError(error)) throw error;
     }

@@ -1,10 +1,15 @@
 /**
- * Keeps this node's lineage (wire/messages/lineage.ts) in `lineage.json` (docs/internals/formats/lineage.md),
- * so that the marks of its terms outlive log compaction.
+ * Stores this node's lineage in `lineage.json` (docs/internals/formats/lineage.md).
+ *
+ * A cluster that is bootstrapped again or rolled back reuses Raft's indexes and terms for different entries.
+ * To tell such histories apart, the no-op entry that opens a term carries a random mark. The lineage lists
+ * the terms with their marks and index ranges (wire/messages/lineage.ts). The applier calls `beginTerm` for
+ * each no-op entry, and this file keeps the mark after the log is truncated.
  *
  * Invariants:
- * - The file is evidence, not data. If it is missing, damaged or stale, the node starts and knows less.
- * - What the log contradicts or no longer reaches is dropped at startup.
+ * - The node does not depend on the file. If it is missing, damaged or stale, the node still starts, and can
+ *   only detect fewer forks.
+ * - At startup, recorded terms that contradict the log or lie beyond its end are dropped.
  * - Writes run in the background and never delay applying.
  */
 import * as z from 'zod';
@@ -73,7 +78,10 @@ export interface ParentHistory {
   readonly lineage: Lineage;
 }
 
-/** Names the point at which a new history leaves `history`, which is unknown for a snapshot file. */
+/**
+ * Describes the point at which a restored or recovered cluster branches off `history`. `history` is undefined
+ * for a restore from a snapshot file, which does not name its origin.
+ */
 export function parentAt(
   history: ParentHistory | undefined,
   { index, term, revision }: Pick<LineageParent, 'index' | 'term' | 'revision'>,

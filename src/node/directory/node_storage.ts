@@ -1,5 +1,10 @@
 /**
- * Opens or creates a node's data directory, and aligns its log, tree and state machine.
+ * Opens or creates a node's data directory. `openStorage` is the first step of every start: it locks the
+ * directory, reads the identity, opens the log and the tree, and restores the state machine from the tree's
+ * applied state. The node then replays the log after that state.
+ *
+ * A crash or corruption can leave the log and the tree at positions that do not fit together, so this file
+ * also reconciles them (see the invariants). The directory holds:
  *
  *     LOCK             held while the node runs
  *     node.json        the node's identity (identity.ts)
@@ -89,7 +94,10 @@ export interface NodeStorage {
    * Set if the engine has lost applied data. Reads, apply and flushes must then wait for a peer's snapshot.
    */
   readonly lost: KvError | undefined;
-  /** Lets the node start without any of its trees. @throws DiskError */
+  /**
+   * Writes `applied.state`, so that the node can restart even after its trees are deleted.
+   * @throws DiskError
+   */
   backUpState(): Promise<void>;
   /** Returns the applied state before the first entry. */
   emptyState(): Uint8Array;
@@ -113,7 +121,7 @@ export async function openStorage(options: OpenStorageOptions): Promise<NodeStor
     return await open(options);
   } catch (error) {
     const isFull = error instanceof KvError && error.code === 'NO_SPACE';
-    // Startup itself needs some disk space, so release the reserve and retry.
+    // Startup itself needs some disk space, so empty the reserve file and retry.
     if (!isFull || !(await releaseDiskReserve(options.disk, options.path))) throw error;
     return open(options);
   }
@@ -215,7 +223,8 @@ async function openLocked(
     const applied = (engine.durable?.index ?? 0) >= known.index ? engine.durable : lostState;
     if (applied !== undefined) await stateBackup.ensureCovers(applied.index, applied);
   };
-  // Without a tree, such a file may be this node's only copy (snapshot_space.ts).
+  // Keep the snapshot files of older releases while the tree's data is lost: one of them may be this node's
+  // only copy (snapshot_space.ts).
   if (lost === undefined) await removeOldSnapshots(context);
   if (lost === undefined)
     await levelMark.align(() => readLevel(engine, stateMachine.revision), known.index, log);
@@ -243,8 +252,8 @@ async function openLocked(
     lost,
     close: () =>
       closeAll(opened).catch(async (error: unknown) => {
-        // A program that has removed its store has nothing left to save.
-        // A disk that fails this check too must not hide the first error.
+        // Ignore the error if the program has deleted the directory, because nothing is left to save. If the
+        // check for that fails too, throw the original error.
         if (await disk.exists(path).catch(() => true)) throw error;
       }),
   };
@@ -292,14 +301,17 @@ async function checkTreeVersion(disk: Disk, path: string, { tree }: Identity): P
   }
 }
 
-/** An interrupted install may have filled the disk with files that are otherwise deleted after this. */
+/**
+ * Opens the log. On a full disk, first deletes unreferenced tables and old snapshot files, and retries. An
+ * interrupted snapshot install may have left those, and the normal cleanup runs only after the log is open.
+ */
 async function openLogFreeingSpace(options: OpenStorageOptions, identity: Identity): Promise<SegmentedLog> {
   const { disk, path } = options;
   try {
     return await openLog(options, identity);
   } catch (error) {
     if (!(error instanceof KvError && error.code === 'NO_SPACE') || identity.tree !== 'tables') throw error;
-    // Without a manifest no file is known to be unneeded, and the caller releases the reserve instead.
+    // Without a manifest no file is known to be unneeded, and the caller empties the reserve file instead.
     const manifest = await readManifest(disk, `${path}/tree`).catch(() => undefined);
     if (manifest === undefined) throw error;
     const live = new Set(manifest.levels.files().map(({ fileNumber }) => fileNumber));

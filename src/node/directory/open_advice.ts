@@ -1,4 +1,8 @@
-/** Completes the error of a single node that cannot open a table. */
+/**
+ * Adds advice to the error of a single node that cannot start because a table is corrupt. Such a node has no
+ * peer to repair from, so the operator must act: the error gains the table's key range, taken from the
+ * manifest, and the advice to salvage.
+ */
 import type { KvError } from '../../foundation/errors.ts';
 import { keySpanText, withSalvageAdvice } from '../../foundation/salvage_advice.ts';
 import type { Disk } from '../../storage/disk/disk.ts';

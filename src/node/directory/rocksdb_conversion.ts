@@ -1,6 +1,10 @@
 /**
  * Converts a data directory from RocksDB to the built-in tables (docs/internals/formats/rocksdb_tree.md).
- * Both trees fit in `tree/` side by side, and node.json says which one counts.
+ * That keeps a store usable on a machine where RocksDB's package does not load (tree_choice.ts).
+ *
+ * At startup, `settleTree` reads RocksDB's files without the package, copies the records into tables,
+ * verifies the copy, switches node.json to the tables, and deletes RocksDB's files. Meanwhile both trees are
+ * in `tree/`, and node.json says which one is valid.
  *
  * Invariants:
  * - RocksDB's files are unchanged until node.json durably names the tables.
@@ -37,8 +41,9 @@ interface ConversionOptions {
 type LogRange = Pick<SegmentedLog, 'firstIndex' | 'lastIndex'>;
 
 /**
- * Leaves the directory with only the tree `kind`, and returns its identity from now on.
- * REQUIRES: `kind` is "tables" if the identity's tree is.
+ * Converts the directory to the tree `kind` if needed, and removes the other tree's files. Returns the
+ * resulting identity.
+ * REQUIRES: `kind` is "tables" if `identity.tree` is "tables".
  * @throws KvError CORRUPT, NO_SPACE, STORAGE_FAILED, UNSUPPORTED_VERSION; DiskError
  */
 export async function settleTree(
@@ -56,7 +61,7 @@ export async function settleTree(
       await copyToTables(options, log, `${path}/tree`);
     } catch (error) {
       await removeTables(disk, `${path}/tree`).catch((cause: unknown) => {
-        // The next start removes them. The first error says more.
+        // Ignore a disk error: the next start removes the tables, and the first error is more useful.
         if (!(cause instanceof DiskError)) throw cause;
       });
       throw conversionError(asStorageError(error), path);
@@ -67,7 +72,7 @@ export async function settleTree(
   return settled;
 }
 
-/** Writes and verifies tables in the directory `target` that hold all that RocksDB does. */
+/** Copies all of RocksDB's records into new tables in the directory `target`, and verifies the copy. */
 export async function copyToTables(
   { disk, path, config, ports }: ConversionOptions,
   log: LogRange,
@@ -76,7 +81,8 @@ export async function copyToTables(
   const treePath = `${path}/tree`;
   const source = await readTreeFiles(disk, treePath);
   const { applied, droppedIndex } = source;
-  // A damaged write-ahead log looks like a torn one. Only the Raft log shows whether anything is lost.
+  // In RocksDB's write-ahead log, corruption looks like a harmless torn tail. Nothing is lost only if the
+  // Raft log still has every entry after RocksDB's last readable one.
   const index = applied?.index ?? 0;
   if (log.firstIndex() > index + 1 || log.lastIndex() < droppedIndex)
     throw corruptError(

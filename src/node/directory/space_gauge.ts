@@ -2,8 +2,11 @@
  * Measures the node's free disk space, and keeps its reserve file. It decides nothing: each reading goes to
  * the node's facts, and the policy says when to spend the reserve (condition/).
  *
- * Other programs may fill the disk too, so the file holds a part of the space that freeing space needs. Its
- * bytes are random, because zeros take no space on a disk that compresses.
+ * Freeing space needs space, because a delete must be logged and flushed first. If another program fills the
+ * disk, the gauge truncates the reserve file to 0 bytes ("spends" it), and the store can delete again. Once
+ * space is available, the gauge grows the file back.
+ *
+ * The file's bytes are random, because zeros take no space on a disk that compresses.
  *
  *     reserve      := any bytes      an empty file means that the reserve was spent
  *     reserve.new  := any bytes      a reserve being created, so that a new `reserve` is never empty
@@ -23,11 +26,13 @@ import type { Policy } from '../condition/policy.ts';
 const MIB = 1024 * 1024;
 const NAME = 'reserve';
 const NEW_NAME = 'reserve.new';
-/** Room for the log's next deletes, and then for a small flush and a new segment. */
+/** The smallest reserve: enough to log some deletes, and then for a small flush and a new log segment. */
 export const MIN_RESERVE_BYTES = MIB / 2;
-/** A program that ends sooner does not pay for the least reserve. */
+/**
+ * A reserve of the minimum size is written only after this uptime, so that a short script avoids the cost.
+ */
 const MIN_UPTIME_MS = 500;
-/** The file is made again within this time if somebody has removed or emptied it. */
+/** How often the reserve file is inspected, in case another program has removed or emptied it. */
 const INSPECT_MS = 30_000;
 /** Maximum growth of the file per round. */
 const STEP_BYTES = 4 * MIB;
@@ -36,8 +41,9 @@ const DATA_SIZE_DIVISOR = 8;
 /** The file grows only while free space is at least this multiple of its target size. */
 const FREE_FACTOR = 4;
 /**
- * Remeasure after writing the spare space divided by `REMEASURE_DIVISOR`. After the spare space divided by
- * `BLOCK_DIVISOR`, writes wait for the result: each byte goes into the log and into a table.
+ * The gauge measures again when the writes since the last reading reach the writable space divided by
+ * `REMEASURE_DIVISOR`. If they reach that space divided by `BLOCK_DIVISOR` first, writes wait for the
+ * measurement, because each written byte takes space twice: in the log and in a table.
  */
 const REMEASURE_DIVISOR = 8;
 const BLOCK_DIVISOR = 3;
@@ -52,9 +58,9 @@ export interface SpaceGaugeOptions {
   readonly ports: Pick<Ports, 'clock' | 'random'>;
   readonly maxBytes: number;
   readonly dataBytes: () => number;
-  /** Whether a snapshot counts on the free space. */
+  /** Whether a snapshot is being installed. The reserve does not grow then: the install needs the space. */
   readonly isInstalling: () => boolean;
-  /** Returns the store's part of a reading. */
+  /** Returns the fields of a reading that come from the store instead of the disk. */
   readonly demand: () => Pick<
     SpaceReading,
     'neededBytes' | 'temporaryBytes' | 'hasFailedWrite' | 'isFreeing'
@@ -86,12 +92,15 @@ export class SpaceGauge {
     return (this.#bytes ?? 0) <= this.#target() - MIN_RESERVE_BYTES;
   }
 
-  /** Measures the disk, and brings the file in line. Joins the round that is running. Never rejects. */
+  /**
+   * Runs a round: measures the free space, and then grows, shrinks or empties the reserve file. Joins the
+   * running round if there is one. Never rejects.
+   */
   run(): Promise<void> {
     return this.#start(() => this.#round());
   }
 
-  /** Shrinks the file to its target at once, which a round does only from twice that. */
+  /** Shrinks the reserve file to its target size. A normal round does so only once it exceeds twice that. */
   async trim(): Promise<void> {
     while (this.#currentRound !== undefined) await this.#currentRound;
     await this.#start(async () => {
@@ -121,7 +130,7 @@ export class SpaceGauge {
       this.#inspectAtMs = ports.clock.monotonicMs() + INSPECT_MS;
     }
     const { freeBytes, hasFailedWrite } = await this.#measure(this.#bytes);
-    // The policy has restricted writes by now, so they cannot consume the released space.
+    // The policy has restricted writes by now, so they cannot consume the freed space.
     if (health.policy.spendsReserve) {
       if (this.#isSpent) return;
       this.#isSpent = true;
@@ -156,13 +165,16 @@ export class SpaceGauge {
     });
   }
 
-  /** Recovers the state that another process has left, and returns the reserve file's size. */
+  /**
+   * Inspects the reserve file, which an earlier process may have left empty or half built. Returns its size.
+   */
   async #load(): Promise<number> {
     const { disk, path } = this.#options;
     if (await disk.exists(`${path}/${NEW_NAME}`)) await disk.remove(`${path}/${NEW_NAME}`);
     const { sizeBytes, isZeros } = await inspect(disk, path);
     this.#isSpent = sizeBytes === 0;
-    // Releases before 0.7.0 wrote zeros. Such a file is made anew once there is space for that.
+    // Releases before 0.7.0 filled the file with zeros, which reserve nothing on a disk that compresses. Such
+    // a file is deleted, to be written again, once there is enough free space.
     if (!sizeBytes || !isZeros || (await freeBytesOf(disk, path)) < FREE_FACTOR * sizeBytes)
       return sizeBytes ?? 0;
     await this.#remove();
@@ -211,7 +223,7 @@ export class SpaceGauge {
 /** The one place where a node asks its disk for the free space. */
 export const freeBytesOf = (disk: Disk, path: string): Promise<number> => disk.spaceLeftBytes(path);
 
-/** Releases the reserve before the node starts. Returns false if there was none. */
+/** Empties the reserve file before the node starts. Returns false if there was none. */
 export async function releaseDiskReserve(disk: Disk, path: string): Promise<boolean> {
   if (!(await inspect(disk, path)).sizeBytes) return false;
   await resize(disk, path, 0);

@@ -1,5 +1,9 @@
 /**
- * Chooses a directory's tree. Loads RocksDB's code only if `storage.tree` asks for it.
+ * Chooses the storage backend of a data directory: the built-in LSM tables or RocksDB. RocksDB is a native
+ * package that may not load on this machine, so its code is loaded only if `storage.tree` asks for it.
+ *
+ * For example, with `storage.tree: 'rocksdb'` and no usable package, `chooseTree` warns and returns 'tables'.
+ * An existing RocksDB directory is then converted (rocksdb_conversion.ts).
  *
  * Invariants:
  * - A directory that has the built-in tables keeps them.
@@ -19,7 +23,7 @@ interface ChoiceOptions {
 
 /**
  * @param existing The directory's tree, or undefined if it is new.
- * @throws KvError TREE_UNAVAILABLE if the package may load at another time
+ * @throws KvError TREE_UNAVAILABLE if the package failed to load, but the failure may be temporary
  */
 export async function chooseTree(
   { config, path, ports, logger = processWarnings }: ChoiceOptions,

@@ -1,5 +1,9 @@
 /**
- * Verifies a data directory offline: all checksums, ordering and lengths in the log, tree and snapshots.
+ * Implements `kvorum check`: verifies all checksums, ordering and lengths in the log, tree and snapshots of a
+ * stopped node. An operator runs it after a CORRUPT error to learn how much is damaged.
+ *
+ * For example, a flipped bit in a table is reported among the `damages`, with the affected key range. A torn
+ * write at the end of the log is only one of the `notes`, because the next start truncates it.
  *
  * Invariants:
  * - The check modifies nothing.

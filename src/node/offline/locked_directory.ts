@@ -1,4 +1,8 @@
-/** Locks a stopped node's data directory for an offline command. */
+/**
+ * Locks a stopped node's data directory for an offline command, such as `kvorum recover`. It is the lock that
+ * a running node holds, so the command fails with LOCKED while the node runs, and no node can start until the
+ * command ends.
+ */
 import { KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { STORE_ENTRY } from '../directory/entry_names.ts';
@@ -10,8 +14,8 @@ export const nodeNotFoundError = (path: string): KvError =>
   new KvError('NOT_FOUND', `${path} is not a Kvorum data directory: node.json is missing`);
 
 /**
- * Runs `use` while the directory is locked, and converts its disk errors. What root creates goes to the
- * directory's owner, whose node could not open it otherwise.
+ * Runs `use` while the directory is locked, and converts its disk errors. If the command runs as root, the
+ * files that it creates are given to the directory's owner, whose node could not open them otherwise.
  * @throws KvError LOCKED, UNSUPPORTED_VERSION, NO_SPACE, STORAGE_FAILED
  */
 export async function withLockedDirectory<T>(disk: Disk, path: string, use: () => Promise<T>): Promise<T> {

@@ -1,6 +1,7 @@
 /**
- * Fills an empty directory with a new store. The directory itself is never replaced, so it may be a mount
- * point or a link, and it keeps its mode and owner.
+ * Fills an empty directory with a new store for `kvorum restore` (restore.ts), so that no node ever starts
+ * from a half-built one. The directory itself is never replaced, so it may be a mount point or a link, and it
+ * keeps its mode and owner.
  *
  * The store is built in `log/restoring/` and then moved into place, node.json last. Every release refuses to
  * start on a directory that has something in `log/` and no node.json.
@@ -8,7 +9,8 @@
  * Invariants:
  * - After a crash the directory is untouched, or holds the whole store, or no node starts from it. In the
  *   last case the restore can be repeated.
- * - A failure leaves the directory as empty, or as unusable, as it was.
+ * - After an error, an empty directory is empty again, and one with an interrupted restore still blocks
+ *   startup.
  */
 
 import { KvError } from '../../foundation/errors.ts';
@@ -23,7 +25,10 @@ import { RESTORE_DIRECTORY } from '../directory/node_storage.ts';
 import { asStorageError } from '../stop_reason.ts';
 import { withLockedDirectory } from './locked_directory.ts';
 
-/** These also leave a directory empty. `rm -r data/*` keeps the ignore files of the store before. */
+/**
+ * A directory with only these files still counts as empty. `rm -r data/*` skips dot files, and so leaves the
+ * ignore files of the previous store.
+ */
 const GIT_ENTRY = /^\.(gitignore|npmignore|gitkeep|keep)$/;
 
 /** Runs `build` in a temporary directory, and moves its contents to `path` on success. */
@@ -92,7 +97,9 @@ async function fill<T>(disk: Disk, path: string, build: (tempPath: string) => Pr
   }
 }
 
-/** Removes the files of an unfinished restore, but keeps its directory, which keeps nodes from starting. */
+/**
+ * Removes the files of an unfinished restore. Keeps `log/restoring/` itself, which blocks a node's startup.
+ */
 async function clear(disk: Disk, path: string): Promise<void> {
   const removeEntries = async (directory: string, isChosen: (name: string) => boolean): Promise<void> => {
     const names = (await disk.exists(directory)) ? (await disk.list(directory)).filter(isChosen) : [];
@@ -136,7 +143,7 @@ export function openSyncedLog({ disk, path, ports, config }: LogOptions): Promis
 
 /** Creates an empty log that continues after the entry at `index` and `term`. */
 export async function createLogAt(options: LogOptions, index: number, term: number): Promise<void> {
-  // The disk may be nearly full, and the node preallocates for itself.
+  // Preallocate little: the disk may be nearly full, and the node preallocates more when it runs.
   const preallocateBytes = Math.min(options.config.preallocateBytes, EMPTY_LOG_BYTES);
   const log = await openSyncedLog({ ...options, config: { ...options.config, preallocateBytes } });
   try {

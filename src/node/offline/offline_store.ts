@@ -2,12 +2,15 @@
  * A tree and state machine without a node, for tools that build a data directory from existing data and log
  * entries.
  *
- * It uses the same state machine as a node, so the result is identical.
+ * For example, `kvorum recover` opens a copy of a member's tree, calls `apply` for each later log entry, and
+ * calls `finish` to flush the new cluster's initial state. The state machine is the same as a node's, so the
+ * result is identical.
  *
  * Invariants:
  * - Entries are applied in log order without gaps.
- * - An entry of release 0.1.0 names no limits. It is applied only under the limits of its node, or if its
- *   outcome is the same under any.
+ * - An entry of release 0.1.0 does not record the limits, such as `maxLeaseKeys`, under which it was applied.
+ *   It is accepted only if the caller supplies that node's limits, or if its outcome is the same under any
+ *   limits.
  * - The memtables bound memory use.
  * - A full disk fails with NO_SPACE, whereas a node would wait for free space.
  */
@@ -34,7 +37,10 @@ import { levelSetBy, readLevel, refuseNewerLevel } from '../upgrade/features.ts'
 
 const SPACE_CHECK_MS = 200;
 
-/** What succeeds under these limits, and gets the time to live that it asks for, does so under any. */
+/**
+ * Used for entries whose limits are unknown. If a command succeeds under these, and a lease gets the TTL that
+ * it asks for, the outcome is the same under any limits.
+ */
 const STRICTEST_LIMITS = {
   maxCommandBytes: 1024,
   maxDeleteRangeKeys: 1,
@@ -57,7 +63,10 @@ export interface OfflineStoreOptions {
   readonly replay?: (engine: KvEngine, machine: () => StateMachine) => Replay;
 }
 
-/** Applies the log's commands, and serves the state machine in the engine's place. */
+/**
+ * A wrapper around both the state machine's `apply` and the engine that the state machine uses. A salvage
+ * tracks lost data with one (salvage/lossy_replay.ts).
+ */
 export type Replay = KvEngine & Pick<StateMachine, 'apply'>;
 
 /** The start position of the new cluster's log. */
@@ -109,7 +118,7 @@ export class OfflineStore {
   get stateMachine(): StateMachine {
     return this.#stateMachine;
   }
-  /** Whoever writes to it calls `afterDirectWrites`. */
+  /** A caller that writes directly to the engine must then call `afterDirectWrites`. */
   get engine(): StorageEngine {
     return this.#engine;
   }
@@ -128,7 +137,9 @@ export class OfflineStore {
     return this.#stateMachine.timeMs;
   }
 
-  /** Reads the feature level. @throws KvError CORRUPT; UNSUPPORTED_VERSION if this release lacks it */
+  /**
+   * Reads the feature level. @throws KvError CORRUPT; UNSUPPORTED_VERSION if this release does not support it
+   */
   async level(): Promise<number> {
     const level = await readLevel(this.#engine, this.revision);
     refuseNewerLevel(level, 'the data');
@@ -177,7 +188,7 @@ export class OfflineStore {
 
   /**
    * Applies a command as the next entry, at store time 0 and under the configured limits.
-   * @throws KvError with which the command is refused; NO_SPACE, STORAGE_FAILED
+   * @throws KvError the command's own error if it fails; NO_SPACE, STORAGE_FAILED
    */
   async execute(command: Command, term: number): Promise<void> {
     const { limits } = this.#options.config;

@@ -1,6 +1,10 @@
 /**
  * Rebuilds the store at a point in time from a snapshot and the log entries after it.
  *
+ * A point-in-time restore uses it (restore.ts). For example, for a target of revision 900 and a snapshot at
+ * revision 800, `openAtPointInTime` installs the snapshot into an offline store, and applies the archived
+ * entries until the store reaches revision 900.
+ *
  * Invariants:
  * - Memory use is bounded by the memtables and a few entries.
  * - The whole snapshot file is verified before any of it is installed. The temporary copy is deleted once
@@ -26,7 +30,7 @@ export interface PointInTimeSource {
   readonly moment: ReplayTarget;
   /** The highest revision that the source knows of, in any history. */
   readonly knownRevision?: number;
-  /** The history that the source holds. */
+  /** The cluster ID and lineage of the cluster that the snapshot and the entries come from. */
   readonly parent?: ParentHistory;
   readonly onProgress?: ((progress: ReplayProgress) => void) | undefined;
 }
@@ -77,15 +81,15 @@ export interface ReplayProgress {
 const ENTRIES_PER_REPORT = 1_000;
 
 /**
- * Replays log entries on top of a state, up to a target revision or time.
+ * Applies log entries until the store reaches a target revision or time, skipping those already applied. For
+ * a time target, the caller must ensure that the entries cover it: if they end earlier, the replay assumes no
+ * writes in between.
  *
  * Invariants:
  * - The result is exactly the store at the target. If the target revision falls inside an entry, the rest of
  *   that entry is skipped.
  * - A target outside the available entries is rejected with an error that names the nearest reachable point.
  *
- * Applies entries until the store reaches the target, skipping those already applied. For a time target, the
- * caller must ensure that the entries cover it: if they end earlier, the replay assumes no writes in between.
  * @throws KvError FUTURE_REVISION (target after the last entry), COMPACTED (target before the initial state),
  * CORRUPT (missing entries)
  */

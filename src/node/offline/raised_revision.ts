@@ -1,5 +1,9 @@
 /**
- * Derives the initial state of a new cluster from the state of an old one.
+ * Derives the initial state of a restored or recovered cluster from the state of the old one, like etcd's
+ * `--bump-revision` with `--mark-compacted`.
+ *
+ * For example, a backup ends at revision 500, but clients saw revision 600 before the cluster was lost.
+ * Without a bump, the new cluster would reuse revisions 501 to 600 for different writes.
  *
  * Invariant: the revision never goes backwards for a client that saw writes which the new store lacks. It is
  * raised above any revision that a client may have seen, and all earlier revisions are marked compacted. A
@@ -14,7 +18,8 @@ const MAX_REVISION = 2 ** 52;
 
 /**
  * Returns the bump that takes `revision` beyond `knownRevision`, by at least half of `bumpRevision`. It is a
- * multiple of `bumpRevision`, so that members agree on it although the archive grows between their restores.
+ * multiple of `bumpRevision`, so that members that restore one after another get the same bump, even if the
+ * backup archive, and so `knownRevision`, has grown a little in between.
  */
 export function bumpBeyond(knownRevision: number, revision: number, bumpRevision: number): number {
   const behind = Math.max(0, knownRevision - revision);

@@ -1,6 +1,9 @@
 /**
- * Creates a single-node cluster from the data directory of a member whose cluster has permanently lost
- * quorum.
+ * Implements `kvorum recover`: creates a single-node cluster from the data directory of a member whose
+ * cluster has permanently lost quorum, like etcd's `--force-new-cluster`.
+ *
+ * It inspects the directory (survivor.ts), replays the log into a copy of the tree, raises the revision
+ * (raised_revision.ts), and swaps the new files in. A salvage that loses data ends with the same steps.
  *
  *     tree.recovered/  log.recovered/   the new tree and log while they are being built
  *     recovery/node.json                the new identity; marks both complete, so a rerun only swaps
@@ -94,7 +97,7 @@ export const isRecoveryBuilt = (disk: Disk, path: string): Promise<boolean> =>
 async function refuseSingleNode(disk: Disk, survivor: Survivor): Promise<void> {
   const { path, identity, configuration, damages } = survivor;
   if (configuration.members.some(({ id }) => id !== identity.nodeId)) return;
-  // Salvage refuses a node that has had peers, so this is the only repair for a cluster's last member.
+  // Allow a damaged node that once had peers. Salvage refuses such a node, so recovery is its only repair.
   if (damages.length > 0 && (await hasPeers(disk, path, identity))) return;
   throw new KvError(
     'INVALID_ARGUMENT',
@@ -140,7 +143,7 @@ export async function removeRecoveredFiles(disk: Disk, path: string): Promise<vo
   await removeFile(disk, `${path}/${LOST_KEYS_FILE}.recovered`);
 }
 
-/** Removes the cached counts of a tree that is about to be replaced. */
+/** Removes `history.counts`, which describes a tree that is about to be replaced. */
 export const removeCounts = (disk: Disk, path: string): Promise<void> =>
   removeFile(disk, `${path}/${COUNTS_NAME}`);
 

@@ -1,6 +1,8 @@
 /**
- * Creates a data directory with a new cluster id from a snapshot, to replace a lost cluster or clone a live
- * one.
+ * Implements `kvorum restore`: creates a data directory with a new cluster id, to replace a lost cluster or
+ * clone a live one. The source is a snapshot file (`restoreDirectory`), a continuous backup at a point in
+ * time (`restoreToPointInTime`), or an import from etcd (`restoreImported`). For a cluster of three, the
+ * operator restores the same source once for each member, and then starts all three.
  *
  * No node starts from the directory until it is complete (new_directory.ts). The caller supplies the members.
  * Sessions and alarms are dropped; users, leases and quotas are kept. A lease that has expired in the
@@ -142,7 +144,7 @@ async function* withoutCompacted(
 
 /**
  * Returns the seed of the new cluster id. It is deterministic, so that initial members agree without
- * communicating, and those that restored different states do not. A single node draws its seed.
+ * communicating, and those that restored different states do not. A single node uses a random seed.
  */
 function clusterIdSeed(
   { members, ports, bumpRevision }: NewDirectoryOptions,
@@ -154,7 +156,10 @@ function clusterIdSeed(
     .digest();
 }
 
-/** A single node draws a seed that its public cluster id does not reveal. Several members must agree. */
+/**
+ * Returns the seed of the new token secret. A single node uses fresh random bytes, which its public cluster
+ * id does not reveal. Several members must derive the same secret, so they use the cluster id's seed.
+ */
 function secretSeed(options: NewDirectoryOptions, parent: LineageParent): Uint8Array {
   const { members, ports } = options;
   return members.length === 1 ? ports.random.bytes(SECRET_BYTES) : clusterIdSeed(options, parent);
@@ -205,8 +210,8 @@ export async function restoreToPointInTime(
 }
 
 /**
- * Like `restoreDirectory`, but builds the store by the steps of an import. Its leases begin when the cluster
- * does. Without a bump, the history and the revision stay as they were.
+ * Like `restoreDirectory`, but builds the store by the steps of an import. The TTLs of its leases start to
+ * run when the cluster starts. Without a bump, the history and the revision stay as they were.
  * @param digest Identifies the source's content.
  * @throws KvError as restoreDirectory; IMPORT_FAILED
  */

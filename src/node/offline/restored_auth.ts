@@ -1,5 +1,9 @@
 /**
- * Separates the tokens of a restored cluster from those of its source.
+ * Makes the auth tokens of a restored cluster differ from those of its source. A snapshot contains the secret
+ * that signs tokens, so a token from a test clone would otherwise be valid in production too.
+ *
+ * `withNewTokenSecret` derives a new secret, and raises each user's generation. A token names its user's
+ * generation, and is valid only while that number matches.
  *
  * Invariants:
  * - Neither cluster accepts a simple token of the other, and the new secret does not reveal the old one.
@@ -10,7 +14,10 @@
 import { createHmac } from 'node:crypto';
 import type { KvState } from '../../kv/state_machine.ts';
 
-/** More users and password changes than the source will see. A token has room for millions of such steps. */
+/**
+ * The least amount by which generations are raised. It exceeds the number of new users and password changes
+ * that the source will ever see. A token's generation field has space for millions of such raises.
+ */
 const MIN_GENERATION_STEP = 2 ** 24;
 
 /** @param drawSeed Called only if the state has a secret. */
@@ -18,7 +25,8 @@ export function withNewTokenSecret(state: KvState, drawSeed: () => Uint8Array): 
   const { auth } = state;
   if (auth === undefined || auth.secret.length === 0) return state;
   const seed = drawSeed();
-  // No token's claims begin with a letter, so neither value is ever a token's signature.
+  // Tokens are signed with the same secret. Their signed claims never begin with a letter, and `purpose`
+  // does, so no derived value equals a token's signature.
   const derive = (purpose: string): Buffer =>
     createHmac('sha256', auth.secret).update(purpose).update(seed).digest();
   const step = MIN_GENERATION_STEP + derive('generation').readUIntBE(0, 3);

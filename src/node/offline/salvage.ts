@@ -1,5 +1,7 @@
 /**
- * Salvages a single node's directory under its lock.
+ * Implements `kvorum check --salvage`: makes a single node's damaged directory usable again, and keeps all
+ * data that is still readable. A cluster member repairs itself from a peer, but a single node has no other
+ * copy. The salvage locks the directory, verifies the log and the tables, and then acts on what it found:
  *
  * - A damaged log that has lost no entry is rewritten.
  * - If entries are lost, the store begins a new history with a raised revision (recover.ts), because clients
@@ -109,7 +111,7 @@ async function beginNewHistory(options: SalvageOptions, hasLostEntries = false):
   const keysFile = `${path}/${LOST_KEYS_FILE}${setAside}`;
   const wasTreeDamaged = loss !== undefined && (await disk.exists(keysFile));
   if (hasLostEntries || !wasTreeDamaged) {
-    // The new history's initial state counts as one more entry.
+    // Subtract the entry that `OfflineStore.finish` has added for the new history's initial state.
     const lastIndex = (await lastIndexOf({ ...options, config: config.storage })) - 1;
     options.onLogSalvaged({ lastIndex, setAside: `${path}/log${setAside}`, loss });
   }
@@ -153,7 +155,15 @@ export interface SalvagedLog {
 }
 
 /**
- * Replaces a damaged log with a sound one that holds the entries after the tree's.
+ * Whether an interrupted salvage has built its new log and moved the old one away, so that only the last
+ * rename is left. `log/` then exists again, but is empty.
+ */
+async function isSalvagedLogBuilt(disk: Disk, path: string): Promise<boolean> {
+  return (await disk.exists(`${path}/log.salvaged`)) && (await disk.list(`${path}/log`)).length === 0;
+}
+
+/**
+ * Replaces a damaged log with a sound one that holds the entries after the tree's applied index.
  *
  *     log.salvaging/  the new log while it is being written
  *     log.salvaged/   the complete new log, which replaces `log/`
@@ -161,13 +171,8 @@ export interface SalvagedLog {
  *
  * Invariant: no part of the old log is deleted.
  *
- * Whether an interrupted salvage only has to swap its log in. A start in between leaves an empty `log/`.
+ * REQUIRES: the directory is locked, is that of a single node with tables, and has `log/`.
  */
-async function isSalvagedLogBuilt(disk: Disk, path: string): Promise<boolean> {
-  return (await disk.exists(`${path}/log.salvaged`)) && (await disk.list(`${path}/log`)).length === 0;
-}
-
-/** REQUIRES: the directory is locked, is that of a single node with tables, and has `log/`. */
 async function salvageLog(options: SalvageLogOptions): Promise<SalvagedLog> {
   const { disk, path } = options;
   if (await isSalvagedLogBuilt(disk, path)) await disk.removeTree(`${path}/log`);

@@ -1,6 +1,10 @@
 /**
- * Inspects the data directory of a stopped member after quorum loss: reports where its log ends and what is
- * missing.
+ * Inspects the data directory of a stopped node: reports where its log ends and what is damaged or lost.
+ *
+ * For example, two of three members are lost for good, and the operator runs `kvorum recover` on the
+ * directory of the third, the survivor. The command shows this report before it asks for confirmation
+ * (recover.ts). With several survivors, `compareSurvivors` finds the most up-to-date one. A salvage uses the
+ * report too.
  *
  * Invariant: the inspection modifies nothing.
  */
@@ -42,14 +46,17 @@ export interface Survivor {
   readonly timeMs: number;
   /** Descriptions of the missing or damaged parts of the log and the tables. */
   readonly damages: readonly string[];
-  /** What the damage to the log costs. Undefined if every entry is still in the tree or the log. */
+  /**
+   * The entries that the damage to the log has destroyed or cut off. Undefined if every entry is still in the
+   * tree or the log.
+   */
   readonly loss: Loss | undefined;
 }
 
 export interface Loss {
   /** Entries that the log had after `lastIndex`. */
   readonly entries: number;
-  /** Those of them that are readable, and the writes in them. */
+  /** How many of the lost entries are readable but follow a gap, and how many writes those contain. */
   readonly readableEntries: number;
   readonly readableWrites: number;
   /** Whether the end of the log is unreadable or gone, so that more may be lost. */
@@ -57,7 +64,7 @@ export interface Loss {
   readonly message: string;
 }
 
-/** A recovery keeps its `Loss` as JSON in a file of this name, with the suffix of the old files. */
+/** A recovery saves its `Loss` as JSON under this name plus a suffix, as in `loss.before-recovery-1`. */
 export const LOSS_FILE = 'loss';
 
 /** Returns the message in a loss file, or undefined if there is no such file. */
@@ -86,7 +93,7 @@ export async function inspectSurvivor(disk: Disk, path: string, verified?: TreeR
   const identity = hasLog ? await readIdentity(disk, path) : undefined;
   if (identity === undefined) throw new KvError('CORRUPT', `${path}/log is missing`);
   const rocksDb = identity.tree === 'rocksdb' ? await verifyRocksDb(disk, `${path}/tree`) : undefined;
-  // A recovery copies every record of RocksDB, so it cannot pass over damage.
+  // A recovery copies every record of RocksDB, so it cannot skip damaged ones.
   if (rocksDb?.damages[0] !== undefined)
     throw new KvError('CORRUPT', `${rocksDb.damages[0].problem}. ${OTHER_SOURCES}`);
   const applied = (rocksDb ?? (await readManifest(disk, `${path}/tree`)))?.applied;

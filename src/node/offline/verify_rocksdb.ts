@@ -1,4 +1,7 @@
-/** Verifies a RocksDB tree without its package, and without changing a file. */
+/**
+ * Verifies a RocksDB tree for `kvorum check` and `kvorum recover`. It reads the files with Kvorum's own
+ * reader, so it works where RocksDB's package does not load, and changes no file.
+ */
 import { isCorruptionError, messageOf } from '../../foundation/errors.ts';
 import type { AppliedState } from '../../foundation/record.ts';
 import type { Disk } from '../../storage/disk/disk.ts';

@@ -1,12 +1,18 @@
 /**
- * Replays the log over a mended tree (storage/tables/salvage/mended_tree.ts), and tracks what is unknown. It
- * stands between the state machine and the engine.
+ * Replays the log during a salvage, over a tree from which the damaged blocks were removed
+ * (storage/tables/salvage/mended_tree.ts). Such a tree has _lost values_, whose keys are known, and _gaps_:
+ * key ranges in which whole records may be missing.
+ *
+ * A plain replay would compute wrong results from that tree. For example, an increment of a counter in a gap
+ * would start from zero. So this class sits between the state machine and the engine, and tracks which keys
+ * cannot be trusted. settle_losses.ts deletes those afterwards.
  *
  * - A lost value reads as random bytes of its length. A write that keeps it is lost too.
- * - A key in a gap is _unknown_ until a put or a delete settles it. A put restarts it at version 1.
- * - A command whose outcome depends on either is not applied, and the keys that it may write become unknown.
- * - Once it is unknown whether a command took a revision, later revisions may differ from the original
- *   ones. A command that compares them then has an unknown outcome too.
+ * - A key in a gap is _unknown_ until a put or a delete overwrites it. A put restarts it at version 1.
+ * - A command whose outcome depends on a lost value or an unknown key is not applied, and the keys that it
+ *   may write become unknown.
+ * - Once it is unknown whether a command took a revision, later revisions may differ from the original ones.
+ *   A command that compares them then has an unknown outcome too.
  *
  * Invariant: memory grows with the replayed log, not with the tree.
  */
@@ -35,7 +41,10 @@ import { firstNotEarlier } from '../../../storage/tables/salvage/damaged_table.t
 import { FLAG_LOST, type MendedTree } from '../../../storage/tables/salvage/mended_tree.ts';
 import type { Replay } from '../offline_store.ts';
 
-/** Refusals that rest on counts or revisions, which unknown keys make inexact. */
+/**
+ * Errors that depend on counts or revisions. Unknown keys make those inexact, so a command that fails with
+ * one of these in the replay may have succeeded originally.
+ */
 const INEXACT_CODES: readonly string[] = ['QUOTA_EXCEEDED', 'LEASE_FULL', 'COMPACTED', 'FUTURE_REVISION'];
 
 const nameOf = (key: Uint8Array): string => Buffer.from(key).toString('latin1');
@@ -44,7 +53,10 @@ const keyOf = (name: string): Uint8Array => Buffer.from(name, 'latin1');
 export const isLost = (header: RecordHeader | undefined): boolean => ((header?.flags ?? 0) & FLAG_LOST) !== 0;
 
 export class LossyReplay implements Replay {
-  /** False once a command has met a loss. The results that sessions keep may then be wrong. */
+  /**
+   * False once a command has touched a lost value or an unknown key. The results that sessions keep for
+   * retries may then be wrong.
+   */
   isExact = true;
   readonly #engine: KvEngine;
   readonly #machine: () => StateMachine;
@@ -58,7 +70,7 @@ export class LossyReplay implements Replay {
   /** What the current command has done. */
   #command = { metUnknown: false, readLost: false, hasPut: false };
 
-  /** @param filler Random bytes. */
+  /** @param filler The random bytes that are repeated to stand in for a lost value. */
   constructor(engine: KvEngine, machine: () => StateMachine, gaps: MendedTree['gaps'], filler: Uint8Array) {
     this.#engine = engine;
     this.#machine = machine;
@@ -75,12 +87,12 @@ export class LossyReplay implements Replay {
     return Array.from(this.#restarted, keyOf);
   }
 
-  /** Whether `newest`, which the engine has for a key, may not be the key's newest version. */
+  /** Whether the key is unknown: its true newest version may differ from `newest`, the one in the engine. */
   isUnknown(key: Uint8Array, newest: RecordHeader | undefined): boolean {
     if (key[0] !== SPACE_USER) return false;
     if (this.#undecided.size > 0 && this.#undecided.has(nameOf(key))) return true;
     if (this.#gaps.length === 0) return false;
-    // The end of its lease has missed the key, because the index row was lost.
+    // The key's lease has ended, but the key was not deleted with it, because its lease index row was lost.
     if (newest?.lease && this.#machine().leases.get(newest.lease) === undefined) return true;
     return this.#gaps.some((gaps) => {
       const gap = firstNotEarlier(gaps, ({ end }) => compareKeys(end, key) <= 0);
@@ -143,7 +155,8 @@ export class LossyReplay implements Replay {
       if (target !== 'value' || !isLost(record)) return false;
       return result === '<' || result === '>' || valueLengthOf(this.header(record.key)!) === value.length;
     };
-    // The earlier state matters too. A gap may also hold older versions of the key just before it.
+    // `unchangedSince` also depends on older versions. A gap may hold older versions of the key just before
+    // the gap's start, so the range is extended to include `end`.
     if (target === 'unchangedSince' && end !== undefined) return this.#holdsUnknown(key, keyAfter(end));
     if (end !== undefined) return this.#holdsUnknown(key, end) || this.#someLive(key, end, dependsOnLoss);
     if (target === 'unchangedSince' && this.isUnknown(key, this.#engine.at(key, number))) return true;
@@ -217,7 +230,10 @@ export class LossyReplay implements Replay {
     return { ...page, records: request.keysOnly ? records : records.map((record) => this.#filled(record)) };
   }
 
-  /** The end of a lease must not delete a key that has left it. */
+  /**
+   * Whether a row of the lease index names a key that no longer has that lease. Such rows are hidden, so that
+   * the end of the lease does not delete the key.
+   */
   #isStaleLeaseRow(row: Uint8Array): boolean {
     const key = keyOfLeaseRow(row);
     return key !== undefined && !equalKeys(row, leaseRowKey(liveRecord(this.header(key))?.lease ?? 0n, key));
@@ -253,11 +269,14 @@ export class LossyReplay implements Replay {
     return this.#engine.removedRevision;
   }
 
-  /** Over this record, a delete writes a tombstone, and a put writes version 1. */
+  /**
+   * Returns a placeholder record for an unknown key. It looks live and has version 0, so that a delete writes
+   * a tombstone and a put writes version 1.
+   */
   #standIn(key: Uint8Array): StoredRecord {
     this.#command.metUnknown = true;
     const { revision } = this.#machine();
-    // Overlapping deletes tell their victims apart by these two numbers.
+    // Overlapping range deletes identify a record by these two numbers, so each key needs its own pair.
     const { modRevision = 0, subRevision = hashKey(key) >>> 0 } = liveRecord(this.#engine.header(key)) ?? {};
     return {
       key,
@@ -279,7 +298,7 @@ export class LossyReplay implements Replay {
   }
 }
 
-/** The empty transaction keeps the command's place in its session. */
+/** Replaces a command with an empty transaction, which still uses up its sequence number in its session. */
 function withoutOperations(command: Command): Command {
   const plain = command.type === 'asUser' ? command.command : command;
   if (!('id' in plain)) return command;

@@ -1,6 +1,7 @@
 /**
- * The list of what a salvage has lost, in JSON lines. A field that is not UTF-8 is in base64, and its name
- * ends in `Base64`.
+ * Writes the list of keys that a salvage has lost (`lost-keys.before-recovery-N`), so that the operator can
+ * restore them from another source. The file has one JSON object on each line. A field that is not UTF-8 is
+ * in base64, and its name ends in `Base64`.
  *
  *     {"key":KEY}                   a key that was deleted
  *     {"start":KEY,"end":KEY}       a range, without its end, in which keys of unknown names may be missing
@@ -39,7 +40,7 @@ export class LostKeys {
     this.#add(field('key', key));
   }
 
-  /** Ignores the store's own keys. */
+  /** Records a range of lost keys, without the part that holds the store's internal keys. */
   addRange(from: Uint8Array, end: Uint8Array): void {
     const start = laterKey(from, USER_SPACE_START);
     if (compareKeys(start, end) >= 0) return;

@@ -1,13 +1,17 @@
 /**
- * Replaces a single node's damaged tree by one that holds all that is intact.
+ * The part of `kvorum check --salvage` that replaces a single node's damaged tree with one that holds all
+ * intact records. It copies the tree without its damaged blocks (mended_tree.ts). If data is lost, it then
+ * replays the log over the copy (lossy_replay.ts), and deletes the keys that cannot be trusted
+ * (settle_losses.ts).
  *
- * If that changes nothing that a client can read, only the tree is swapped:
+ * If no client can see a difference, as when only compacted versions were damaged, only the tree is swapped:
  *
  *     tree.recovered/   the new tree while it is being built
  *     tree.salvaged/    the complete new tree, which replaces `tree/`
  *     tree.salvaging/   the old tree while it is being removed
  *
- * Otherwise the store begins a new history (recover.ts), because backups and replicas hold what it has lost.
+ * Otherwise the store begins a new history, with a new cluster ID and a raised revision (recover.ts), because
+ * backups and replicas still hold the data that the store has lost.
  *
  * Invariants:
  * - The old tree is unchanged until the new one is complete. A failure before that removes the new files.
@@ -54,7 +58,10 @@ export interface TreeSalvageOptions {
   readonly path: string;
   readonly ports: Ports;
   readonly config: OfflineConfig;
-  /** Called before a key's restart takes effect, so that an interrupted salvage has named every such key. */
+  /**
+   * Called for each key whose version count restarts at 1, because its earlier versions are lost. It is
+   * called before the new tree takes effect, so that even an interrupted salvage has reported every such key.
+   */
   readonly onKeyRestarted: (storedKey: Uint8Array) => void;
 }
 
@@ -189,8 +196,9 @@ export async function swapInSalvagedTree(disk: Disk, path: string): Promise<void
 }
 
 /**
- * Completes a swap that was interrupted without a tree in place, and returns whether there was one. A start
- * in between leaves an empty tree. Beside any other tree, the new one may be out of date.
+ * Completes a swap that was interrupted after the old tree was moved away, and returns whether there was one.
+ * An empty `tree/` counts as missing, because a node that starts in between creates one. If `tree/` holds
+ * data, `tree.salvaged` may be out of date and is deleted.
  */
 export async function resumeTreeSwap(disk: Disk, path: string): Promise<boolean> {
   const isInterrupted =

@@ -1,9 +1,14 @@
 /**
- * Makes a mended and replayed store consistent, in one pass over its records. It deletes the keys whose
- * newest version is lost or unknown, and derives the index rows and the counts of leases and quotas from the
- * keys that remain.
+ * The last step of a salvage of damaged tables (salvaged_tree.ts). After the log replay (lossy_replay.ts),
+ * the store may hold keys whose newest version is lost or unknown, and index rows and counts that no longer
+ * match its keys.
  *
- * Invariant: all its writes have one new revision, which is used only if there is a write.
+ * One pass over all records fixes that. It deletes those keys and lists them as lost. It derives the rows of
+ * the lease and expiry indexes, and the counts of leases and quotas, from the keys that remain. For example,
+ * if a leased key has lost its value, the key and its lease row are deleted, and the lease counts one key
+ * fewer.
+ *
+ * Invariant: all writes of the pass share one new revision. Without a write, the revision does not advance.
  */
 import {
   FLAG_TOMBSTONE,
@@ -67,7 +72,7 @@ export class Settlement {
       view.release();
     }
     const level = liveRecord(engine.latest(LEVEL_KEY));
-    // A level is a varint of one byte.
+    // Restore a lost feature level from the log's mark. The value is a varint that fits in one byte.
     if (isLost(level) || (hasGaps && (level === undefined ? 0 : levelOfRecord(level)) < markedLevel))
       this.#write(LEVEL_KEY, Uint8Array.of(markedLevel));
     await this.#lost.write();
@@ -83,7 +88,9 @@ export class Settlement {
     }
   }
 
-  /** Takes a key's newest version. */
+  /**
+   * Keeps or deletes a key, given its newest version. A kept key is counted and gets its missing index rows.
+   */
   #settle(record: StoredRecord): void {
     const { key, value, lease } = record;
     if (liveRecord(record) === undefined) return;
@@ -118,7 +125,7 @@ export class Settlement {
     return expiresAtMs === 0 ? rows : [...rows, expiryRowKey(expiresAtMs, key)];
   }
 
-  /** Without a value, writes a tombstone. */
+  /** Writes a key directly to the engine, or a tombstone if `value` is undefined. */
   #write(key: Uint8Array, value: Uint8Array | undefined): void {
     const { engine, stateMachine } = this.#store;
     const revision = this.#revision;
