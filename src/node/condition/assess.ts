@@ -34,7 +34,10 @@ const IDLE_FREEING_MS = 1_000;
 const BUSY_FREEING_MS = 10_000;
 
 const STALL_MS = 3_000;
-/** A stall ends after `CALM_MS` with waits below `PROMPT_MS`, and not between two slow syncs. */
+/**
+ * A stall ends only after `CALM_MS` in which every wait stayed below `PROMPT_MS`. Otherwise the node would
+ * count as recovered in the moment between two slow syncs.
+ */
 const PROMPT_MS = 1_000;
 const CALM_MS = 2_000;
 /** A node whose disk stalls gives up leading only if a quorum's longest waits are shorter by this factor. */

@@ -1,7 +1,7 @@
 /**
- * Opens or creates a node's data directory. `openStorage` is the first step of every start: it locks the
- * directory, reads the identity, opens the log and the tree, and restores the state machine from the tree's
- * applied state. The node then replays the log after that state.
+ * Opens or creates a node's data directory. At every start, `openStorage` locks the directory, reads the
+ * identity, opens the log and the tree, and restores the state machine from the tree's applied state. The
+ * node then replays the log after that state.
  *
  * A crash or corruption can leave the log and the tree at positions that do not fit together, so this file
  * also reconciles them (see the invariants). The directory holds:

@@ -146,7 +146,7 @@ export interface PastEntry {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly lease: bigint | undefined;
-  /** Wall-clock milliseconds. */
+  /** Milliseconds since 1970, by the store clock. */
   readonly expiresAtMs: number | undefined;
 }
 

@@ -114,7 +114,7 @@ export class Proposals {
   #queue: Waiter[] = [];
   #queuedBytes = 0;
   #stopReason: StopReason | undefined;
-  /** When the first command since the last `flush` was queued: the clock is read once a turn. */
+  /** When the first command since the last `flush` was queued: `add` reads the clock only for that one. */
   #turnMs = 0;
   /** Keyed by log index, oldest first. */
   readonly #inFlight = new PendingMap<number, Batch>();

@@ -289,7 +289,7 @@ export class SnapshotInstaller {
     yield* records;
     for (;;) {
       this.#beginSwitchover();
-      // Entries that Raft has accepted reach the log in the next turn.
+      // Wait one turn, so that the ready loop has appended the entries that Raft has already accepted.
       await nextTurn(timers);
       incoming.throwIfAborted();
       if (raft.commitIndex >= index || (log.term(index) !== term && raft.role !== 'leader')) return;
