@@ -14,6 +14,14 @@ const counts = ({ pendingCount, committed, failed }: Proposals): number[] => [
   failed,
 ];
 
+const ROOMY_LOG = {
+  isFull: false,
+  timeoutError: () => new KvError('NO_SPACE', 'full'),
+  hasSpace: () => true,
+  stopsWrites: () => false,
+  spaceError: (message: string) => new KvError('NO_SPACE', message),
+};
+
 test('counts proposals as pending until they are committed, rejected or timed out', async () => {
   let index = 1;
   const writes = new Proposals({
@@ -21,13 +29,7 @@ test('counts proposals as pending until they are committed, rejected or timed ou
     maxPendingBytes: 1_000,
     limits: parseConfig({}).limits,
     raft: { propose: () => ({ ok: true, term: 1, index: index++ }) },
-    logRoom: {
-      isFull: false,
-      timeoutError: () => new KvError('NO_SPACE', 'full'),
-      hasSpace: () => true,
-      stopsWrites: () => false,
-      spaceError: (message) => new KvError('NO_SPACE', message),
-    },
+    logRoom: ROOMY_LOG,
     clock: { monotonicMs: () => 0, wallMs: () => 0 },
     slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, realPorts().clock)),
   });
@@ -60,6 +62,29 @@ test('counts proposals as pending until they are committed, rejected or timed ou
   writes.close();
   assert.equal(counts(writes), [0, 2, 4]);
   assert.equal(await Promise.all(ends), ['failed', 'done', 'failed', 'failed', 'failed']);
+});
+
+test('times a write from its own call when the queue before it was rejected', async () => {
+  let nowMs = 1;
+  const warnings: string[] = [];
+  const logger = { ...silentLogger, warn: (message: string) => void warnings.push(message) };
+  const writes = new Proposals({
+    maxEntryBytes: 1_000,
+    maxPendingBytes: 1_000,
+    limits: parseConfig({}).limits,
+    raft: { propose: () => ({ ok: true, term: 1, index: 1 }) },
+    logRoom: ROOMY_LOG,
+    clock: { monotonicMs: () => nowMs, wallMs: () => 0 },
+    slowWrites: new SlowWrites(1_000, new BoundedWarnings(logger, realPorts().clock)),
+  });
+  const rejected = writes.add(new Uint8Array(1), Infinity).catch(() => 'rejected');
+  writes.rejectQueued(new KvError('NO_LEADER', 'stepped down'));
+  nowMs = 60_000;
+  const written = writes.add(new Uint8Array(1), Infinity);
+  writes.flush(0);
+  writes.resolveApplied(1, [{ type: 'done', revision: 1 }]);
+  await written;
+  assert.equal([await rejected, warnings], ['rejected', []]);
 });
 
 test('answers half of a large batch a turn later if syncs are short, and keeps the order', async () => {

@@ -543,6 +543,7 @@ export class Proposals {
     const queue = this.#queue;
     this.#queue = [];
     this.#queuedBytes = 0;
+    this.#turnMs = 0;
     this.#rejectAll(queue, error);
   }
 
