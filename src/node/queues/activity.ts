@@ -1,27 +1,35 @@
-/** What the leader has seen of one queue's attempts. It is not stored, and begins anew on each leader. */
+/**
+ * Statistics of one job queue, for its metrics and the call `queueActivity`: how many attempts succeeded or
+ * failed, and how long jobs waited and ran. An attempt is one run of a job by a worker, from its claim to its
+ * end.
+ *
+ * For example, the dispatcher calls `noteClaim` when it hands out a job, and `noteEnd` when it sees the job's
+ * `active` key deleted. The statistics live only in the leader's memory, so they restart from zero on a new
+ * leader.
+ */
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
 
-/** 10 ms to 12 hours. */
+/** Histogram bounds in seconds, from 10 ms to about 12 hours. */
 const DURATION_BOUNDS = exponentialBounds(0.01, 4, 12);
 const RATE_WINDOW_MS = 60_000;
 
-/** An attempt that is given back counts as neither. */
+/** How an attempt ended. A job that is given back to the queue counts as neither done nor failed. */
 export type Outcome =
   | { readonly type: 'done' | 'givenBack' }
   | { readonly type: 'failed'; readonly error: string };
 
 export class QueueActivity {
   readonly attempts = { done: 0, failed: 0 };
-  /** In seconds, from ready to claimed, and from claimed to done or failed. */
+  /** Durations in seconds. `waits` is from ready to claimed, and `runs` from claimed to done or failed. */
   readonly waits = new Histogram(DURATION_BOUNDS);
   readonly runs = new Histogram(DURATION_BOUNDS);
   newestFailure: { readonly id: string; readonly error: string; readonly atMs: number } | undefined;
-  /** The attempts of the present minute of the store clock, and of the one before. */
+  /** The attempt counts of the current minute of the store clock, and of the previous minute. */
   #windows = [0, 0].map(() => ({ done: 0, failed: 0 }));
   #minute = 0;
 
-  /** @param claimedMs Undefined if another leader has made the claim. */
+  /** Counts a finished attempt. `claimedMs` is undefined if an earlier leader handed out the job. */
   noteEnd(id: string, outcome: Outcome, claimedMs: number | undefined, nowMs: number): void {
     if (outcome.type === 'givenBack') return;
     this.attempts[outcome.type]++;
@@ -50,9 +58,12 @@ export class QueueActivity {
   }
 }
 
-/** Follows a dispatcher's claims to their ends. A claim that no move of the leader ends was acknowledged. */
+/**
+ * Tracks a dispatcher's claims until they end, and reports each outcome to `QueueActivity`. A claim that ends
+ * without an outcome announced through `expect` counts as done: its worker acknowledged it.
+ */
 export class Attempts {
-  /** When the last claim that was made here runs out. */
+  /** The latest expiry among the claims that this dispatcher has seen, in store time. */
   untilMs = 0;
   readonly #activity: QueueActivity;
   readonly #claimedMs = new ChurnMap<string, number>();
@@ -71,7 +82,10 @@ export class Attempts {
     this.#activity.waits.observe(Math.max(0, nowMs - readyMs) / 1_000);
   }
 
-  /** Says how a move is going to end a claim. Undefined takes that back. */
+  /**
+   * Records the outcome with which a pending transaction will end the job's claim. Pass undefined to cancel
+   * that.
+   */
   expect(id: string, outcome: Outcome | undefined): void {
     if (outcome === undefined) this.#outcomes.delete(id);
     else this.#outcomes.set(id, outcome);

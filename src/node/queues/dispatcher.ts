@@ -1,13 +1,17 @@
 /**
  * Hands out the jobs of one queue on the leader (docs/internals/decisions/0031_the_leader_runs_the_queue.md).
+ * Workers therefore need not compete for a job with conflicting transactions.
  *
- * It works in steps. A step takes the calls that have arrived and those that wait, and writes their results
- * and their new claims in one transaction.
+ * A worker's call reports the results of its jobs ("changes") and asks for new ones. The dispatcher serves
+ * calls in batches, called steps. For example, one worker acknowledges job A and asks for another, while a
+ * second worker is already waiting. One step commits a single transaction that deletes A and claims a ready
+ * job for each worker, and then answers both. A claim is a job's `active` key, which assigns the job to one
+ * worker until the claim expires (wire/queue/job_keys.ts).
  *
  * Invariants:
- * - A step begins only when the previous one's writes are applied or can no longer be.
- * - All state is in the keys. A new dispatcher, on any node, continues from them.
- * - A claim is answered to the call that its record names, also when that call is repeated.
+ * - A step begins only when the previous step's writes are applied, or can never be applied.
+ * - All state is in the queue's keys. A new dispatcher, on any node, continues from them.
+ * - A claimed job is returned to the call that its `active` record names, or to a retry of that call.
  */
 
 import { BatchSize } from '../../foundation/batch_size.ts';
@@ -30,15 +34,24 @@ import { Step } from './step.ts';
 
 const MAX_STEP_CALLS = 256;
 const MAX_STEP_WAITERS = 64;
-/** Claims wait this many steps for the jobs that fall due together, so that their priorities count. */
+/**
+ * While due jobs are still being made ready, claims are postponed for at most this many steps. Jobs that fall
+ * due together are then handed out by priority.
+ */
 const MAX_BACKLOG_STEPS = 100;
-/** How long an unused dispatcher stays. A new one reads all claims and schedules of its queue. */
+/**
+ * How long an idle dispatcher is kept. Recreating it is costly, because it reads all claims and schedules of
+ * its queue.
+ */
 const LINGER_MS = 2_000;
 const LINGER_MS_PER_SCHEDULE = 10;
-/** Only the deletion of a claim matters, or that of a short key: a slot, a pause or the rules. */
+/**
+ * Used to skip irrelevant delete events without parsing their keys. Only the deletion of an `active` key
+ * matters, or that of a short key: `slot`, `paused` or `rules`.
+ */
 const ACTIVE_INITIAL = 'active'.charCodeAt(0);
 const MAX_SHORT_KEY_BYTES = 16;
-/** A clock may step, so a timer never waits longer. */
+/** The longest timer delay, so that a clock step delays due jobs by no more than this. */
 const MAX_TIMER_MS = 10_000;
 const NO_RULES = {};
 
@@ -58,7 +71,7 @@ interface Caller {
   readonly deadlineMs: number;
   readonly resolve: (response: WorkResponse) => void;
   readonly reject: (error: unknown) => void;
-  /** Runs while the call may wait. */
+  /** Ends the call's wait for jobs. Undefined if the call may not wait, or its wait is over. */
   timer: TimerHandle | undefined;
   hasEnded: boolean;
 }
@@ -76,9 +89,9 @@ export class Dispatcher {
   readonly #waiting = new LinkedMap<Call, true>();
   #timer: { readonly atMs: number; readonly handle: TimerHandle } | undefined;
   #isRunning = false;
-  /** Whether the keys may hold a job that the last step has not seen or not reached. */
+  /** Whether a job may be claimable that the last step did not see or did not get to. */
   #hasUnseenJobs = false;
-  /** False at first and after an error, when writes of this queue may be in the log but not applied. */
+  /** Whether all of this queue's logged writes are known to be applied. False at first and after an error. */
   #isSettled = false;
   readonly #batchSize = new BatchSize(MAX_BATCH_MOVES);
   #backlogSteps = 0;
@@ -104,7 +117,10 @@ export class Dispatcher {
     return this.#calls.size === 0 && !this.#isRunning;
   }
 
-  /** Whether it is worth keeping without a call. It counts the jobs that workers acknowledge themselves. */
+  /**
+   * Whether to keep this dispatcher although it has no calls: it was used recently, or its claims are still
+   * open. Workers may acknowledge jobs by writing directly, and only the dispatcher's watch counts those.
+   */
   isUseful(monotonicMs: number): boolean {
     const { attempts } = this.#store;
     const lingerMs = LINGER_MS + LINGER_MS_PER_SCHEDULE * this.#due.schedules.checked;
@@ -118,7 +134,8 @@ export class Dispatcher {
     const pending = new PendingCall(request);
     const { name } = pending;
     pending.isStopped = ended.has(name);
-    // A stop may overtake its call.
+    // Remember the name, so that the original call claims nothing if it arrives after its retry or after the
+    // request to stop it.
     if (request.isRetry || (request.stops && !this.#byName.has(name))) ended.add(name);
     this.#stop(name);
     if (request.stops) return Promise.resolve({ nowMs: this.#store.nowMs(), applied: [], jobs: [] });
@@ -141,7 +158,10 @@ export class Dispatcher {
     });
   }
 
-  /** Fails all calls. Those in a step may have taken effect. */
+  /**
+   * Fails all calls. Those that were not merely waiting for a job fail with `maybeApplied`, because a step
+   * may have written for them.
+   */
   close(error: KvError): void {
     this.isClosed = true;
     this.#watch.cancel();
@@ -226,7 +246,10 @@ export class Dispatcher {
     this.#wake();
   }
 
-  /** Timers do not follow a step of either clock. */
+  /**
+   * Starts a step if jobs became due through a clock step, which the timer does not notice. Called
+   * periodically.
+   */
   checkTime(): void {
     if (this.#timer !== undefined && !this.#isRunning && this.#due.leftMs() <= 0) this.#onDue();
   }
@@ -239,13 +262,13 @@ export class Dispatcher {
     if (!this.#isRunning && this.#hasWork) void this.#run();
   }
 
-  /** Never rejects. */
+  /** Runs steps until no work is left. Never rejects. */
   async #run(): Promise<void> {
     const { timers } = this.#options.replicator;
     this.#isRunning = true;
     let isPaused = false;
     while (this.#hasWork) {
-      // Gathers the calls of this turn, and keeps an embedded worker from starving the event loop.
+      // Yield, to batch the calls of this turn and to keep an embedded worker from starving the event loop.
       await nextTurn(timers);
       const calls = this.#takeCalls();
       try {
@@ -260,7 +283,7 @@ export class Dispatcher {
     if (!isPaused) this.#setTimer();
   }
 
-  /** The calls that have waited come first. */
+  /** Takes the calls for the next step. Calls that have been waiting for a job go before new ones. */
   #takeCalls(): Call[] {
     const calls: Call[] = [];
     while (this.#hasUnseenJobs && this.#waiting.oldest !== undefined && calls.length < MAX_STEP_WAITERS) {
@@ -272,7 +295,7 @@ export class Dispatcher {
     return [...calls, ...this.#arrived.splice(0, MAX_STEP_CALLS)].filter(({ hasEnded }) => !hasEnded);
   }
 
-  /** Returns whether the queue is paused. */
+  /** Runs one step for `calls`. Returns whether the queue is paused. */
   async #step(calls: readonly Call[]): Promise<boolean> {
     const store = this.#store;
     await this.#settle();
@@ -320,7 +343,7 @@ export class Dispatcher {
     }
   }
 
-  /** Answers a call or lets it wait. Returns false if it needs another step. */
+  /** Answers a call, or lets it wait for a job. Returns false if the call needs another step. */
   #finish(call: Call, { isIncomplete, batch }: Step<Call>): boolean {
     const { barrier, replicator } = this.#options;
     const { changes, waitMs } = call.request;
@@ -329,7 +352,8 @@ export class Dispatcher {
       this.#fail(call, new KvError('TIMEOUT', 'the queue is too busy; try again'));
     } else if (call.timer !== undefined && call.wantsJobs) this.#waiting.set(call, true);
     else if (batch.moves.length > 0 || waitMs > 0) this.#answer(call);
-    // Only a leader may say that there is no job.
+    // The step wrote nothing, so confirm the leadership with a read barrier. A deposed leader could wrongly
+    // report an empty queue.
     else
       barrier().then(
         () => this.#answer(call),

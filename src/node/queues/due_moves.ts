@@ -1,8 +1,12 @@
 /**
- * Moves the jobs of a queue whose time has come: it makes delayed jobs ready, takes back claims that have run
- * out, and fires schedules. It does so only while a worker asks for jobs.
+ * Performs a queue's time-driven state changes ("moves"): it makes delayed jobs ready, takes back expired
+ * claims, and fires schedules. The dispatcher runs it only while a worker asks for jobs.
  *
- * Invariant: nothing is due before the bound of its task, if `observe` gets every write of the queue.
+ * To avoid scanning on every step, each `Task` keeps a lower bound on when its next key is due. For example,
+ * a producer adds a job that is delayed until 12:00. `observe` sees the put and lowers the bound to 12:00,
+ * the dispatcher sets its timer by `leftMs`, and `run` then moves the job from `delayed` to `ready`.
+ *
+ * Invariant: no key is due before its task's `boundMs`, provided that `observe` sees every put of the queue.
  */
 import { KvError } from '../../foundation/errors.ts';
 import {
@@ -22,23 +26,25 @@ import type { PendingCall } from './pending_call.ts';
 import { type Batch, type QueueStore, recordIn } from './queue_store.ts';
 import { ScheduleRuns } from './schedule_runs.ts';
 
-/** The pause after the store has refused a batch. */
+/** The delay before a retry after the store has rejected a batch. */
 const RETRY_MS = 1_000;
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** The keys of a section that are due by one clock. */
+/** Tracks when the next key of one section of the queue is due, by the store clock or the wall clock. */
 interface Task {
   readonly section: 'active' | 'delayed' | 'due';
   readonly clock: ClockName;
   boundMs: number;
-  /** By the store clock. */
+  /** After a rejected batch, the store time before which the task does not run again. */
   retryMs: number;
 }
 
 export interface Takers {
   /** The calls that want jobs. */
   readonly calls: readonly PendingCall[];
-  /** Whether a change of this job has arrived, which goes first. */
+  /**
+   * Whether a worker's result for this job has arrived. The result takes precedence over the claim's expiry.
+   */
   isReported(id: string): boolean;
 }
 
@@ -58,7 +64,10 @@ export class DueMoves {
   readonly #due = { storeMs: taskOf('due', 'storeMs'), wallMs: taskOf('due', 'wallMs') };
   readonly #tasks = [this.#active, ...Object.values(this.#delayed), ...Object.values(this.#due)];
   #checkRetryMs = 0;
-  /** Whether a claim has run out that was left to its worker. */
+  /**
+   * Whether an expired claim was left in place, because its result had arrived or only its own worker was
+   * asking for jobs.
+   */
   #hasOverdue = false;
 
   constructor(store: QueueStore, warn: (message: string, error: unknown) => void) {
@@ -67,20 +76,22 @@ export class DueMoves {
     this.schedules = new ScheduleRuns(store, warn);
   }
 
-  /** Returns the time until the next move, if no clock steps. */
+  /** Returns the time until the next move is due, assuming that neither clock jumps. */
   leftMs(now = this.#store.now()): number {
     let leftMs = this.schedules.needsCheck(now) ? this.#checkRetryMs - now.storeMs : NEVER;
     for (const task of this.#tasks) leftMs = Math.min(leftMs, leftMsOf(task, now));
     return leftMs;
   }
 
-  /** Whether a schedule may be due that has no `due` key yet. */
+  /**
+   * Whether the check of all schedules is unfinished, so that a due schedule may still lack its `due` key.
+   */
   get isChecking(): boolean {
     const now = this.#store.now();
     return this.schedules.hasUnchecked && now.storeMs >= this.#checkRetryMs;
   }
 
-  /** Takes note of a put. */
+  /** Lowers the due times after a put to one of the queue's keys. */
   observe(parts: Parts, value: Uint8Array): void {
     const [section, second] = parts;
     if (section === 'delayed') {
@@ -95,7 +106,10 @@ export class DueMoves {
       lower(this.#due[second], Number(parts[2]) || 0);
   }
 
-  /** Another worker may take back the claims that were left to theirs. */
+  /**
+   * Call when a worker asks for jobs. Schedules another look at the expired claims that were left in place,
+   * because this worker may take them over.
+   */
   noteTaker(): void {
     if (this.#hasOverdue) lower(this.#active, 0);
   }
@@ -118,7 +132,7 @@ export class DueMoves {
     try {
       await this.schedules.check(batch, now);
       await this.#store.commit(batch);
-      // The watch may deliver these writes only after the tasks have run.
+      // Reset the bounds here, because the watch may report the new `due` keys only after the tasks have run.
       if (batch.moves.length > 0) for (const task of Object.values(this.#due)) lower(task, 0);
     } catch (error) {
       this.schedules.checkAll();
@@ -126,10 +140,10 @@ export class DueMoves {
     }
   }
 
-  /** Returns when its next move is due. */
+  /** Commits one batch of the task's moves, and returns when its next move is due. */
   async #runTask(task: Task, now: Clocks, takers: Takers): Promise<number> {
     const { section, clock, boundMs } = task;
-    // Writes during the search lower it again.
+    // Reset the bound before the scan, so that puts observed during the scan can lower it again.
     task.boundMs = NEVER;
     const batch = section === 'due' ? this.#store.timedBatch() : this.#store.batch();
     try {
@@ -148,14 +162,18 @@ export class DueMoves {
     }
   }
 
-  /** @throws the error, unless it is a refusal */
+  /** Logs a rejected batch and returns the store time for its retry. Rethrows any other error. */
   #retryMsAfter(error: unknown, section: string, { storeMs }: Clocks): number {
     if (!isRefusal(error)) throw error;
     this.#warn(`a queue cannot move the jobs of its ${section} keys; retrying`, error);
     return storeMs + RETRY_MS;
   }
 
-  /** The jobs of both clocks share the section, in which earlier releases find them. */
+  /**
+   * Makes the delayed jobs that are due by `clock` ready, and returns when the next one may be due. It skips
+   * jobs of the other clock: both kinds share the section `delayed`, because earlier releases look for them
+   * there.
+   */
   async #promote(batch: Batch, clock: ClockName, fromMs: number, now: Clocks): Promise<number> {
     const { moves, keys } = this.#store;
     const range = keys.range('delayed', fromMs > 0 ? timeText(fromMs) : '');
@@ -211,7 +229,10 @@ function holds({ worker, held, heldFrom }: WorkRequest, { by }: ActiveRecord, fe
   return by?.[0] === worker && (held?.includes(fence) ?? by[1] >= heldFrom);
 }
 
-/** Whether the store has refused a batch for what it holds, so that another batch may pass. */
+/**
+ * Whether the store has definitely rejected a batch because of its contents, such as its size, so that a
+ * different batch may succeed.
+ */
 export function isRefusal(error: unknown): error is KvError {
   return error instanceof KvError && !error.maybeApplied && (!error.retryable || error.code === 'NO_SPACE');
 }

@@ -1,8 +1,14 @@
 /**
- * Settles the claims whose answer has not reached their worker.
+ * Recovers the claims whose response never reached the worker.
  *
- * Invariant: a job that a live worker never got uses no attempt. A repeated call gets its jobs, a claim that
- * its worker does not name goes back, and the attempt of one that has run out meanwhile is returned.
+ * For example, the leader commits a claim of job A, and the connection breaks before the worker gets the
+ * response. Without recovery, A would be blocked until the claim expires, and would lose one of its attempts.
+ * There are three remedies:
+ * - A retry of the call gets the jobs that the original call claimed.
+ * - If a later call lists the worker's claims (`held`) without this one, the job goes back to the queue.
+ * - If the claim has expired before the retry arrives, the job gets its attempt refunded.
+ *
+ * Invariant: a job that a live worker never received uses up no attempt.
  */
 import { fieldsOf } from '../../foundation/is_object.ts';
 import type { Operation, TxnOp } from '../../kv/model/command.ts';
@@ -13,7 +19,7 @@ import { MAX_CALL_JOBS } from '../../wire/queue/work_codec.ts';
 import { MAX_CALL_BYTES, nameOf, type PendingCall } from './pending_call.ts';
 import type { Entry, QueueStore } from './queue_store.ts';
 
-/** Gives repeated calls their jobs, and undoes the claims that no worker has. */
+/** Gives retried calls the jobs that they had claimed, and undoes the claims that no worker holds. */
 export async function settleLostClaims(store: QueueStore, calls: readonly PendingCall[]): Promise<void> {
   const unsure = calls.filter(({ mayHaveLostClaims }) => mayHaveLostClaims);
   if (unsure.length === 0) return;
@@ -47,11 +53,17 @@ export async function settleLostClaims(store: QueueStore, calls: readonly Pendin
   for (const call of unsure) call.mayHaveLostClaims = false;
 }
 
-/** No call has claimed more, whatever the records say. */
+/**
+ * Whether the call's response has room for another job. No call claims more than these limits, so they matter
+ * only if stored records are wrong.
+ */
 const hasRoom = ({ jobs }: PendingCall): boolean =>
   jobs.length < MAX_CALL_JOBS && jobs.reduce((sum, { payload }) => sum + payload.length, 0) <= MAX_CALL_BYTES;
 
-/** Returns the move that gives a job back the attempts of some of its lapsed claims, if it has any. */
+/**
+ * Returns the move that refunds a job one attempt for each expired ("lapsed") claim that `isUnused` selects.
+ * Returns undefined if there is none.
+ */
 export async function refund(
   store: QueueStore,
   id: string,

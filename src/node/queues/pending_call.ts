@@ -1,13 +1,18 @@
 /**
- * A worker's call, what it has achieved so far, and how it relates to the worker's other calls.
+ * The dispatcher's record of a worker's call (`PendingCall`), and the bookkeeping that detects late copies of
+ * calls (`EndedCalls`, `WorkerCalls`).
  *
- * Invariant: a call that arrives late, after its repetition or a later call of its worker, claims nothing.
+ * A call is named by its worker and sequence number. For example, call 7 is delayed on a follower, and the
+ * worker retries it through another node. If the original then reached the leader and claimed jobs, no worker
+ * would receive them.
+ *
+ * Invariant: a call that arrives late, after its retry or a later call of its worker, claims nothing.
  */
 import type { QueueRules } from '../../wire/queue/job_notes.ts';
 import type { ClaimedJob, WorkRequest } from '../../wire/queue/work_codec.ts';
 
 const MAX_REMEMBERED = 20_000;
-/** The payloads of one response, unless its first job alone is larger. */
+/** The limit on the total payload size of one response. A single larger job is still returned. */
 export const MAX_CALL_BYTES = 1024 * 1024;
 
 export const nameOf = (worker: string, sequence: number): string => `${sequence} ${worker}`;
@@ -15,18 +20,21 @@ export const nameOf = (worker: string, sequence: number): string => `${sequence}
 export class PendingCall {
   readonly request: WorkRequest;
   readonly name: string;
-  /** For each change, undefined until it is written. */
+  /**
+   * For each change (a job result that the worker reports): true if it was applied, false if its claim had
+   * ended, and undefined until it is committed.
+   */
   readonly applied: (boolean | undefined)[];
-  /** See `WorkResponse`. */
+  /** The indexes of the changes that were their job's last failure and made it a dead letter. */
   dead: number[] | undefined;
   readonly jobs: ClaimedJob[] = [];
-  /** The request's rules, under the stored ones. */
+  /** The rules in effect: those of the request, overridden by those stored with the queue. */
   rules: QueueRules;
   /** The number of changes that are written. */
   settled = 0;
-  /** Until the worker's claims have been compared with what it says (lost_claims.ts). */
+  /** True until lost_claims.ts has compared the worker's stored claims with those that it reports holding. */
   mayHaveLostClaims = false;
-  /** The call is to claim nothing more. */
+  /** True if the call must not claim any more jobs. */
   isStopped = false;
 
   constructor(request: WorkRequest) {
@@ -47,7 +55,10 @@ export class PendingCall {
   }
 }
 
-/** The calls of all queues that were repeated or stopped. A late copy of one must not claim again. */
+/**
+ * The names of recent calls, of all queues, that were retried or stopped. A late copy of such a call must not
+ * claim jobs.
+ */
 export class EndedCalls {
   #names = new Set<string>();
   #earlier = new Set<string>();
@@ -61,11 +72,17 @@ export class EndedCalls {
   }
 }
 
-/** The newest call of each worker that names its claims. */
+/**
+ * Tracks the newest call of each worker that lists its claims (`held`). Such a worker makes one call at a
+ * time.
+ */
 export class WorkerCalls {
   readonly #newest = new Map<string, { readonly sequence: number; readonly isFirst: boolean }>();
 
-  /** Marks a call as late or as unsure. Returns the name of the call that it supersedes. */
+  /**
+   * Sets `isStopped` on a late call, and `mayHaveLostClaims` if an earlier response may have been lost.
+   * Returns the name of the call that this one supersedes.
+   */
   admit(call: PendingCall): string | undefined {
     const { worker, sequence, held, isRetry, limit } = call.request;
     call.mayHaveLostClaims = isRetry && limit > 0;
@@ -75,7 +92,8 @@ export class WorkerCalls {
       call.isStopped ||= sequence < newest.sequence || !isRetry;
       return undefined;
     }
-    // The first call that is seen here may itself be a late copy.
+    // Look for lost claims after a gap in the sequence, and on the worker's first two calls here, because the
+    // first may itself be a late copy.
     call.mayHaveLostClaims ||= newest === undefined || newest.isFirst || sequence > newest.sequence + 1;
     if (this.#newest.size >= MAX_REMEMBERED) this.#newest.clear();
     this.#newest.set(worker, { sequence, isFirst: newest === undefined });

@@ -1,11 +1,13 @@
 /**
- * Serves the call `work`: authorizes it, and passes it to its queue's dispatcher on the leader.
+ * The node's entry point for job queues. A worker calls `work` on any node, to report the results of its jobs
+ * and to claim new ones. The node authorizes the call and passes it to the queue's dispatcher
+ * (dispatcher.ts), which the leader creates on demand and closes when it is idle.
  *
- * A follower forwards it as a status query (peers/status_queries.ts), which an earlier release refuses:
+ * A follower forwards the call as a status query (peers/status_queries.ts), which an earlier release refuses:
  *
  *     query := { "queue": base64(request) }          answer := 0 response          (work_codec.ts)
  *
- * It also serves and forwards the calls `queueActivity` and `clocks`:
+ * The service also serves and forwards the calls `queueActivity` and `clocks`:
  *
  *     query := { "queueActivity": { "start": base64, "end": base64 } }
  *     answer := { "queueActivity": [QueueReport, with its prefix in base64] }
@@ -13,8 +15,9 @@
  *     answer := { "clocks": { "storeMs", "wallMs" } }
  *
  * Invariants:
- * - The node that a client calls checks its rights: before the call, at each change of rights while it waits,
- *   and before it returns jobs. A job that it does not return goes back without using an attempt.
+ * - The node that a client calls checks the client's permissions: before the call, whenever permissions
+ *   change while the call waits, and before it returns jobs. A job that the node withholds goes back to the
+ *   queue without using an attempt.
  * - No dispatcher and no forwarded call or activity outlasts a change of leader.
  */
 
@@ -59,9 +62,15 @@ import { WaitBudget } from './wait_budget.ts';
 
 const MAX_LINGERING = 1_024;
 const MAX_ACTIVITIES = 1_024;
-/** A call waits this many election timeouts for a leader. Another node may know one. */
+/**
+ * A call waits for a leader until this many election timeouts after the node last saw one. It then fails, so
+ * that the client can try another node.
+ */
 const LEADER_WAIT_TIMEOUTS = 4;
-/** Callers can do without the leader's activity and clocks, so they do not wait long. */
+/**
+ * The timeout for asking the leader for queue statistics or its clocks. It is short, because callers can do
+ * without either.
+ */
 const QUERY_TIMEOUT_MS = 1_000;
 const MAX_REPORTED_ERROR_LENGTH = 300;
 
@@ -97,7 +106,10 @@ type Host = Uses<
   | 'waiters'
 >;
 
-/** A worker needs the rights to read and write all keys of its queue. */
+/**
+ * Returns a command that is only authorized, never run. It needs what a worker needs: permission to read and
+ * write all keys of the queue.
+ */
 function accessOf({ prefix }: WorkRequest): PlainCommand {
   const { start: key, end } = new QueueKeys(prefix).all;
   return { type: 'write', id: NO_WRITE_ID, operation: { type: 'delete', key, end, prevKv: true } };
@@ -123,12 +135,12 @@ export class QueueService {
   readonly #options: QueueServiceOptions;
   readonly #warnings: BoundedWarnings;
   readonly #dispatchers = new Map<string, Dispatcher>();
-  /** By the Latin-1 text of each queue's stored prefix. The most recently used come last. */
+  /** Each queue's statistics, keyed by its prefix as Latin-1 text. The most recently used come last. */
   readonly activities = new Map<string, QueueActivity>();
   readonly #ended = new EndedCalls();
-  /** Reject the forwarded calls. */
+  /** The `reject` functions of the forwarded calls in flight, so that a leader change can fail them. */
   readonly #forwarded = new Set<(error: KvError) => void>();
-  /** The calls of this node's clients. */
+  /** The calls of this node's own clients that may be waiting for a job. */
   readonly #waiting = new Set<WaitingCall>();
   readonly #budget = new WaitBudget();
 
@@ -145,7 +157,7 @@ export class QueueService {
     checkKey(request.prefix, replicator.config.limits);
     const deadlineMs = replicator.deadline(options);
     if (gate.auth.enabled) await authorizeWrite(gate, barrier, accessOf(request), identity);
-    // The dispatcher writes for the worker.
+    // Count the worker as a writer for the history limits, because the dispatcher writes on its behalf.
     this.#options.history.noteWriter(options?.caller);
     while (replicator.raft.leader === 0) {
       const endMs = replicator.readyLoop.leaderSeenMs + LEADER_WAIT_TIMEOUTS * replicator.electionTimeoutMs;
@@ -182,7 +194,10 @@ export class QueueService {
     });
   }
 
-  /** Call it after every change of users, permissions or signing keys. */
+  /**
+   * Ends the waits of workers that have lost their permission. Call after every change of users, permissions
+   * or signing keys.
+   */
   endForbidden(): void {
     for (const call of this.#waiting) {
       if (call.isForbidden || this.#options.gate.mayAccess(call.identity, accessOf(call.request))) continue;
@@ -197,7 +212,10 @@ export class QueueService {
     );
   }
 
-  /** If this fails, the claims run out. */
+  /**
+   * Returns claimed jobs to the queue after their worker has lost its permission. If this fails, the claims
+   * expire.
+   */
   async #giveBack(request: WorkRequest, { jobs }: WorkResponse): Promise<void> {
     const { ports, deadline, logger } = this.#replicator;
     const changes = jobs.map(({ id, fence }) => ({ id, fence, action: GIVE_BACK }));
@@ -217,7 +235,8 @@ export class QueueService {
     const writer = new ByteWriter(256).u8(0);
     const response = await this.#route(request, replicator.deadline());
     writeWorkResponse(writer, response);
-    // Release 0.4.0 neither writes nor reads these.
+    // The indexes of dead-lettered jobs trail the response, because release 0.4.0 neither writes nor reads
+    // them.
     for (const at of response.dead ?? []) writer.varint(at);
     return writer.finish();
   }
@@ -285,7 +304,10 @@ export class QueueService {
     return reports;
   }
 
-  /** @param user Without one, a waiting call counts towards the share of its queue. */
+  /**
+   * Passes a call to the queue's dispatcher, or forwards it to the leader.
+   * @param user The user whose share of the wait budget a waiting call takes. Without one, the queue's share.
+   */
   async #route(request: WorkRequest, deadlineMs: number, user?: string): Promise<WorkResponse> {
     this.#replicator.checkOpen();
     const release =
@@ -339,7 +361,8 @@ export class QueueService {
     }).catch((error: unknown) => {
       if (!(error instanceof KvError)) throw error;
       if (error.code === 'PROTOCOL') return undefined;
-      // The transport takes a status query for one without effects.
+      // The RPC layer treats status queries as idempotent and never sets `maybeApplied`. This query writes,
+      // so set it here.
       throw error.retryable ? maybeApplied(error) : error;
     });
     if (answer?.[0] !== 0)

@@ -1,6 +1,10 @@
 /**
  * Reads and writes one queue's keys for its dispatcher. It runs on the leader, with full permissions.
  *
+ * It hides the engine and the write path from the queue's logic. A caller reads parsed entries, as with
+ * `get(['active', id])`, adds moves to a `Batch`, and calls `commit`. A move is a nested transaction that
+ * changes one job's state if the keys that were read are unchanged (wire/queue/job_moves.ts).
+ *
  * Invariant: a read sees the newest applied revision, and returns nothing that refers to the engine's memory.
  */
 
@@ -36,22 +40,25 @@ type Host = Uses<'engine' | 'pendingInstall' | 'raft' | 'stateMachine' | 'storeC
 
 export const MAX_BATCH_MOVES = 512;
 const MAX_BATCH_BYTES = 256 * 1024;
-/** With the times that the leader adds. */
+/** The size limit of a stored schedule, including the run times that the leader adds to it. */
 const MAX_STORED_SCHEDULE_BYTES = MAX_SCHEDULE_BYTES + 1_024;
 const MAX_TIMED_BATCH_MS = 10;
 
 export interface Entry {
   readonly parts: Parts;
-  /** Undefined if it is no JSON, or too large for a record of a queue. */
+  /** The parsed JSON value. Undefined if it is not valid JSON, or too large for a queue record. */
   readonly value: unknown;
   readonly modRevision: number;
   readonly createRevision: number;
 }
 
-/** Is told whether a move's comparisons held, and the revision of its transaction. */
+/** Called after the commit with whether the move's comparisons held, and the transaction's revision. */
 type OnCommitted = (succeeded: boolean, revision: number) => void;
 
-/** The moves of one transaction. It may write a key only once, so it has at most one move for each job. */
+/**
+ * The moves of one transaction. A transaction may write a key only once, so a batch has at most one move for
+ * each job.
+ */
 export class Batch {
   readonly moves: TxnOp[] = [];
   readonly listeners: (OnCommitted | undefined)[] = [];
@@ -105,7 +112,10 @@ export class QueueStore {
     return { storeMs: this.nowMs(), wallMs: Math.floor(this.#replicator.clock.wallMs()) };
   }
 
-  /** Whether a move must keep its growth small, because it may pass a limit on space. */
+  /**
+   * Whether moves must add as little data as possible, because the disk is low or a quota covers the queue.
+   * Most moves are exempt from those limits.
+   */
   get isShortOfSpace(): boolean {
     return this.#submitter.isShortOfSpace || this.#replicator.stateMachine.quotas.covers(this.keys.prefix);
   }
@@ -130,7 +140,10 @@ export class QueueStore {
     return readLatest(this.#replicator, (revision) => engine.get(key, revision, copiesValue));
   }
 
-  /** Reads what the end of a claim depends on. `guards` hold until a producer changes that. */
+  /**
+   * Reads the other keys that are needed to end a claim, such as the job's notes and a queued next job with
+   * the same id. The move must include `guards`, which fail if a producer changes that next job meanwhile.
+   */
   async claim(
     id: string,
     fence: number,
@@ -158,7 +171,10 @@ export class QueueStore {
     return { ...claim, next: bytes && nextJobOf(bytes), isRun: schedule !== undefined, guards };
   }
 
-  /** Returns the first entries of a range, and the rest of it if more follow. Skips foreign keys. */
+  /**
+   * Returns the first entries of a range, and the remaining range if more follow. Skips keys that do not have
+   * the format of a queue's keys.
+   */
   async page({ start, end }: Range, limit = PAGE_RECORDS): Promise<{ entries: Entry[]; rest?: Range }> {
     const { engine } = this.#replicator;
     const read = readLatest(this.#replicator, (revision) =>
@@ -204,7 +220,10 @@ export class QueueStore {
     return new Batch(maxMoves, Math.min(MAX_BATCH_BYTES, maxCommandBytes / 4), isLate);
   }
 
-  /** For moves whose cost a user chooses, as with a pattern. The time counts from the first of them. */
+  /**
+   * Returns a batch that also counts as full `MAX_TIMED_BATCH_MS` after `isFull` is first read. It is for
+   * moves whose CPU cost depends on user input, such as a schedule's cron pattern.
+   */
   timedBatch(): Batch {
     const { clock } = this.#replicator;
     let endMs: number | undefined;
@@ -216,7 +235,9 @@ export class QueueStore {
   }
 
   /**
-   * @param addsJobs Otherwise the batch passes quotas and a full disk.
+   * Commits the batch as one transaction, and calls each move's listener.
+   * @param addsJobs If false, the batch is exempt from quotas and a full disk, so that workers can still
+   * drain the queue.
    * @throws KvError as any write
    */
   async commit({ moves, listeners }: Batch, addsJobs = false): Promise<void> {
@@ -230,7 +251,7 @@ export class QueueStore {
   }
 }
 
-/** Returns undefined for what is no JSON, or larger than any record of its section. */
+/** Parses a queue record. Returns undefined if it is not valid JSON, or too large for its section. */
 export function recordIn([section]: Parts, value: Uint8Array): unknown {
   const fits =
     section === 'schedule' ? value.length <= MAX_STORED_SCHEDULE_BYTES : fitsSection(value, section);

@@ -1,8 +1,13 @@
 /**
- * Fires the schedules of a queue in the order of their `due` keys, and keeps those keys right.
+ * Fires a queue's schedules, which add a job at recurring times, and repairs their index.
+ *
+ * Each schedule has a `due` key that sorts by the time of its next run, so finding the due schedules takes
+ * one short scan. For example, at 12:00 `fire` finds the `due` key of an hourly schedule. One move adds a
+ * ready job and replaces that key with one for 13:00.
  *
  * Invariant: a `due` key is only a hint, because earlier releases and imports write a schedule without it. So
- * every schedule is checked once by each dispatcher, when it is written, and when the wall clock goes back.
+ * `check` examines every schedule when a dispatcher starts, when the schedule is written, and when the wall
+ * clock goes back.
  */
 import { keyAfter } from '../../foundation/record.ts';
 import {
@@ -29,14 +34,16 @@ import {
 import type { Batch, Entry, QueueStore } from './queue_store.ts';
 
 const MAX_CHANGED_NAMES = 10_000;
-/** A smaller step back leaves out no run of a pattern. */
+/**
+ * A smaller backward step of the wall clock is ignored, because it cannot make a cron schedule miss a run.
+ */
 const MIN_STEP_BACK_MS = 1_000;
 const NOT_VALID = 'a queue has a schedule that is not valid, and skips it';
 const WAITS =
   'a schedule waits because the clock has gone back; if the clock is right, remove the schedule and add it again';
 
 export class ScheduleRuns {
-  /** How many schedules have been read to check them. */
+  /** The number of schedules that full checks have read. */
   checked = 0;
   readonly #store: QueueStore;
   readonly #warn: (message: string, error: unknown) => void;
@@ -70,7 +77,10 @@ export class ScheduleRuns {
     if (this.#changed.add(name).size > MAX_CHANGED_NAMES) this.checkAll();
   }
 
-  /** Checks as many schedules as the batch takes. If it is not committed, `checkAll` must follow. */
+  /**
+   * Adds moves that repair missing `due` keys and correct run times after the clock went back, until the
+   * batch is full. If the batch is not committed, the caller must call `checkAll`.
+   */
   async check(batch: Batch, now: Clocks): Promise<void> {
     const store = this.#store;
     for (const name of this.#changed) {
@@ -82,7 +92,7 @@ export class ScheduleRuns {
     let range = this.#unchecked;
     if (range === undefined) return;
     for await (const entry of store.entries(range)) {
-      // The check may have begun anew meanwhile.
+      // Also stop if `checkAll` has restarted the scan during an await.
       if (batch.isFull || range !== this.#unchecked) return;
       range = { start: keyAfter(store.keys.key(entry.parts)), end: range.end };
       this.#unchecked = range;
@@ -110,8 +120,9 @@ export class ScheduleRuns {
   }
 
   /**
-   * Adds the runs that are due by one clock, and returns when the next one is.
-   * @param onMissed Gets the time of a run that a write has overtaken, and that may still be due.
+   * Adds to the batch the runs that are due by `clock`, and returns when the next run is due.
+   * @param onMissed Called with the time of a run whose move failed because of a concurrent write. That run
+   * may still be due.
    */
   async fire(
     batch: Batch,
@@ -128,7 +139,8 @@ export class ScheduleRuns {
       const entry = await store.get(['schedule', name]);
       const record = scheduleOf(entry?.value);
       const isCurrent = duePartsOf(name, record)?.join('\0') === parts.join('\0');
-      // A run is left out while the last one has not been claimed, so a slow handler builds no backlog.
+      // Skip this run if no worker has claimed the previous one yet, so that a slow handler builds no
+      // backlog.
       const waiting = isCurrent ? await this.#unclaimedRun(name, record!) : undefined;
       const guards = [moves.unchanged(['schedule', name], entry?.modRevision ?? 0)];
       if (waiting !== undefined) guards.push(moves.unchanged(waiting.parts, waiting.modRevision));
@@ -142,7 +154,8 @@ export class ScheduleRuns {
 
   #run(name: string, record: ScheduleRecord, clock: ClockName, now: Clocks, isLeftOut: boolean) {
     const { moves } = this.#store;
-    // Writing a payload fails too, if it is nested more deeply than the stack allows.
+    // `#tried` also covers `JSON.stringify`, which throws on a payload that is nested too deeply for the
+    // stack.
     return this.#tried(() => {
       const dueMs = correctedRunMs(record, record.nextRunMs!, now);
       if (dueMs === undefined || dueMs > now[clock])
@@ -162,7 +175,7 @@ export class ScheduleRuns {
     });
   }
 
-  /** Returns the key under which the last run waits for its first claim. */
+  /** Returns the `ready` entry of the schedule's previous run, if no worker has claimed that job yet. */
   async #unclaimedRun(name: string, { lastRunMs }: ScheduleRecord): Promise<Entry | undefined> {
     if (lastRunMs === undefined) return undefined;
     const id = runIdOf(name, lastRunMs);

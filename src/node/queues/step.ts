@@ -1,5 +1,10 @@
 /**
- * Builds the transaction of a dispatcher's step: the results that workers report, and their new claims.
+ * Builds the transaction of one dispatcher step (dispatcher.ts): the results that workers report, and their
+ * new claims. Sharing a transaction lets many calls cost one Raft command.
+ *
+ * For example, a worker acknowledges job A and asks for two more. `addChanges` adds the move that deletes A,
+ * and `addClaims` adds a move from `ready` to `active` for each of the first two ready jobs. Each move has
+ * its own comparisons, so one may fail without affecting the others.
  *
  * Invariant: a call learns of a result or a claim only when the transaction has committed.
  */
@@ -12,20 +17,20 @@ import { refund } from './lost_claims.ts';
 import { MAX_CALL_BYTES, type PendingCall } from './pending_call.ts';
 import { type Batch, type Entry, MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
 
-/** The payloads of one step. */
+/** The limit on the total payload size of the jobs that one step claims. */
 const MAX_STEP_BYTES = 16 * 1024 * 1024;
-/** Counted for each job beside its payload. */
+/** The overhead that is counted for each job in addition to its payload. */
 const JOB_BYTES = 1_024;
-/** What a dead letter keeps of each text if space is short. */
+/** When space is short, a failure's message, stack and cause are each truncated to this length. */
 const SHORT_FAILURE_LENGTH = 300;
 
 export class Step<T extends PendingCall> {
   readonly batch: Batch;
-  /** The call for which the first move is made. */
+  /** The call that the batch's first move belongs to. It fails if the store rejects even that move alone. */
   firstOwner: T | undefined;
-  /** A call that got no job may get one in another step. */
+  /** True if a call that got no job in this step may get one in the next. */
   isIncomplete = false;
-  /** It has claimed jobs, and more are ready. */
+  /** True if this step claims jobs and more are ready. */
   hasLeftJobs = false;
   readonly #store: QueueStore;
   readonly #stored: StoredRules;
@@ -51,7 +56,10 @@ export class Step<T extends PendingCall> {
     return true;
   }
 
-  /** Even a change that comes too late is logged, which shows that this node still leads. */
+  /**
+   * Adds the move for one reported result. If the claim has already ended, a move is still logged: its commit
+   * proves that this node is still leader, and so that the answer is not stale.
+   */
   async #addChange(call: T, at: number, { id, fence, action: given }: JobChange): Promise<void> {
     const store = this.#store;
     const { moves, attempts } = store;
@@ -77,7 +85,8 @@ export class Step<T extends PendingCall> {
       id,
       when([isHeld, ...claim.guards], moves.act(claim, action, store.now())),
       (succeeded) => {
-        // Otherwise the job has changed since it was read, and the next step reads it again.
+        // On failure, the job has changed since it was read. The change stays unsettled, and the next step
+        // retries it.
         if (succeeded) call.settle(at, true, isLastFailure(claim, action));
         else attempts.expect(id, undefined);
       },
@@ -133,7 +142,10 @@ export class Step<T extends PendingCall> {
     this.hasLeftJobs = stepBytes > 0 && (entries.length + suspects.length > 0 || rest !== undefined);
   }
 
-  /** Returns false if the key is no job that can run. */
+  /**
+   * Adds the move that claims a ready job for the call. Returns false if the job cannot be claimed in this
+   * step.
+   */
   async #addClaim(
     call: T,
     { parts, value, modRevision }: Entry,
@@ -147,7 +159,8 @@ export class Step<T extends PendingCall> {
     if (this.batch.has(id)) return false;
     const active = await this.#store.get(['active', id]);
     if (active !== undefined || payload === undefined) {
-      // An import of an earlier release leaves such keys: a second one for a running job, or one too early.
+      // An import by an earlier release can leave a `ready` key for a job that is already running, or whose
+      // payload is not written yet. Remove the key in the first case, and set the job aside in the second.
       const [cause, writes] =
         active === undefined
           ? [moves.unchanged(['value', id], 0), moves.park(parts, place, attempts, rules, nowMs)]
@@ -177,7 +190,8 @@ export class Step<T extends PendingCall> {
 }
 
 function freeSlot(taken: ReadonlySet<string>, concurrency: number): string | undefined {
-  // After the limit was lowered, claims may hold slots above it.
+  // Also compare the number of taken slots: after the concurrency limit was lowered, claims may still hold
+  // slots with numbers above it.
   for (let slot = 0; slot < concurrency && taken.size < concurrency; slot++)
     if (!taken.has(String(slot))) return String(slot);
   return undefined;

@@ -1,14 +1,19 @@
 /**
- * Bounds the memory of the calls that wait for jobs.
+ * Bounds the heap of the worker calls that wait for jobs (long polls), and shares it fairly. Each call is
+ * charged to a holder: its user, or its queue if there is no user.
  *
- * Invariant: a holder gets at most as much as it leaves free, so there is room for the others.
+ * For example, a single user's workers can take about half of the budget, and further calls fail with
+ * OVERLOADED. A second user can still take half of the rest.
+ *
+ * Invariant: a holder is granted memory only if its new total fits in what was free, so room remains for
+ * others.
  */
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { callHeap, heapShareBytes } from '../../storage/process_memory.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 
-/** What a waiting REST request holds, which is more than a call of any other protocol. */
+/** The heap of one waiting call over REST, which takes more than any other protocol. */
 const CALL_HEAP_BYTES = 8 * 1024;
 const FENCE_HEAP_BYTES = 8;
 
@@ -21,7 +26,7 @@ export class WaitBudget {
   }
 
   /**
-   * Returns the function that gives the memory back.
+   * Reserves memory for one waiting call, and returns the function that releases it.
    * @throws KvError OVERLOADED
    */
   take(holder: string, { prefix, held }: Pick<WorkRequest, 'prefix' | 'held'>): () => void {
