@@ -1,16 +1,23 @@
 /**
- * The one queue of the writes that cannot be proposed at once. They wait side by side, each for something of
- * its own, and leave in their order of arrival. A write keeps its place from its first wait to its last.
- * Before that, it may wait for memory in a line of its own connection (write_memory.ts).
+ * The FIFO queue of writes that cannot be proposed at once. It keeps a later write from overtaking one that
+ * waits.
  *
- * Invariant: the writes that wait here and those that are proposed but not applied share one bound.
+ * A write may wait for a feature level, for disk space, for the leader's preflight reads (preflight.ts) or
+ * for memory. The waits run concurrently, but the writes are proposed in arrival order. For example, if a
+ * transaction waits for a disk read and a put arrives after it, the put awaits `earlier` until the
+ * transaction has called `leave`.
+ *
+ * A write keeps its ticket (`Place`) from its first wait in this queue to its last. The wait for memory comes
+ * before those, in a separate queue (`Line`) for each connection (write_memory.ts).
+ *
+ * Invariant: the writes that wait here and those that are proposed but not applied share one limit in bytes.
  */
 import type { Proposals } from '../replication/proposals.ts';
 
 export type Awaited = 'level' | 'space' | 'reads' | 'memory';
 
 export interface Line {
-  /** Undefined while no write waits. */
+  /** The newest ticket in the queue. Undefined while no write waits. */
   last: Place | undefined;
 }
 
@@ -18,7 +25,7 @@ export interface Place {
   waitsFor: Awaited;
   readonly bytes: number;
   readonly line: Line;
-  /** Resolves when all earlier writes have left. Undefined if there were none. */
+  /** Resolves when all earlier writes have left the queue. Undefined if the queue was empty on entry. */
   earlier?: Promise<void>;
   becomeFirst?: () => void;
   previous: Place | undefined;
@@ -27,7 +34,7 @@ export interface Place {
 }
 
 export class Admission implements Line {
-  /** The number of writes that wait for each thing. */
+  /** The number of waiting writes, by what they wait for. */
   readonly counts: Record<Awaited, number> = { level: 0, space: 0, reads: 0, memory: 0 };
   last: Place | undefined;
   waitingBytes = 0;
@@ -37,7 +44,7 @@ export class Admission implements Line {
     this.#proposals = proposals;
   }
 
-  /** @throws KvError OVERLOADED */
+  /** Appends a write to the queue and returns its ticket. @throws KvError OVERLOADED */
   enter(bytes: number, waitsFor: Awaited, line: Line = this): Place {
     const what = waitsFor === 'space' ? 'writes are waiting for disk space' : undefined;
     const overload = this.#proposals.overloadBy(bytes, this.waitingBytes, what);
@@ -61,7 +68,7 @@ export class Admission implements Line {
     place.waitsFor = what;
   }
 
-  /** Idempotent. */
+  /** Removes a ticket from its queue, and wakes the next write if that becomes the first. Idempotent. */
   leave(place: Place): void {
     const { previous, next, hasLeft } = place;
     if (hasLeft) return;

@@ -1,12 +1,17 @@
 /**
  * The auth service: authenticates clients and lets administrators manage users and roles.
  *
+ * A client calls `authenticate(name, password)` and gets a token. For later calls, `identify(token)` returns
+ * the identity that auth/auth_gate.ts authorizes. A token is either a JWT or a "simple" token, which is
+ * signed with a secret in the replicated state. Changes to users and roles go through the Raft log.
+ *
  * Invariants:
  * - Passwords are hashed before any proposal and never leave this service.
  * - A change is authorized before its password is hashed.
  * - Reads of users and roles are linearizable.
  * - A token is issued only while the user has the password that was verified, or to renew such a token.
- * - A node that is set to JWTs accepts no simple token by default, because any backup can sign one.
+ * - A node configured for JWTs accepts no simple token by default, because every backup contains the secret
+ *   that signs them.
  */
 
 import { KvError, refusalError } from '../../foundation/errors.ts';
@@ -81,10 +86,12 @@ export class NodeAuthService implements AuthService {
       checkClientPresent(options);
       options?.checkLockout?.();
     });
-    // Withhold the verdict if the logins before this one have used up the limit.
+    // Check the lockout again, because concurrent logins may have reached the limit of failed attempts. The
+    // caller must then not learn whether the password was right.
     options?.checkLockout?.();
     if (!auth.enabled) throw notEnabled();
-    // A rotation changes the generation meanwhile, but not the hash.
+    // Reject the login if the password changed during the verification. Compare the hashes too, because
+    // rotating the token secret changes the user's generation without changing the password.
     const current = auth.user(name);
     const isUnchanged =
       current?.generation === user?.generation || current?.passwordHash === user?.passwordHash;
@@ -101,7 +108,10 @@ export class NodeAuthService implements AuthService {
     return this.#issueToken(identity.user, identity.generation, identity.isKeyWithdrawn);
   }
 
-  /** @param isKeyWithdrawn That of the renewed token. A node that signs no JWT keeps it. */
+  /**
+   * @param isKeyWithdrawn Reports whether the renewed token's signing key was revoked. If this node issues no
+   * JWTs, the new identity inherits that check.
+   */
   async #issueToken(user: string, generation: number, isKeyWithdrawn?: () => boolean): Promise<LoginResult> {
     const { gate, clock, jwt, tokenTtlMs } = this.#options;
     const { revision, secret } = gate.auth;
@@ -120,10 +130,11 @@ export class NodeAuthService implements AuthService {
 
   identify(token: string, options?: CallOptions): MaybePromise<Identity | undefined> {
     if (options?.acceptsExpired !== true) return this.#identify(token, false);
-    // Some clients never retry a renewal, so a node that lags must not refuse the token of a new user.
+    // Repeat a failed check after a read barrier: a lagging node may not know a new user yet, and some
+    // clients never retry a rejected token renewal.
     const barrier = (): Promise<void> => this.#options.barrier(options);
     const check = (): MaybePromise<Identity | undefined> => this.#identify(token, true);
-    // `then` flattens the type of a JWT's promise.
+    // The `then` only flattens the nested promise type for the compiler.
     return checkWithBarrierRetry(barrier, check).then((identity) => identity);
   }
 
@@ -174,7 +185,8 @@ export class NodeAuthService implements AuthService {
     this.#options.gate.checkChange(options.identity, request);
     const change = await this.#toAuthChange(request, options);
     checkAuthChange(change, this.#options.limits);
-    // Older releases would deny a user who is authorized only by an action.
+    // Granting an admin action needs a feature level, because older releases would deny a user who is
+    // authorized only by an action.
     const action = change.type === 'roleGrant' ? actionOf(change.grant) : undefined;
     if (action !== undefined)
       await this.#options.features.require(action === 'replica' ? 'replicaAction' : 'actionRights');

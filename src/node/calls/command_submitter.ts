@@ -1,6 +1,10 @@
 /**
- * Takes a command into the log: checks its limits, reserves memory for what it causes (write_memory.ts),
- * authorizes it, reads what it will read (preflight.ts), proposes it and returns its result.
+ * The path of a write from the service into the Raft log. `submit(bytes)` checks the command's limits,
+ * reserves memory for the stored values that it touches (write_memory.ts), authorizes it, lets the leader
+ * check the cost of its reads (preflight.ts), proposes it and returns its result.
+ *
+ * A small put normally waits at none of these steps, and is proposed within the call. A transaction that
+ * reads a range may first wait for memory and for the disk.
  *
  * A follower forwards the command to the leader. The leader never forwards it again.
  *
@@ -40,7 +44,7 @@ import { LARGE_PUT_BYTES } from './write_costs.ts';
 import { WriteMemory } from './write_memory.ts';
 import { trueOutcome } from './write_outcome.ts';
 
-/** Keeps a drawn lease id positive and 16 hex digits long, like a generated one. */
+/** Set in a random lease id, to keep it 16 hex digits long like the ids that the state machine generates. */
 const DRAWN_LEASE_BIT = 1n << 62n;
 const SPACE_REFUSALS: readonly string[] = ['QUOTA_EXCEEDED', 'NO_SPACE', 'ALARM_NO_SPACE'];
 
@@ -80,10 +84,12 @@ interface Submission {
   readonly decoded: Command;
   readonly shape: CommandShape | undefined;
   readonly call: CallOptions | undefined;
-  /** Set before the first wait. Most writes do not wait here, and so read no clock. */
+  /** Set lazily before the first wait, so that the many writes that never wait here do not read the clock. */
   deadlineMs: number | undefined;
   costBytes: number;
-  /** Set from its first wait on. */
+  /**
+   * The write's ticket in the admission queue (admission.ts). Undefined until the write first waits there.
+   */
   readonly place: Place | undefined;
 }
 
@@ -125,7 +131,11 @@ export class CommandSubmitter {
     }
   }
 
-  /** A caller in this process holds the operations itself, and would not repeat a refused call. */
+  /**
+   * Counts a large transaction against the heap limit (operation_heap.ts), then waits for the write's memory.
+   * In-process callers are exempt from that limit: they already hold the operations in this heap, and would
+   * not retry after OVERLOADED.
+   */
   #admit(
     submission: Submission,
     source: 'caller' | 'peer',
@@ -155,7 +165,10 @@ export class CommandSubmitter {
     );
   }
 
-  /** Returns the command with `allowsEmptyRanges`, or undefined if its caller does not need that. */
+  /**
+   * Returns a copy of the transaction with the flag `allowsEmptyRanges`, which lets a non-root user name an
+   * empty range without a permission. Returns undefined if the flag would make no difference.
+   */
   #withEmptyRanges({ decoded, call }: Submission): PlainCommand | undefined {
     const { gate } = this.#options;
     if (decoded.type !== 'txn' || !gate.auth.enabled || gate.isRoot(call?.identity)) return undefined;
@@ -185,11 +198,12 @@ export class CommandSubmitter {
     // A caller who will be denied must not raise the feature level.
     if (gate.auth.enabled && decoded.type !== 'asUser')
       await authorizeWrite(gate, barrier, allowingEmptyRanges(decoded), call?.identity);
-    // Without the level, the transaction goes on unchanged and is denied.
+    // If the feature level cannot be raised, the transaction is submitted without the flag, and denied.
     if (this.#lacksEmptyRanges(submission)) await features.allows('emptyRanges');
     if (!this.#lacksAtomicWrites(decoded)) return;
-    // Earlier releases have `increment` too, so it must not end an upgraded node's way back: its callers fall
-    // back on compare-and-set. In a cluster, `allows` also spares each refused write a query of all members.
+    // An increment must not raise the feature level of an upgraded node, which would rule out a downgrade:
+    // clients of earlier releases offer `increment` too, and fall back to compare-and-set on UNSUPPORTED. In
+    // a cluster, `allows` also caches a refusal, so that not every rejected write queries all members.
     const operation = decoded.type === 'write' ? decoded.operation : undefined;
     const hasFallback = operation?.type === 'increment' && !(operation.keepTtl && operation.ttlMs > 0);
     if (!hasFallback && this.#replicator.isSingleNode()) return features.require('atomicWrites');
@@ -203,7 +217,7 @@ export class CommandSubmitter {
   async #submitImport(submission: Submission, command: ImportCommand): Promise<CommandResult> {
     const { gate, features, barrier } = this.#options;
     this.#fixDeadline(submission);
-    // A step that will be refused must not raise the feature level.
+    // Check the import command first, because one that will be rejected must not raise the feature level.
     await barrier();
     await authorizeWrite(gate, barrier, command, submission.call?.identity);
     const refusal = this.#replicator.stateMachine.imports.refusalWhenIdle(command);
@@ -212,7 +226,10 @@ export class CommandSubmitter {
     return this.#authorize(submission);
   }
 
-  /** Drops the fingerprint while a member may run a release that cannot decode it. */
+  /**
+   * Submits a write with a fingerprint, the hash that detects a reused Idempotency-Key. Drops the fingerprint
+   * while a member may run a release that cannot decode it.
+   */
   async #submitFingerprinted(
     submission: Submission,
     command: Extract<Command, { id: unknown }>,
@@ -239,8 +256,9 @@ export class CommandSubmitter {
   }
 
   /**
-   * Submits the moves of a queue in the cluster's name.
-   * @param mayExempt They may pass quotas and a full disk. Only a refusal raises the feature level for that.
+   * Submits a job queue's state changes ("moves") as one transaction under the cluster's identity.
+   * @param mayExempt Whether the transaction may bypass quotas and a full disk. That needs a feature level,
+   * which is raised only after the transaction was rejected for lack of space.
    * @throws KvError as any write, also if the state machine refuses it
    */
   async submitMoves(moves: readonly TxnOp[], mayExempt: boolean): Promise<CommandResult> {
@@ -307,8 +325,8 @@ export class CommandSubmitter {
         return this.#authorize({ ...submission, decoded: allowing, bytes: encodeCommand(allowing) });
     }
     if (decoded.type === 'leaseGrant' && decoded.lease === 0n) {
-      // Any user may attach a key to a lease that has none yet, and so lock its holder out. Ids that the
-      // state machine generates count up, which would let a user guess the next one.
+      // Choose a random lease id. The state machine's ids are sequential, so another user could guess the
+      // next one, attach a key to the still empty lease, and so lock its owner out.
       const lease = Buffer.from(this.#replicator.ports.random.bytes(8)).readBigUInt64BE() >> 2n;
       const named = { ...decoded, lease: lease | DRAWN_LEASE_BIT };
       return this.#authorize({ ...submission, decoded: named, bytes: encodeCommand(named) });
@@ -330,7 +348,8 @@ export class CommandSubmitter {
       return this.#inLine(submission, needsSpace ? 'space' : 'reads', async (held, place) => {
         if (needsSpace) await this.#awaitSpace(held);
         this.admission.waitFor(place, 'reads');
-        // A follower checks nothing, and may lead by the write's turn.
+        // A follower runs no checks. But it may become leader while the write is queued, so it looks at its
+        // role again once the earlier writes have left.
         if (raft.role !== 'leader') await place.earlier;
         checkOpen();
         return this.#proposeInOrder(held, place, raft.role === 'leader' ? this.#check(held) : undefined);
@@ -339,18 +358,21 @@ export class CommandSubmitter {
     if (raft.role !== 'leader') return this.#forward(submission);
     const reading = this.#check(submission);
     if (reading === undefined) return writer.propose(bytes, deadlineMs, call, decoded, submission.costBytes);
-    // If the queue refuses the write, nothing else awaits its check.
+    // Avoid an unhandled rejection: if the admission queue rejects the write, nothing else awaits `reading`.
     reading.catch(() => undefined);
     return this.#inLine(submission, 'reads', (held, place) => this.#proposeInOrder(held, place, reading));
   }
 
-  /** Gives the write a place in the queue, unless it has one, for as long as `proceed` takes. */
+  /**
+   * Holds a ticket in the admission queue until `proceed` settles. Reuses the write's ticket if it has one.
+   */
   async #inLine(
     submission: Submission,
     waitsFor: Awaited,
     proceed: (held: Submission, place: Place) => Promise<CommandResult>,
   ): Promise<CommandResult> {
-    // The wait for a backlog is part of opening the store, and does not count against the write.
+    // Start the write's timeout, unless overdue expired keys are still being deleted. That wait is part of
+    // opening the store, and does not count against the write.
     if (this.#options.expiry.backlog === undefined) this.#fixDeadline(submission);
     const place = submission.place ?? this.admission.enter(submission.bytes.length, waitsFor);
     try {
@@ -364,14 +386,17 @@ export class CommandSubmitter {
     }
   }
 
-  /** A write that frees space waits too if an earlier one does, so that its timeout can name the cause. */
+  /**
+   * Whether the write must wait for disk space. Even a write that cannot grow the store does so behind an
+   * earlier write that waits for space, so that its timeout error names the real cause.
+   */
   #needsSpace(command: Command): boolean {
     const { health, raft } = this.#replicator;
     if (health.policy.growingWrites !== 'wait' || raft.role !== 'leader') return false;
     return this.admission.counts.space > 0 || !cannotGrowStore(command);
   }
 
-  /** Waits until the store has reclaimed space or has given up. */
+  /** Waits until the node has freed disk space, has given up on that, or has lost the leadership. */
   #awaitSpace(submission: Submission): Promise<void> {
     const { waiters, health, raft, logRoom } = this.#replicator;
     return waiters.until(
@@ -381,7 +406,10 @@ export class CommandSubmitter {
     );
   }
 
-  /** The leader's checks. Returns undefined if they have passed already. */
+  /**
+   * Runs the leader's checks before a proposal: disk space, session limits and preflight reads. Returns
+   * undefined if they passed synchronously.
+   */
   #check(submission: Submission): Promise<unknown> | undefined {
     const { engine, stateMachine, health, logRoom } = this.#replicator;
     const { decoded, shape, place } = submission;
@@ -399,7 +427,7 @@ export class CommandSubmitter {
     const { raft, readyLoop } = this.#replicator;
     await reading;
     await place.earlier;
-    // The next write goes on only after this turn.
+    // Leaving before the proposal is safe: the next write resumes asynchronously, after the code below.
     this.admission.leave(place);
     if (raft.role !== 'leader') return this.#forward(held);
     return readyLoop.propose(held.bytes, this.#fixDeadline(held), held.call, held.decoded, held.costBytes);
@@ -407,7 +435,8 @@ export class CommandSubmitter {
 
   #forward(submission: Submission): Promise<CommandResult> {
     const { raft, proposals } = this.#replicator;
-    // The earlier writes may be lost with this node's term, and their retries would follow this one.
+    // Do not forward a pipelined write while this former leader has uncommitted proposals. They may be lost,
+    // and the client's retries of them would then be applied after this write, out of order.
     if (followsPendingWrite(submission.decoded) && proposals.pendingCount > 0)
       throw new KvError('NO_LEADER', 'this node has stepped down before earlier writes were committed', {
         details: raft.leader === 0 ? {} : { leader: raft.leader },
@@ -416,7 +445,7 @@ export class CommandSubmitter {
   }
 }
 
-/** Whether the command's client has sent it before it had the results of all its earlier writes. */
+/** Whether the command is pipelined: its client sent it before it had the results of all earlier writes. */
 function followsPendingWrite(command: Command): boolean {
   const plain = command.type === 'asUser' ? command.command : command;
   return (
@@ -424,7 +453,10 @@ function followsPendingWrite(command: Command): boolean {
   );
 }
 
-/** Whether a write costs nothing beyond its bytes, and makes no later one costly. */
+/**
+ * Whether the write can skip the memory accounting: it is a put that reads no stored value, and whose own
+ * value is too small to be tracked (write_costs.ts).
+ */
 function isSmallPut({ bytes, decoded }: Submission): boolean {
   if (decoded.type !== 'write' || bytes.length > LARGE_PUT_BYTES) return false;
   const { operation } = decoded;

@@ -5,7 +5,8 @@
  * with the lease. But `keepTtl` keeps only an expiry time, so the key now lives forever. The client cannot
  * see this without reading the key first, so the node that applies the put reports it.
  *
- * Invariant: only the leader warns, and only of its own term's entries, so a replay of the log is silent.
+ * Invariant: only the leader warns, and only about entries of its own term, so a log replay repeats no
+ * warning.
  */
 import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { KeyWriter } from '../../kv/key_writer.ts';

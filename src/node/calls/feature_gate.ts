@@ -1,21 +1,27 @@
 /**
- * Blocks new features while any member runs a release that cannot handle them.
+ * Blocks new features while any member runs a release that cannot handle them, so that a rolling upgrade
+ * never gives an old member a command that it cannot apply.
  *
- * Code calls `require` with a feature from features.ts before using it. The cluster's active feature level
- * determines what is allowed. `finish` raises the level once every member supports it, and
- * older members are rejected from then on (guarded_transport.ts). On a single node, or if every member was
- * created by a release that supports the level, the first use raises it automatically. Until then nothing is
+ * Code calls, for example, `await features.require('etcdImport')` before it proposes an import. The call
+ * resolves if the cluster's active feature level is at least the feature's (upgrade/features.ts). Otherwise
+ * it raises the feature level if that is safe, or throws UNSUPPORTED.
+ *
+ * An operator raises the feature level with `finish` once every member supports it, and older releases are
+ * rejected from then on (guarded_transport.ts). On a single node, or if every member was created by a release
+ * that supports the feature level, the first use of a feature raises it automatically. Until then nothing is
  * written, so a downgrade remains possible.
  *
- * A cluster that has never had a member below a level needs only a majority to raise it. Each node keeps the
- * lowest level that it has heard of (last_release.ts), and passes it on to its peers.
+ * A cluster that has never had a member below a feature level needs only a majority to raise it. To know
+ * that, each node stores the lowest feature level that it has heard of (last_release.ts), and reports it to
+ * its peers.
  *
- * Separated values concern only a node's own directory, and no call is their first use. A node begins with
- * them when their level is active, or at once if a release with that level created its directory.
+ * Separated values (large values stored apart from their keys) are a special case: they affect only a node's
+ * own directory, and no call triggers their first use. A node enables them when their feature level is
+ * active, or at once if a release that supports them created its directory.
  *
  * Invariants:
- * - The active level never decreases.
- * - Only the leader raises it, and only to a level that the leader itself supports.
+ * - The active feature level never decreases.
+ * - Only the leader raises it, and only to a feature level that the leader itself supports.
  */
 
 import * as z from 'zod';
@@ -41,16 +47,20 @@ import { readLatest } from './reads/latest_read.ts';
 
 const FINISH_HINT = 'run "kvorum upgrade finish"';
 
-/** How long `allows` keeps a refusal, so that calls do not each query all members. */
+/** How long `allows` caches a refusal, so that not every call queries all members. */
 const REFUSAL_MS = 10_000;
 const RETRY_MS = 100;
-/** Leaders of earlier releases send this text too, and nothing else tells it from a lost connection. */
+/**
+ * Do not reword: `needsOperator` matches this text, which leaders of earlier releases send too. Only the text
+ * distinguishes that UNAVAILABLE error from a lost connection.
+ */
 const NOT_REPORTED = 'did not report its level';
 
 const levelSchema = lazy(() => z.number().int().min(0));
 /**
- * Without `raise`, the peer only queries this node's release. `firstUse` describes the feature that triggers
- * the raise, and is absent when an operator finishes the upgrade.
+ * A peer's upgrade query. With `raise`, it asks the leader to raise the feature level. Without, it only asks
+ * for this node's release. `firstUse` describes the feature that triggers the raise, and is absent when an
+ * operator finishes the upgrade.
  */
 const querySchema = lazy(() =>
   z.object({
@@ -85,13 +95,13 @@ export class FeatureGate {
   /** The highest active feature level that this node has seen. */
   #level = 0;
   #lastRaise: Promise<unknown> = Promise.resolve();
-  /** The last failed raise of `allows`, by feature. */
+  /** For each feature, the last failure of `allows` to raise the feature level, cached until `untilMs`. */
   readonly #failures = new Map<Feature, { readonly untilMs: number; readonly isRefusal: boolean }>();
   readonly #warnings: BoundedWarnings;
   #separatesValues = false;
   /** Peers whose release has been queried since they connected. */
   readonly #queriedPeers = new Set<NodeId>();
-  /** The levels that peers have reported since they connected. */
+  /** The feature levels that peers have reported since they connected. */
   readonly #connectedLevels = new Map<NodeId, number>();
 
   constructor(replicator: Host, rpc: PeerRpc) {
@@ -115,17 +125,22 @@ export class FeatureGate {
     });
     const { levelMark } = replicator.storage;
     replicator.transport.levelCheck = {
-      // The mark covers entries that are not applied yet.
+      // The directory's feature level mark (level_mark.ts) also covers a raise that is logged but not
+      // applied.
       passes: (peer) => (this.#connectedLevels.get(peer) ?? 0) >= Math.max(levelMark.level, this.#level),
       query: (peer) => this.#beginCheck(peer),
     };
     const isNew = this.#own.firstLevel >= FEATURES.separatedValues.since;
-    // At startup, the mark is only as high as the level in the log or the tree.
+    // At startup, the directory's mark (level_mark.ts) is no higher than the feature level in the log or the
+    // tree, so it shows that a raise has really been written.
     const isMarked = replicator.storage.levelMark.level >= FEATURES.separatedValues.since;
     if (isMarked || (isNew && replicator.config.upgrade.finish !== 'manual')) this.#separateValues();
   }
 
-  /** Returns true if this node has seen that the feature may be used. False only means: ask. */
+  /**
+   * Returns true if this node has seen that the feature is active. False is not final: `require` or `allows`
+   * may still find it active, or activate it.
+   */
   isKnownActive(feature: Feature): boolean {
     return this.#level >= featureSpec(feature).since;
   }
@@ -144,9 +159,10 @@ export class FeatureGate {
   }
 
   /**
-   * Like `require`, for a feature that improves a call that earlier releases have too. Such a call must not
-   * fail, and must not end an upgraded node's way back, so it finishes the upgrade only of a new cluster.
-   * @param isOptional If false, a failure that no upgrade would mend is thrown, such as a full disk.
+   * Like `require`, but returns false if the feature is unavailable. It is for features that improve a call
+   * that earlier releases support too. Such a call must neither fail nor rule out the downgrade of an
+   * upgraded node, so `allows` raises the feature level only in a cluster that was created with the feature.
+   * @param isOptional If false, throws errors that finishing the upgrade would not fix, such as a full disk.
    * @throws KvError NO_LEADER, NOT_LEADER
    */
   async allows(feature: Feature, isOptional = true): Promise<boolean> {
@@ -173,7 +189,7 @@ export class FeatureGate {
   }
 
   /**
-   * Raises the feature level to the highest that this node supports. Returns the active level.
+   * Raises the feature level to the highest that this node supports. Returns the active feature level.
    * @throws KvError as `require`
    */
   async finish(): Promise<number> {
@@ -225,12 +241,13 @@ export class FeatureGate {
   }
 
   /**
-   * Queries the release of newly connected peers and rejects those too old for the active level. Call
+   * Queries the release of newly connected peers and rejects those too old for the active feature level. Call
    * periodically.
    */
   run(): void {
     const { raft, logger, storage } = this.#replicator;
-    // The mark is raised before the level.
+    // The directory's mark rises before the raise is applied, so poll the active feature level until it
+    // enables separated values.
     if (!this.#separatesValues && storage.levelMark.level >= FEATURES.separatedValues.since)
       this.#activeLevel().catch((error: unknown) =>
         logger.debug('failed to read the feature level', { error }),
@@ -280,7 +297,10 @@ export class FeatureGate {
     this.#replicator.storage.engine.separateValues();
   }
 
-  /** A raise is idempotent, so it is retried through a change of leader. */
+  /**
+   * Asks the leader to raise the feature level. Retries across a leader change, because a raise is
+   * idempotent.
+   */
   async #raiseOnLeader(level: number, firstUse: string | undefined): Promise<number> {
     const { raft, waiters, clock, deadline } = this.#replicator;
     const deadlineMs = deadline();
@@ -317,7 +337,7 @@ export class FeatureGate {
   }
 
   /**
-   * Serializes raises, so that the level is written only once.
+   * Serializes raises, so that the feature level is written only once.
    * @throws KvError NOT_LEADER unless this node is the leader
    */
   #raise(level: number, firstUse: string | undefined): Promise<number> {
@@ -330,7 +350,8 @@ export class FeatureGate {
 
   async #raiseNow(level: number, firstUse: string | undefined): Promise<number> {
     const { raft, readyLoop, applier, waiters, deadline, logger, storage } = this.#replicator;
-    // An earlier leader may have logged a higher level, which this raise would lower.
+    // Apply the entries of earlier terms first. One of them may set a higher feature level, which this raise
+    // would overwrite with a lower one.
     await waiters.until(
       () => raft.role !== 'leader' || applier.appliedTerm === raft.term,
       deadline(),
@@ -339,7 +360,7 @@ export class FeatureGate {
     if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
     if ((await this.#activeLevel()) >= level) return this.#level;
     const members = this.#decidingMembers(await this.#releases.queryAll(), level);
-    // Fewer nodes may not have heard of an older member.
+    // Require answers from a majority of the voters. A minority may never have heard of an older member.
     const { voters } = raft.status().configuration;
     if (2 * members.filter(({ id }) => voters.includes(id)).length <= voters.length)
       throw new KvError('UNAVAILABLE', 'no majority has answered the leader; try again');
@@ -364,12 +385,16 @@ export class FeatureGate {
     return this.#level;
   }
 
-  /** Returns the members that must support `level`: those present, if no member has ever been below it. */
+  /**
+   * Returns the members that must support the feature level before it is raised. Normally those are all
+   * members. If the cluster has never had an older member, those that responded are enough.
+   */
   #decidingMembers(members: readonly MemberRelease[], level: number): readonly MemberRelease[] {
     const { config, raft, storage } = this.#replicator;
     const present = members.filter(({ problem }) => problem === '');
-    // An absent member may be older after all. Leaders withhold entries from it only if the level has a
-    // mark, and only if they run a release that reports `lowestLevel`.
+    // An unreachable member may still run an older release. Ignoring it is safe only if every leader would
+    // withhold entries from it. That requires a feature level of at least `MARKED_LEVEL`, and releases new
+    // enough to report `lowestLevel`.
     const isNewCluster =
       storage.release.lowestLevel >= Math.max(level, MARKED_LEVEL) &&
       present.every(({ id, releaseInfo }) => id === raft.id || releaseInfo?.lowestLevel !== undefined);
@@ -406,9 +431,9 @@ function needsOperator({ code, message }: KvError): boolean {
 }
 
 /**
- * Returns whether a member that needs `level` may go to `MARKED_LEVEL` at once, where every earlier
- * release refuses its directory (level_mark.ts). It may not if an earlier release with that level created
- * it, because the member can still return to that release.
+ * Returns whether, for this member, a raise to `level` may be rounded up to `MARKED_LEVEL`, at which all
+ * earlier releases refuse to open the directory (level_mark.ts). It may not if an earlier release that
+ * supports `level` created the directory, because the member could still be downgraded to that release.
  */
 function givesUpEarlierReleases({ releaseInfo }: MemberRelease, level: number): boolean {
   if (releaseInfo === undefined || releaseInfo.level < MARKED_LEVEL) return false;
@@ -468,11 +493,14 @@ interface ReleaseInfo {
   /** The highest feature level that the release supports. */
   readonly level: number;
   /**
-   * The level of the release that created the node's data directory. Lower than `level` if the node was
-   * upgraded.
+   * The feature level of the release that created the node's data directory. Lower than `level` if the node
+   * was upgraded.
    */
   readonly firstLevel: number;
-  /** As `ReleaseRecord.lowestLevel`. Releases up to 0.5.0 do not report it. */
+  /**
+   * The lowest feature level that the node has heard of in its cluster. Releases up to 0.5.0 do not report
+   * it.
+   */
   readonly lowestLevel?: number | undefined;
 }
 
@@ -499,7 +527,8 @@ interface MemberReleasesOptions {
  *     query := { "upgrade": {} }
  *     answer   := { "upgrade": { "release", "level", "firstLevel", "lowestLevel"? } }
  *
- * Release 0.1.0 responds with its plain status, which has a `version` but no level. That counts as level 0.
+ * Release 0.1.0 responds with its plain status, which has a `version` but no feature level. That counts as
+ * feature level 0.
  */
 class MemberReleases {
   readonly #options: MemberReleasesOptions;

@@ -1,6 +1,9 @@
 /**
  * Forwards writes and membership calls to the leader, and status requests to all members.
  *
+ * This lets a client use any node. For example, a follower that receives a put sends it to the leader as
+ * PEER_WRITE, waits briefly until it has applied the put itself, and returns the leader's result.
+ *
  * `Forwarding` is the sending side and `answerPeer` the receiving side. A call waits for a known leader until
  * its deadline. A write without a response may have been applied, so it is never resent here. Clients with a
  * session can retry it safely.
@@ -167,7 +170,7 @@ export class Forwarding {
   /** Number of forwarded writes in flight, and number that have failed since startup. */
   pendingWrites = 0;
   failedWrites = 0;
-  /** The size of those in flight. */
+  /** The total size of the forwarded writes in flight. */
   pendingBytes = 0;
 
   constructor(replicator: Host, rpc: PeerRpc) {

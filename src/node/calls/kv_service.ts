@@ -1,6 +1,7 @@
 /**
- * A node's service implementation. It serves each call locally or routes it to the leader, and applies limits
- * and timeouts.
+ * A node's implementation of the `Service` interface, which every client API calls. It is mostly a facade
+ * that hands each call to the component in charge: `write` to command_submitter.ts, `get` to
+ * reads/key_reads.ts, `memberAdd` to membership.ts, and so on.
  *
  * Writes go to the leader's log. Linearizable reads are served locally after a read index. Weaker reads are
  * served locally, either immediately or once their precondition holds. A follower forwards writes and
@@ -76,7 +77,10 @@ import type { ReclaimService } from './reclaim/reclaim_service.ts';
 /** A normal election ends within this many election timeouts: two rounds of the longest randomized wait. */
 const ELECTION_TIMEOUTS = 4;
 const MIN_ELECTION_MS = 3_000;
-/** A watch is refused only after a pause, because some clients retry at once. */
+/**
+ * How long a lagging node waits to catch up before it rejects a new watch. The delay also slows clients that
+ * retry at once.
+ */
 const WATCH_REFUSAL = { timeoutMs: 500 };
 
 type Host = Uses<
@@ -282,7 +286,8 @@ export class KvService implements LocalService {
   lineage(): Lineage {
     const { applier, config, storage } = this.#replicator;
     const known = storage.lineage.at(applier);
-    // Without fsync, a crash may take back the newest entries. Clients must not mistake that for a rollback.
+    // Without fsync, a crash may lose the newest entries. Report only where each term starts, so that clients
+    // do not mistake that loss for a rollback.
     return config.storage.durability === 'fsync' ? known : termStarts(known);
   }
 

@@ -1,6 +1,10 @@
 /**
  * The node's lease service. Keep-alives become log commands, and queries read the replicated lease table.
  *
+ * Unlike in etcd, a renewal is replicated. For example, `keepAlive(id)` on a follower joins a batch, the
+ * leader logs that batch as one `leaseRenew` command, and the call returns the TTL once the command is
+ * applied. Grants and revocations are ordinary writes (command_submitter.ts).
+ *
  * Invariant: a query sees everything that was committed before the call.
  */
 
@@ -27,7 +31,7 @@ import { buildListing, LISTED_ITEM_BYTES } from './reads/read_memory.ts';
 const PAGE_KEYS = 1_000;
 const SAMPLE_KEYS = 8;
 const PAGE_BYTES = 1024 * 1024;
-/** Most leases have so few keys that one such page holds them all. */
+/** The page size of the permission check. It is small, because most leases have no more keys than this. */
 const CHECK_PAGE_KEYS = 4;
 
 type Host = Uses<
@@ -68,7 +72,8 @@ export class NodeLeaseService implements LeaseService {
         await barrier(options);
         await this.#checkKeys(options, 'write', lease);
       });
-    // A lease that ran out while the machine slept must not be renewed.
+    // The barrier first revokes overdue leases, so that one that expired while the machine was suspended is
+    // not renewed.
     if (this.#replicator.isSingleNode()) await barrier(options);
     const ttlMs = await this.#renewals.renew(lease, deadline(options));
     return { revision: stateMachine.revision, ttlMs };
@@ -99,8 +104,9 @@ export class NodeLeaseService implements LeaseService {
   }
 
   /**
-   * Checks that the caller is a user with `permission` on all keys of a lease. The keys are in order, so one
-   * read skips all that a granted range covers: the cost grows with the user's grants, not with the keys.
+   * Checks that the caller has `permission` on all keys attached to a lease. The keys are scanned in order,
+   * and each page starts after the granted range that covered the previous key. The cost therefore grows with
+   * the number of the user's grants, not of the keys.
    * @throws KvError PERMISSION_DENIED, USER_EMPTY, UNAUTHENTICATED
    */
   async #checkKeys(options: CallOptions | undefined, permission: KeyPermission, id: bigint): Promise<void> {
@@ -108,7 +114,8 @@ export class NodeLeaseService implements LeaseService {
     const { gate } = this.#options;
     if (!gate.auth.enabled) return;
     const user = gate.userOf(options?.identity);
-    // Programs of earlier releases may renew the leases of other users over Kvorum's own APIs.
+    // `auth.checkLeaseRights` can limit the check to etcd's API, because programs written for earlier
+    // releases may renew other users' leases through Kvorum's own APIs.
     const scope = config.auth.checkLeaseRights;
     if (user === '' || !(scope === 'all' || (scope === 'etcd' && options?.needsLeaseKeys === true))) return;
     const { root, [permission]: granted } = gate.auth.permissionsOf(user);
@@ -181,7 +188,7 @@ export class NodeLeaseService implements LeaseService {
         end,
         revision,
         reverse: false,
-        // The first keys show how much memory all will need.
+        // The first page is a small sample, from which the memory for all keys is estimated and reserved.
         limit: keys.length === 0 ? SAMPLE_KEYS : PAGE_KEYS,
         maxBytes: PAGE_BYTES,
         keysOnly: true,

@@ -1,8 +1,12 @@
 /**
- * The node's maintenance service: compaction, local and cluster-wide keyspace hashes, and alarms.
+ * The node's maintenance calls, similar to etcd's Maintenance service: compaction of history, keyspace
+ * hashes, snapshot downloads and alarms.
  *
- * Invariant: at most `MAX_HASHES` hashes run concurrently, because each reads the whole store. Only one of
- * them holds a page at a time.
+ * For example, `clusterHash` asks every member to hash its keys at the same revision, and raises the CORRUPT
+ * alarm for each member whose hash differs from the majority's.
+ *
+ * Invariant: at most `MAX_HASHES` hashes run concurrently, because each reads the whole store. To bound
+ * memory, only one of them holds a page of records at a time.
  */
 
 import * as z from 'zod';
@@ -35,7 +39,10 @@ import { startDownload } from './reads/snapshot_download.ts';
 const MAX_HASHES = 4;
 /** Long, because hashing reads the whole store. */
 const HASH_TIMEOUT_MS = 120_000;
-/** A comparison ends this long before its caller gives up, so that it can name a silent member. */
+/**
+ * `clusterHash` stops waiting this long before its caller's timeout, so that it can still report which member
+ * did not respond.
+ */
 const ANSWER_MARGIN_MS = 500;
 
 const uintSchema = lazy(() => z.number().int().min(0).max(Number.MAX_SAFE_INTEGER));

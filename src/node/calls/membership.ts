@@ -1,9 +1,12 @@
 /**
- * Membership changes and leadership transfer.
+ * Membership changes (add, promote, update and remove) and leadership transfer.
+ *
+ * For example, `kvorum member remove 3` may reach a follower. `MembershipCalls` authorizes the call there and
+ * forwards it. On the leader, `Membership` proposes the change and responds once it is applied.
  *
  * The Raft core runs joint consensus (raft/leader.ts). This module waits until a change is applied and
- * reports the outcome. It refuses a change of voters that leaves no working majority (working_voters.ts).
- * `Membership` requires that this node is leader. `MembershipCalls` forwards the calls of other nodes to it.
+ * reports the outcome. It refuses a change of voters that leaves no working majority (working_voters.ts). The
+ * changes of `Membership` require that this node is leader.
  */
 
 import {
@@ -212,14 +215,18 @@ export class Membership {
     return raft.leader;
   }
 
-  /** Refuses a successor that is down or aside, because the leader accepts no writes during a transfer. */
+  /**
+   * Rejects a transfer target that is down, or that declines to lead because it is slow or its disk has
+   * stalled (candidacy `aside`). The attempt would be costly, because the leader accepts no writes during a
+   * transfer.
+   */
   async #checkSuccessor(id: NodeId, deadlineMs: number): Promise<void> {
     const { raft, health, waiters, clock } = this.#replicator;
     if (!raft.status().configuration.voters.includes(id)) return;
     const mayStand = (): boolean =>
       health.facts.peers.find((peer) => peer.id === id)?.report?.condition.candidacy !== 'aside';
     const message = `cannot transfer leadership: node ${id} is slow or stalled, and will not lead; choose another voter`;
-    // Its last report may be a second old.
+    // Wait for a fresh health report from the target, because the last one may be a second old.
     const untilMs = Math.min(deadlineMs, clock.monotonicMs() + TRANSFER_ATTEMPT_MS);
     await waiters.until(mayStand, untilMs, () => new KvError('MEMBER_UNAVAILABLE', message));
     const shortfall = await awaitMajorities(this.#replicator, [[id]], 0, deadlineMs);
@@ -261,7 +268,8 @@ export class Membership {
   }
 
   /**
-   * Proposes a change of voters once a majority of the old and of the new voters has shown that it works.
+   * Proposes a change of voters once majorities of both the old and the new voters have answered a heartbeat
+   * and stored the leader's log.
    * @throws KvError MEMBER_UNAVAILABLE, LEARNER_NOT_READY, NOT_LEADER
    */
   async #proposeIfSafe(change: VoterChange, deadlineMs: number): Promise<ProposeResult> {
@@ -272,7 +280,7 @@ export class Membership {
       const next = votersAfter(change, status);
       if (next === undefined) return raft.proposeConfiguration(change);
       const shortfall = await awaitMajorities(this.#replicator, [next, voters], status.lastIndex, deadlineMs);
-      // The answer does not hold if another change has come first.
+      // Another change of voters came first, so the check covered the wrong sets. Repeat it.
       if (raft.status().configuration.voters.join() !== voters.join()) continue;
       if (shortfall === undefined) return raft.proposeConfiguration(change);
       const problem = `the voters ${shortfall.voters.join(', ')} would have no working majority, because ${describeShortfall(shortfall)}`;
@@ -304,7 +312,10 @@ export class Membership {
 
 type VoterChange = Extract<ConfigurationChange, { type: 'promote' | 'remove' }>;
 
-/** Returns undefined if the change keeps the voters, or if Raft is sure to reject it. */
+/**
+ * Returns the voters after the change. Returns undefined if they stay the same, or if Raft is sure to reject
+ * the change.
+ */
 function votersAfter(
   { type, id }: VoterChange,
   { configuration: { voters, learners }, progress }: RaftStatus,
@@ -413,7 +424,8 @@ export class MembershipCalls {
       return withReachableAddresses(options, members);
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
-      // The local list may be stale, so it is no result. But it lets a client find the majority.
+      // Do not return the local member list, which may be stale. Attach it to the error instead, so that the
+      // client can dial those members and find the majority.
       throw withMemberHints(error, withReachableAddresses(options, membership.members()).members);
     }
   }

@@ -1,7 +1,9 @@
 /**
- * Bounds the heap that the pending transactions of remote clients take. A put of a short key has about twenty
- * bytes in a request, but a waiting write holds it as several objects, and in up to three copies. So the
- * limit on pending bytes would allow more operations than the heap can hold.
+ * Bounds the heap that the pending transactions of remote clients take, by counting their operations.
+ *
+ * The limit on pending bytes is not enough for that. A put of a short key takes about twenty bytes in a
+ * request, but a waiting write holds it as several objects, and in up to three copies. So each operation is
+ * charged `OPERATION_BYTES`: a transaction of 1,000 puts counts as about 1 MB until it has its outcome.
  *
  * Invariant: while nothing is held, a transaction of any size is admitted.
  */
@@ -10,7 +12,10 @@ import type { MaybePromise } from '../../foundation/record.ts';
 import { heapShareBytes } from '../../storage/process_memory.ts';
 
 const OPERATION_BYTES = 1024;
-/** The charge of a running call covers this many, so that small transactions pass beside large ones. */
+/**
+ * Transactions with up to this many operations are not counted, so they are admitted even when large ones
+ * fill the limit. The heap that is charged for every running call covers them.
+ */
 export const UNCOUNTED_OPERATIONS = 16;
 
 export class OperationHeap {

@@ -1,10 +1,16 @@
 /**
- * What the leader does before it logs a write. It reads what the write will read, and refuses a write that
- * exceeds its budget (kv/command_budget.ts) or deletes too many keys. A single node also deletes the
- * expired keys that the write would see, and proves that the data is readable.
+ * Preflight: the leader reads the data that a write will read, before it logs the write. Every member must
+ * apply a committed command, however costly, so a write is best rejected before it enters the log.
+ *
+ * For example, for a range delete, the leader scans the range first. It rejects the write with
+ * REQUEST_TOO_LARGE if the scan exceeds the read budget (kv/command_budget.ts) or finds too many keys to
+ * delete.
+ *
+ * A single node also deletes the expired keys that the write would see. And it verifies that the data is
+ * readable, because it has no peer to repair from.
  *
  * Invariants:
- * - Later writes wait meanwhile (command_submitter.ts).
+ * - Later writes queue behind a write in preflight (command_submitter.ts).
  * - The retry of a write that was applied is never refused.
  */
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
@@ -24,8 +30,8 @@ import type { ExpiryBacklog } from '../background/expiry.ts';
 import type { Uses } from '../replication/replicator.ts';
 
 /**
- * Each range may also visit what the writes in flight add. A command with more ranges waits for those writes,
- * so that their cost is not multiplied.
+ * A command with more ranges than this is checked only after the writes in flight are applied. Each range may
+ * also visit the keys that those writes add, which would multiply the cost that preflight cannot see.
  */
 const MAX_RANGES_BESIDE_WRITES = 16;
 
@@ -42,13 +48,16 @@ type Host = Uses<
 >;
 
 export interface PendingWrite {
-  /** Stays unchanged if the check returns a promise. `decoded` may not. */
+  /**
+   * The encoded command. It stays valid during an asynchronous check, whereas `decoded` may refer to buffers
+   * that the caller reuses.
+   */
   readonly bytes: Uint8Array;
   readonly decoded: Command;
   readonly shape: CommandShape | undefined;
 }
 
-/** `mayPass` is true if another read may come to a different result. */
+/** Handles a failed check. `mayPass` is true if repeating the check could succeed. */
 type OnRefusal = (refusal: unknown, mayPass: boolean) => Promise<void>;
 
 export class Preflight<W extends PendingWrite> {
@@ -63,7 +72,7 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /**
-   * Returns undefined if the write may be proposed now.
+   * Runs the preflight. Returns undefined if it passed synchronously, and otherwise a promise.
    * @param earlier Settles when the earlier writes that wait for their checks are proposed.
    * @throws KvError REQUEST_TOO_LARGE, CORRUPT, TIMEOUT; synchronously or as a rejection
    */
@@ -74,8 +83,8 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /**
-   * Deletes an expired key before a write that requires it to be missing, as `ifAbsent` does. Otherwise the
-   * client would have to send that write again, after the ones that it has sent since.
+   * Deletes an expired key before a write that requires the key to be absent, as `ifAbsent` does. Otherwise
+   * the comparison would fail, and the client's retry would be applied after its later writes, out of order.
    */
   #expireIfCreating(command: Command): Promise<void> | undefined {
     const { engine, stateMachine, storeClock } = this.#replicator;
@@ -157,7 +166,8 @@ export class Preflight<W extends PendingWrite> {
     const budget = new CommandBudget(config.limits, onlyReplaces(command, shape));
     const knownDead = engine.knownDeadKeys;
     let deletesLeft = config.limits.maxDeleteRangeKeys;
-    // Apply would hold the event loop while it finds the same.
+    // Reject an oversized range delete here. Apply would reject it too, but would block the event loop while
+    // it counts the keys.
     const countDelete = (): boolean => {
       if (--deletesLeft >= 0) return false;
       const { code, message } = tooManyDeletes(config.limits);
@@ -165,7 +175,8 @@ export class Preflight<W extends PendingWrite> {
     };
     const onError = (error: unknown): Promise<void> | undefined => {
       if (deletesLeft < 0) return onRefusal(error, isBusy);
-      // The next read skips the runs of deleted keys that this one has found.
+      // If this scan has discovered many tombstones, a second one skips them (dead_ranges.ts) and may stay
+      // within the budget.
       const hasLearned = engine.knownDeadKeys - knownDead > budget.keys / 8;
       if (budget.isExceeded) return onRefusal(error, hasLearned && shape.ranges <= MAX_RANGES_BESIDE_WRITES);
       replicator.checkOpen();
@@ -182,7 +193,10 @@ export class Preflight<W extends PendingWrite> {
     }
   }
 
-  /** The result resolves if a refused command may be proposed after all. */
+  /**
+   * Returns the handler that gives a rejected command a second chance once the earlier writes are applied.
+   * The handler resolves if the command is the retry of an applied write, or if it passes a repeated check.
+   */
   #reconsider(command: Command, shape: CommandShape, deadlineMs: number): OnRefusal {
     const plain = command.type === 'asUser' ? command.command : command;
     const onRefusal: OnRefusal = async (refusal, mayPass) => {
@@ -204,13 +218,19 @@ export class Preflight<W extends PendingWrite> {
     if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
   }
 
-  /** The client may have sent the write again, and the checks must not pile up. */
+  /**
+   * Drops a write whose deadline has passed. Its client may have resent it, and the checks of those copies
+   * must not pile up.
+   */
   #checkDeadline(deadlineMs: number): void {
     if (this.#replicator.clock.monotonicMs() > deadlineMs) throw timedOut();
   }
 }
 
-/** A key that cannot be read is reported by the check of the write's reads, or repaired before the apply. */
+/**
+ * Ignores a read error. The check of the write's reads reports an unreadable key, or the node repairs it
+ * before apply.
+ */
 const leaveToApply = (): undefined => undefined;
 
 const timedOut = (): KvError =>

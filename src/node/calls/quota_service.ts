@@ -1,6 +1,10 @@
 /**
  * The node's quota service: sets, removes and lists quotas, and counts the usage of a new one.
  *
+ * A quota limits the bytes, keys or request rate under a key prefix. After `set(prefix, limits)`, the keys
+ * that already exist there must be counted. That scan is too long for apply, so the leader runs it in the
+ * background (`QuotaCounter`) and proposes the totals. Until then, `list` reports `counted: false`.
+ *
  * Invariants:
  * - Every call requires the `quotas` action.
  * - A listing sees everything that was committed before the call.
@@ -104,11 +108,11 @@ interface QuotaCounterOptions {
 /**
  * Counts the initial usage of new quotas on the leader and proposes the result.
  *
- * The scan runs at the revision at which the quota was set, and yields between pages. If compaction overtakes
- * it, it is abandoned and apply selects a newer revision. A new leader restarts unfinished counts. Duplicate
- * proposals are applied only once.
+ * The scan runs at the revision at which the quota was set, and yields between pages. If that revision is
+ * compacted, the scan is abandoned and the state machine selects a newer revision. A new leader restarts
+ * unfinished counts. Duplicate proposals are applied only once.
  *
- * Invariant: it reads a single revision, which is pinned against automatic compaction.
+ * Invariant: a count reads a single revision, which is pinned against automatic compaction.
  */
 export class QuotaCounter {
   readonly #options: QuotaCounterOptions;
@@ -117,7 +121,9 @@ export class QuotaCounter {
     this.#options = options;
   }
 
-  /** Starts a poll if one is due. Called several times a second on the leader. */
+  /**
+   * Counts the first quota whose usage is still unknown, if any. Called several times a second on the leader.
+   */
   run(): Promise<void> | undefined {
     const quota = this.#options.stateMachine.quotas.list.find(({ countingFrom }) => countingFrom !== 0);
     return quota && this.#count(quota.prefix, quota.countingFrom);

@@ -1,11 +1,16 @@
 /**
- * Closes write sessions on the leader, so that one user cannot take all of them, and their results cannot
- * fill the heap. A client whose session is closed opens a new one.
+ * Bounds what write sessions take, by evicting on the leader. A session caches the results of a client's
+ * writes, so that a retry is applied only once (kv/sessions.ts).
  *
- * The leader also acknowledges the oldest large results in their clients' place, once they exceed a share of
- * its memory. Every flush copies them several times, as a part of the state.
+ * The leader closes sessions when their results take too much heap, or when one user crowds out the others.
+ * For example, if `limits.maxSessions` is reached and Bob opens a session, the leader closes the least
+ * recently active session of the user who has the most. A client whose session is closed opens a new one.
  *
- * Invariant: both are done by ordinary commands, so members of every release agree.
+ * The leader also drops the oldest large results, by acknowledging them on behalf of their clients, once they
+ * exceed a share of its memory. They are costly because every flush copies them several times, as a part of
+ * the state machine's metadata.
+ *
+ * Invariant: both kinds of eviction use ordinary commands, so members of every release apply them alike.
  */
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Command } from '../../kv/model/command.ts';
@@ -14,9 +19,9 @@ import type { SessionUsage } from '../../kv/sessions.ts';
 import { heapShareBytes } from '../../storage/process_memory.ts';
 import type { Uses } from '../replication/replicator.ts';
 
-/** An eviction frees this share of the results' memory, so that evictions are rare. */
+/** An eviction frees enough to get this fraction below the limit, so that evictions are rare. */
 const FREED_SHARE = 0.1;
-/** The share of `storage.memoryBytes` that the records in kept results may take. */
+/** The share of `storage.memoryBytes` that the records in cached results may take. */
 const RESULTS_SHARE = 1 / 16;
 
 type Host = Uses<'encodeAsCluster' | 'readyLoop' | 'stateMachine' | 'storage'>;
@@ -47,7 +52,11 @@ export class SessionEviction {
     if (sessions.size >= config.limits.maxSessions) this.#freeSessionFor(command.user);
   }
 
-  /** A write beyond its session's window is refused and takes no sequence, but its acknowledgement counts. */
+  /**
+   * Drops the oldest cached results, about `bytes` in total, by proposing an empty transaction in each of
+   * their sessions. Its sequence number lies beyond the session's window, so the state machine rejects it
+   * without using up a number of the client's, but still honors its `acknowledgedBelow`.
+   */
   #acknowledge(bytes: number): void {
     const replicator = this.#replicator;
     const { stateMachine, readyLoop, logger } = replicator;
@@ -64,7 +73,7 @@ export class SessionEviction {
       });
   }
 
-  /** Closes the least recently active of the sessions that keep at least the average. */
+  /** Frees heap by closing sessions of at least average size, the least recently active first. */
   #freeMemory(): void {
     const { sessions } = this.#replicator.stateMachine;
     const average = sessions.heapBytes / sessions.size;
@@ -77,7 +86,8 @@ export class SessionEviction {
   }
 
   /**
-   * Closes the least recently active session of the user who has most, unless that only swaps their ranks.
+   * Makes room for a new session of `user` by closing the least recently active session of the user who has
+   * the most. Does nothing unless that user has at least two more than `user`.
    */
   #freeSessionFor(user: string): void {
     const { auth, sessions } = this.#replicator.stateMachine;

@@ -1,9 +1,13 @@
 /**
- * Finds out on the leader which voters work, before a change that depends on them (membership.ts).
+ * Checks on the leader which voters are working, before a membership change or a leadership transfer that
+ * depends on them (membership.ts).
+ *
+ * For example, node 3 of three is down, and an operator removes node 2 by mistake. The remaining voters 1 and
+ * 3 would have no quorum, so the removal must be rejected.
  *
  * A configuration takes effect when it is appended, so one without a working majority stops the cluster and
- * cannot be undone. The leader therefore sends heartbeats and waits for the responses. Earlier contact would
- * count a member that has just failed, and would miss one right after an election or a restart.
+ * cannot be undone. The leader therefore sends heartbeats and waits for the responses. Relying on earlier
+ * contact would count a member that has just failed, and would miss one right after an election or a restart.
  */
 import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -11,7 +15,7 @@ import { sleep } from '../../foundation/sleep.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Uses } from '../replication/replicator.ts';
 
-/** Long enough for a member that has just restarted to connect. */
+/** The minimum wait for silent voters. It is long enough for a member that has just restarted to connect. */
 const MIN_PATIENCE_MS = 3_000;
 /** The share of a call's time that the check may use, so that a refusal arrives before the timeout. */
 const TIME_SHARE = 0.75;
@@ -19,7 +23,7 @@ const MAX_POLL_MS = 50;
 
 type Host = Uses<'raft' | 'readyLoop'>;
 
-/** The voters of a set that do not work. */
+/** A set of voters without a working majority, and which of them are at fault. */
 export interface Shortfall {
   readonly voters: readonly NodeId[];
   readonly silent: readonly NodeId[];

@@ -1,6 +1,10 @@
 /**
- * Estimates what a write will make this node hold beyond its own bytes (kv/command_cost.ts), from the sizes
- * of the stored values and of the large puts that are not applied yet. It reads no separated value.
+ * Estimates how much memory a write needs on this node beyond its own bytes (kv/command_cost.ts), so that
+ * write_memory.ts can reserve it.
+ *
+ * A tiny command can be costly: a range delete with `prevKv` may return megabytes of stored values. The
+ * estimate looks up the sizes of those values, without reading separated values. It adds the large puts that
+ * are submitted but not yet applied, because the write will see their values too.
  *
  * Invariants:
  * - An estimate only decides how long a write waits. It never refuses one, and apply does not depend on it.
@@ -25,27 +29,42 @@ import { writeIdOf } from '../../kv/write_effects.ts';
 import { MAX_ENTRY_COST_BYTES } from '../replication/proposals.ts';
 import type { Uses } from '../replication/replicator.ts';
 
-/** Smaller puts are not tracked by key. */
+/** Pending puts with values above this size are tracked by key. Smaller ones are not. */
 export const LARGE_PUT_BYTES = 16 * 1024;
-/** What a rewritten or returned value counts at least, because an untracked put may have enlarged it. */
+/**
+ * The minimum cost of a write that rewrites or returns a value, because a small, untracked put may enlarge
+ * the value before the write is applied.
+ */
 const MIN_VALUE_BYTES = LARGE_PUT_BYTES / 4;
-/** A record of this size that is only read costs nothing, so that counters never wait. */
+/**
+ * A record up to this size costs nothing if the write only reads it, so that updates of counters never wait
+ * for memory.
+ */
 const FREE_READ_BYTES = 1024;
-/** What the objects of a record take on the heap. It also stands for the tombstones of a leased key. */
+/** The heap overhead of one record's objects. Also the cost of each key that a lease revocation deletes. */
 const RECORD_HEAP_BYTES = 640;
 const PAGE = { keys: 1024, bytes: 1024 * 1024 };
-/** Preflight reads a costly command again, so an estimate stops early, and gives it an entry of its own. */
+/**
+ * An estimate stops after this many keys, because preflight.ts reads a costly command's data again anyway.
+ * The command is then charged enough to get a log entry of its own.
+ */
 const ESTIMATE_LIMITS = { maxVisitedKeys: 4_096, maxDeleteRangeKeys: 0 };
-/** A range with a limit is measured this much further, because earlier writes may delete its first keys. */
+/**
+ * A range with a limit is measured this many keys beyond it, because earlier writes may delete its first
+ * keys.
+ */
 const LOOKAHEAD_KEYS = 16;
-/** An estimate waits for this much of another node's entries, whose puts are not tracked, for this long. */
+/**
+ * Puts that another node proposed are not tracked. So if at least this many bytes of such entries are
+ * unapplied, an estimate first waits for them, for at most `CATCH_UP_MS`.
+ */
 const FOREIGN_BYTES = 256 * 1024;
 const CATCH_UP_MS = 1_000;
 
 export interface WriteCost {
-  /** All that the write reads, rewrites and returns. */
+  /** The size of everything that the write reads, rewrites and returns. */
   heldBytes: number;
-  /** The part of it that goes to the caller. */
+  /** The part of `heldBytes` that is returned to the caller. */
   resultBytes: number;
 }
 
@@ -54,7 +73,7 @@ interface LargePut {
   readonly valueBytes: number;
 }
 
-/** The sizes of some records, as a `DataUse` needs them. */
+/** The number, total size and largest size of the records that one `DataUse` touches. */
 class Sizes {
   count = 0;
   sumBytes = 0;
@@ -80,13 +99,19 @@ type Host = Uses<
 >;
 
 export class WriteCosts {
-  /** Grows with each large put. An estimate is out of date once this has changed. */
+  /**
+   * The total size of all large puts submitted so far. It only grows, so a change shows that an earlier
+   * estimate is out of date.
+   */
   expectedBytes = 0;
   readonly #host: Host;
-  /** By the hash of their keys. */
+  /** The large puts that are submitted but not yet applied, by the hash of their key. */
   readonly #puts = new Map<number, Set<LargePut>>();
   #putBytes = 0;
-  /** Puts whose callers have given up, with an index by which they are applied or lost. */
+  /**
+   * Large puts whose calls failed with an unknown outcome. They count until `index` is applied, by when each
+   * is either applied or lost.
+   */
   readonly #abandoned: { readonly index: number; readonly puts: readonly LargePut[] }[] = [];
 
   constructor(host: Host) {
@@ -130,7 +155,10 @@ export class WriteCosts {
     }
   }
 
-  /** Returns undefined for a command that costs no more than its bytes. Uses its buffers only in the call. */
+  /**
+   * Estimates a command's cost. Returns undefined if it costs no more than its own bytes. Copies the keys
+   * that it needs, so the caller may reuse the command's buffers once this returns.
+   */
   estimate(command: Command, mayRead: (command: Command) => boolean): MaybePromise<WriteCost> | undefined {
     const { stateMachine } = this.#host;
     const plain = command.type === 'asUser' ? command.command : command;
@@ -140,7 +168,8 @@ export class WriteCosts {
     }
     const uses = dataUsesOf(plain);
     if (uses.length === 0 || !mayRead(command)) return undefined;
-    // The retry of an applied write only gets its kept result.
+    // The retry of an applied write costs nothing, because it only gets the result that its session has
+    // cached.
     const { sessions } = stateMachine;
     const id = writeIdOf(plain);
     if (id !== undefined && sessions.has(id.session) && sessions.answers(id)) return undefined;
@@ -149,7 +178,10 @@ export class WriteCosts {
     return catchingUp === undefined ? this.#measure(owned) : catchingUp.then(() => this.#measure(owned));
   }
 
-  /** Waits a while for large entries of another node. A follower does so only to size a result. */
+  /**
+   * Waits briefly until a large backlog of entries from another leader is applied, so that the estimate sees
+   * their values. A follower waits only if the write returns stored values.
+   */
   #catchUp(uses: readonly DataUse[]): Promise<void> | undefined {
     const { raft, applier, log, waiters, health, clock } = this.#host;
     const hasForeignEntries =
@@ -168,9 +200,11 @@ export class WriteCosts {
     const budget = new CommandBudget({ ...config.limits, ...ESTIMATE_LIMITS }, false);
     const { expectedBytes } = this;
     this.#forgetApplied();
-    // Before the lookups, during which such a put may be applied and forgotten.
+    // Count the pending puts before the lookups. A put that is applied during a lookup would otherwise be
+    // missed by both.
     const sizes = uses.map((use) => this.#expectedIn(use));
-    // Reads would wait for the snapshot, and a follower must forward writes meanwhile.
+    // Skip the lookups during a snapshot install. They would wait for it, and a follower must keep forwarding
+    // writes.
     const isReadable = !applier.isPaused && pendingInstall() === undefined;
     const readFrom = (first: number): Promise<void> | undefined => {
       for (let at = first; at < uses.length && isReadable; at++) {
@@ -179,7 +213,7 @@ export class WriteCosts {
       }
       return undefined;
     };
-    // The write's own check or its apply meets the same error, and reports it.
+    // Ignore a failed lookup: the write's preflight or apply meets the same error, and reports it.
     const onError = (error: unknown): void => {
       if (!(error instanceof KvError)) throw error;
       if (budget.isExceeded) cost.heldBytes += MAX_ENTRY_COST_BYTES;
@@ -230,7 +264,8 @@ export class WriteCosts {
         keysLeft -= records.length;
         const last = more && keysLeft > 0 ? records.at(-1)?.key : undefined;
         if (last === undefined) return undefined;
-        // It is enough to know that the write needs an entry of its own.
+        // Stop scanning. The exact size does not matter once the write is charged enough to get a log entry
+        // of its own.
         if (!use.isReturned || sizes.sumBytes > config.limits.maxCommandBytes) {
           cost.heldBytes += MAX_ENTRY_COST_BYTES;
           return undefined;
@@ -246,7 +281,10 @@ export class WriteCosts {
     return scan(use.key, use.end);
   }
 
-  /** @param newBytes The large puts that were submitted during the lookups. */
+  /**
+   * Adds the cost of one `DataUse` to `cost`.
+   * @param newBytes The size of the large puts that were submitted during the lookups.
+   */
   #charge(cost: WriteCost, use: DataUse, sizes: Sizes, newBytes: number): void {
     const { isWritten, isReturned, hasValues } = use;
     const limit = use.end === undefined ? 1 : use.limit || Number.POSITIVE_INFINITY;
@@ -266,7 +304,7 @@ export class WriteCosts {
   }
 }
 
-/** The estimate is then made from what this node has applied. */
+/** Ignores a failed wait in `#catchUp`. The estimate then uses what this node has applied so far. */
 const goOn = (): void => undefined;
 
 function copyUse(use: DataUse): DataUse {

@@ -1,15 +1,19 @@
 /**
- * Lets a write wait until this node has memory for what it causes (write_costs.ts). A large result is
- * reserved from its connection's memory for responses. The whole cost is reserved from a pool until the
- * write has its result.
+ * Makes a write wait until this node has memory for the stored values that it reads, rewrites or returns
+ * (write_costs.ts). The size of a request does not bound those: a thousand small deletes with `prevKv` may
+ * each return a 1 MiB value.
  *
- * Small costs have a pool of their own, so that they never wait for large ones. So have forwarded writes,
- * which have waited on their follower already.
+ * `admit` reserves the write's whole cost from a pool until the write has its result. It also reserves a
+ * large result from the connection's response memory. If either is unavailable, the write waits in a queue
+ * for its connection.
+ *
+ * There are three pools. Small costs have their own, so that they never wait behind large ones. Large
+ * forwarded writes have their own too, because they have already waited on a follower.
  *
  * Invariants:
- * - The writes of one connection keep their order, and wait for no write of another connection's line.
+ * - The writes of one connection keep their order, and never wait in another connection's queue.
  * - A write that holds a share of a pool waits for nothing here, so the waits cannot deadlock.
- * - An empty pool admits a write of any cost.
+ * - An unused pool admits a write of any cost.
  */
 import { AwaitedClaim, ByteSemaphore, type WaitLimit } from '../../foundation/byte_semaphore.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -27,7 +31,10 @@ import type { Admission, Line } from './admission.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { LARGE_PUT_BYTES, type WriteCost, WriteCosts } from './write_costs.ts';
 
-/** Up to this size a cost is small, and a result waits only if the memory for responses is exhausted. */
+/**
+ * A cost up to this size uses the pool `small`. A result up to this size waits only if the response memory is
+ * exhausted.
+ */
 const SMALL_BYTES = 64 * 1024;
 /** The share of `node.maxPendingBytes` that each pool may hold. */
 const POOL_SHARE = 1 / 4;
@@ -37,21 +44,26 @@ interface CostedWrite {
   readonly decoded: Command;
   readonly call: CallOptions | undefined;
   deadlineMs: number | undefined;
-  /** Set before the write goes on. */
+  /** The memory reserved for the write. Set before `proceed` is called. */
   costBytes: number;
 }
 
-/** Who sends a write, if no connection does. */
+/** Where a write comes from. Writes without a connection share one queue for each source. */
 type Source = 'caller' | 'peer' | 'queue';
 
 interface SenderLine extends Line {
-  /** The waiting writes whose clients keep them in order. */
+  /**
+   * The waiting writes that belong to a session and must be applied in the order of their sequence numbers.
+   */
   readonly ordered: Set<OrderedWrite>;
 }
 
 interface OrderedWrite {
   readonly id: WriteId;
-  /** The error of an earlier write. Its client will send that again, and this one must not overtake it. */
+  /**
+   * Set if an earlier write of the session failed while it waited. This write then fails too, so that it
+   * cannot overtake the client's retry of the earlier one.
+   */
   refusal?: unknown;
 }
 
@@ -64,7 +76,7 @@ export class WriteMemory<W extends CostedWrite> {
   readonly #gate: Pick<AuthGate, 'mayAccess'>;
   readonly #costs: WriteCosts;
   readonly #pools: Readonly<Record<'small' | 'large' | 'peer', ByteSemaphore>>;
-  /** Only lines in which a write waits. */
+  /** The queue of each sender that has a waiting write. */
   readonly #lines = new Map<object | Source, SenderLine>();
 
   constructor(host: Host, admission: Admission, gate: Pick<AuthGate, 'mayAccess'>) {
@@ -81,7 +93,7 @@ export class WriteMemory<W extends CostedWrite> {
   }
 
   /**
-   * Calls `proceed` once the write has its memory, if possible within the call.
+   * Calls `proceed` once the write has its memory, synchronously if possible.
    * @throws KvError OVERLOADED at the write's deadline; CANCELLED if its connection closes
    */
   admit(write: W, source: Source, proceed: Proceed<W>): MaybePromise<CommandResult> {
@@ -102,7 +114,10 @@ export class WriteMemory<W extends CostedWrite> {
     return this.#costs.estimate(decoded, mayRead);
   }
 
-  /** Returns undefined if `hold` covers the cost. Otherwise ask again after the promise, with a new cost. */
+  /**
+   * Reserves `cost` in `hold`. Returns undefined on success. Otherwise returns a promise, after which the
+   * caller must estimate the cost again and repeat this call.
+   */
   #reserve(hold: Hold, cost: WriteCost, write: W, source: Source): Promise<void> | undefined {
     const { small, large, peer } = this.#pools;
     const pool = cost.heldBytes <= SMALL_BYTES ? small : source === 'peer' ? peer : large;
@@ -127,9 +142,8 @@ export class WriteMemory<W extends CostedWrite> {
     const line = this.#lines.get(sender) ?? { last: undefined, ordered: new Set() };
     const { expectedBytes } = this.#costs;
     let waiting = begun?.waiting;
-    // If the line refuses the write, nothing else awaits these.
+    // Avoid unhandled rejections: if the queue rejects the write, nothing awaits `waiting` or `firstCost`.
     waiting?.catch(() => undefined);
-    // Otherwise they are awaited below.
     if (firstCost instanceof Promise) firstCost.catch(() => undefined);
     // Decoded anew, because `decoded` may refer to the caller's buffers.
     const bytes = new Uint8Array(borrowed.bytes);
@@ -158,7 +172,8 @@ export class WriteMemory<W extends CostedWrite> {
         isCurrent = false;
         waiting = cost?.heldBytes ? this.#reserve(hold, cost, write, source) : undefined;
       } while (waiting !== undefined);
-      // No retry could get such a result, so the write must not begin shortly before its attempt times out.
+      // A result this large is not cached in the session, so a retry could not get it. Reject the write if
+      // half of its time is gone, rather than apply it just before the client times out.
       const isUnkept = own !== undefined && (cost?.resultBytes ?? 0) > MAX_CACHED_RESULT_BYTES;
       if (isUnkept && this.#host.clock.monotonicMs() > halfTimeMs)
         throw overloaded(this.#host.config.node.maxPendingBytes);
@@ -180,7 +195,8 @@ export class WriteMemory<W extends CostedWrite> {
     const end = (outcome?: unknown): void => {
       if (puts?.length) this.#costs.settle(puts, outcome instanceof KvError && outcome.maybeApplied);
       hold?.releasePool();
-      // The listener charges a response when it writes it.
+      // Keep the response memory until after I/O, because the listener charges a response only when it writes
+      // it.
       if (hold?.hasResponse) this.#host.timers.afterIo(() => hold.release());
     };
     try {
@@ -223,7 +239,7 @@ class Hold {
     this.#call = call;
   }
 
-  /** Its share of a pool. */
+  /** The bytes that the write has claimed from a pool. */
   get bytes(): number {
     return this.#claim?.sizeBytes ?? 0;
   }

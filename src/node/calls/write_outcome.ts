@@ -1,8 +1,9 @@
 /**
- * Keeps the outcome of a write from claiming an effect that it cannot have had.
+ * Corrects the outcome of a command that wrote nothing, so that its caller is not told that it took effect.
  *
- * A session replaces a large result with a failure that says "the write took effect". That text is replicated
- * state and cannot change, so the node corrects it on its way to the caller.
+ * For example, a transaction only reads a large range, and the client retries it. The session could not cache
+ * so large a result, and answers the retry with a failure that says "the write took effect". That text is
+ * replicated state and cannot change, so the node corrects it on its way to the caller.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
@@ -10,7 +11,11 @@ import type { Command, CommandResult } from '../../kv/model/command.ts';
 import { RESULT_NOT_KEPT, type SessionTable } from '../../kv/sessions.ts';
 import { onlyReads, rethrowWithoutEffect, writeIdOf } from '../../kv/write_effects.ts';
 
-/** @throws KvError SESSION_EXPIRED with `details.wroteNothing`, after which the command can be sent anew */
+/**
+ * Returns `outcome`, corrected if the command wrote nothing or may have written nothing.
+ * @throws KvError SESSION_EXPIRED with `details.wroteNothing`, after which the client can safely send the
+ * command with a new sequence number
+ */
 export function trueOutcome(
   command: Command,
   outcome: MaybePromise<CommandResult>,

@@ -1,6 +1,11 @@
 /**
  * Authorizes callers against the users and permissions that this node has applied.
  *
+ * Services call the gate before they touch data. For example, a get calls
+ * `checkKeys(identity, key, undefined)`, which throws PERMISSION_DENIED unless one of the user's roles may
+ * read the key. A follower's permissions may be stale, so the helpers below the class repeat a denied check
+ * after a read barrier.
+ *
  * A read check holds for the state read in the same event loop turn. A write is checked again during apply.
  *
  * Invariant: with auth enabled, a caller with a missing or stale identity is always denied.
@@ -79,7 +84,8 @@ export class AuthGate {
   }
 
   /**
-   * Authorizes a read of [key, end), or of `key` if there is no `end`. An empty range holds nothing to deny.
+   * Authorizes a read of [key, end), or of `key` if there is no `end`. An empty range needs no permission,
+   * because it contains no key.
    * @throws KvError PERMISSION_DENIED, or the errors of `userOf`
    */
   checkKeys(identity: Identity | undefined, key: Uint8Array, end: Uint8Array | undefined): void {
@@ -90,7 +96,10 @@ export class AuthGate {
       throw refusalError(keysDenial(user, 'read', key, end));
   }
 
-  /** Like `checkKeys`, for the keys of a lease. They may be another user's, so the denial names none. */
+  /**
+   * Like `checkKeys`, for the keys attached to a lease. The error names no key, because the keys may belong
+   * to another user.
+   */
   checkLeaseKeys(identity: Identity | undefined, lease: bigint, keys: readonly Uint8Array[]): void {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
@@ -106,7 +115,7 @@ export class AuthGate {
     this.checkKeys(identity, start, end ?? USER_SPACE_END);
   }
 
-  /** Whether the local state lets the caller's write or read pass. */
+  /** Whether this node's applied permissions allow the caller's write or read. Does not throw on a denial. */
   readonly mayAccess: MayAccess = (identity, access) => {
     if (!this.auth.enabled) return true;
     if (identity === undefined || this.#validateIdentity(identity) !== undefined) return false;
@@ -125,7 +134,7 @@ export class AuthGate {
     this.checkAction(identity, CALLS[call].needs);
   }
 
-  /** Like `checkCall`. The action `instead` is accepted too. */
+  /** Requires the root role, the admin action `action`, or the alternative action `instead`. */
   checkAction(identity: Identity | undefined, action: AdminAction, instead = action): void {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
@@ -138,7 +147,8 @@ export class AuthGate {
    * @throws the errors of `checkKeys`
    */
   checkChange(identity: Identity | undefined, change: AuthChange | AuthRequest): void {
-    // No action is enough for a rotation, so its denial must not name one.
+    // Only root may rotate the token secret. Skip the action check, whose error would wrongly suggest that an
+    // admin action is enough.
     if (change.type !== 'rotate') this.checkCall(identity, 'auth.change');
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
@@ -189,7 +199,10 @@ export function authorizeWrite(
   });
 }
 
-/** Runs `check`. After a denial, catches up with the cluster and lets a second run decide. */
+/**
+ * Runs `check`. If it throws a KvError, waits for a read barrier and runs it again, because this node's
+ * permissions may have been stale.
+ */
 export async function checkWithBarrierRetry<T>(barrier: () => Promise<void>, check: () => T): Promise<T> {
   return checkOrRetry(barrier, check);
 }
@@ -230,22 +243,20 @@ export async function resolveAdminIdentity(
   return gate.isRoot(identity) ? identity : INTERNAL_IDENTITY;
 }
 
-/**
- * Prevents privilege escalation by non-root users who have the `users` action.
- *
- * By design, they can grant themselves any key permission. They cannot change the root role or its holders,
- * or enable or disable auth. They also cannot obtain an action that they lack, whether by granting it,
- * granting a role with it, or changing the password of a user who has it.
- *
- * Racing with a change by root gains nothing: the outcome is the same as if their change had come just before
- * it.
- */
 function hasAction({ root, write }: UserPermissions, action: AdminAction): boolean {
   return root || write.coversKey(actionKey(action));
 }
 
 /**
- * Returns a refusal if the change would escalate the user's privileges, otherwise undefined.
+ * Prevents privilege escalation by non-root users who have the `users` action. Returns a refusal if the
+ * change would escalate the user's privileges, otherwise undefined.
+ *
+ * By design, such users can grant themselves any key permission. They cannot change the root role or its
+ * holders, or enable or disable auth. They also cannot obtain an action that they lack, whether by granting
+ * it, granting a role with it, or changing the password of a user who has it.
+ *
+ * Racing with a change by root gains nothing: the outcome is the same as if the user's change had come just
+ * before root's.
  * REQUIRES: auth is enabled, and the user has the `users` action.
  */
 export function refuseEscalation(

@@ -1,6 +1,10 @@
 /**
  * Resolves JSON Web Tokens to identities, and creates the users of an external issuer.
  *
+ * A token comes from a node of this cluster or from an external identity provider. For example, a provider's
+ * token may name the user `alice` with the role `reader`. On its first use, the node verifies the signature,
+ * creates `alice` without a password, grants her that role, and caches the identity.
+ *
  * Invariants:
  * - A token is verified once and cached until it expires or the keys change.
  * - Its user is looked up on every use, so user and permission changes apply immediately.
@@ -21,8 +25,8 @@ import type { Identity } from '../../../service/identity.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth_gate.ts';
 
 /**
- * A generation that matches no user. Differs from `UNKNOWN_USER_GENERATION`, which produces a
- * certificate-specific error.
+ * A user generation that matches no user, so that the token of a deleted user is rejected. Differs from
+ * `UNKNOWN_USER_GENERATION`, which produces a certificate-specific error.
  */
 const NO_GENERATION = Number.MAX_SAFE_INTEGER;
 

@@ -1,5 +1,6 @@
 /**
- * Hashes a key range between two revisions, to detect divergence between nodes.
+ * Hashes a key range between two revisions, to detect divergence between nodes, like etcd's HashKV. Two
+ * members that call `hashRange` with the same range, revision and compact revision must get the same hash.
  *
  * For each key, the hash covers the versions above the compact revision, and the newest one at or below it
  * unless that is a tombstone. Versions that LSM compaction may drop are excluded, so the hash does not depend
@@ -11,7 +12,7 @@
  *
  * Invariants:
  * - The scan holds one page in memory and yields between pages.
- * - The scan fails if compaction overtakes it.
+ * - The scan fails if the store is compacted past the given compact revision meanwhile.
  */
 import { createHash, type Hash } from 'node:crypto';
 import type { ByteSemaphore } from '../../../foundation/byte_semaphore.ts';
@@ -41,7 +42,10 @@ export interface KeyHashOptions {
   readonly check: () => void;
   /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
   readonly pendingInstall: () => Promise<void> | undefined;
-  /** Counts the pages of concurrent hashes, each of which may hold several values of the greatest size. */
+  /**
+   * Limits how many concurrent hashes hold a page at once, because a page may contain several values of the
+   * maximum size.
+   */
   readonly pages?: ByteSemaphore;
 }
 

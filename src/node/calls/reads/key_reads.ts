@@ -1,10 +1,15 @@
 /**
- * Serves local gets and scans. Linearizable reads wait for a read index. Weaker reads run immediately or once
- * their precondition holds.
+ * Serves gets and scans from this node's storage, once the requested read level allows it.
+ *
+ * For example, a linearizable get on a follower requests a read index from the leader, waits until that index
+ * is applied, checks the caller's permission and reads the engine. A sequential read waits only for the
+ * client's last seen revision, and an eventual read runs at once. A read that need not wait returns its
+ * result synchronously.
  *
  * Invariants:
  * - No read runs during a snapshot install.
- * - A read that names no revision starts again if a compaction or a snapshot overtakes it.
+ * - A read that names no revision restarts at a newer revision if a compaction or a snapshot install removes
+ *   the revision that it was reading.
  * - A linearizable read on the leader deletes expired keys first, even if the expiry task has not run yet.
  */
 
@@ -51,7 +56,7 @@ type Host = Uses<
 interface KeyReadsOptions {
   readonly gate: AuthGate;
   readonly expiry: OverdueExpiry;
-  /** Returns how often this process has stalled for longer than an election timeout. */
+  /** Returns how often this process has paused for longer than an election timeout. */
   readonly pauseCount: () => number;
 }
 
@@ -60,13 +65,22 @@ interface KeyReadsOptions {
  */
 const MAX_CLOCK_SKEW_MS = 1_000;
 
-/** Smaller values are read before they are counted, and wait only if the memory is exhausted. */
+/**
+ * A value above this size reserves response memory before it is read. A smaller one is counted afterwards,
+ * and waits only if that memory is exhausted.
+ */
 const LARGE_VALUE_BYTES = 64 * 1024;
 
-/** So are smaller pages. A larger one that finds no memory is read again as a short page. */
+/**
+ * A page above this size reserves response memory before it is read. If none is free, the scan is repeated
+ * with `SHORT_PAGE_BYTES`.
+ */
 const LARGE_PAGE_BYTES = 1024 * 1024;
 const SHORT_PAGE_BYTES = 256 * 1024;
-/** A short page waits only for a value above 1 MiB. The rest is room for that value's key and block. */
+/**
+ * A short page reserves memory only above this size, which takes a value above 1 MiB. The extra 128 KiB allow
+ * for that value's key and block.
+ */
 const LARGE_SHORT_PAGE_BYTES = SHORT_PAGE_BYTES + LARGE_PAGE_BYTES + 128 * 1024;
 
 const busyError = lazy(() => new KvError('OVERLOADED', 'too many scans: this one could not start in time'));
@@ -76,9 +90,12 @@ const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revis
 export class KeyReads {
   readonly #replicator: Host;
   readonly #options: KeyReadsOptions;
-  /** Thousands of readers that wait for one read index, or for one lock, would all scan in one turn. */
+  /**
+   * Spreads scans over event loop turns. Otherwise thousands of readers that waited for the same read index
+   * or lock would all scan in one turn.
+   */
   readonly #scans: TurnShare;
-  /** The stall count at the last quorum confirmation. */
+  /** The value of `pauseCount` when a quorum last confirmed that this node is in contact. */
   #confirmedPauses = 0;
 
   constructor(replicator: Host, options: KeyReadsOptions) {
@@ -87,7 +104,7 @@ export class KeyReads {
     this.#scans = new TurnShare(replicator.ports);
   }
 
-  /** `readBarrier` as a function. */
+  /** `readBarrier`, bound to this object so that it can be passed as a callback. */
   readonly barrier = (options?: CallOptions): Promise<void> => this.readBarrier(options);
 
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {
@@ -96,13 +113,16 @@ export class KeyReads {
     return ready.then(() => this.#afterInstall(() => this.#get(request, options), options));
   }
 
-  /** As `LocalService.getValue`. */
+  /** Implements `LocalService.getValue`: a linearizable get that returns only the value. */
   getValue(key: Uint8Array): MaybePromise<Uint8Array | undefined> {
     const ready = this.#awaitReadable(LINEARIZABLE, undefined) ?? this.#awaitInstall(undefined);
     return ready === undefined ? this.#getValue(key, false) : this.#getValueAfter(ready, key, false);
   }
 
-  /** As `LocalService.borrow`. */
+  /**
+   * Implements `LocalService.borrow`: reads a record at a revision. The record may refer to the engine's
+   * memory, so it is valid only until the next call.
+   */
   borrow(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined> {
     const { engine, stateMachine } = this.#replicator;
     this.#replicator.checkOpen();
@@ -129,7 +149,10 @@ export class KeyReads {
     return this.#getValueAfter(this.#expire(key), key, true);
   }
 
-  /** This and the next are separate methods, so that a read within the call allocates no closure context. */
+  /**
+   * This method and `#valueWhenRead` keep their closures out of the callers, so that a synchronous read
+   * allocates no closure context.
+   */
   #getValueAfter(ready: Promise<void>, key: Uint8Array, isRetry: boolean): Promise<Uint8Array | undefined> {
     return ready.then(() => this.#afterInstall(() => this.#getValue(key, isRetry)));
   }
@@ -149,7 +172,8 @@ export class KeyReads {
   }
 
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
-    // Later pages are read at this one's revision, and could not leave out the expired keys.
+    // Wait until overdue expired keys are deleted. Later pages are read at the first page's revision, so they
+    // would otherwise return those keys.
     const { backlog } = this.#options.expiry;
     if (backlog !== undefined) return backlog.then(() => this.scan(request, options));
     const ready = this.#awaitReadable(request, options);
@@ -158,12 +182,13 @@ export class KeyReads {
   }
 
   #queueScan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
-    // Later pages do not wait behind the connection's new reads, or none would end. Most name their revision.
+    // Only first pages queue under their connection. If later pages queued behind the connection's new scans,
+    // no scan would finish under load. Most later pages are recognized by their explicit revision.
     const isFirstPage = request.revision === 0 && options?.isLaterPage !== true;
     const connection = isFirstPage ? options?.responseMemory?.connection : undefined;
     let deadlineMs: number | undefined;
     const page = this.#scans.run(() => {
-      // Its client has sent it again by now.
+      // Drop a scan whose deadline passed while it was queued, because its client has already retried.
       if (deadlineMs !== undefined && this.#replicator.clock.monotonicMs() > deadlineMs) throw busyError();
       return this.#afterInstall(() => this.#scan(request, options), options);
     }, connection ?? options?.caller);
@@ -175,12 +200,15 @@ export class KeyReads {
   /** Read barrier: resolves when this node has applied every write acknowledged before the call. */
   async readBarrier(options?: CallOptions): Promise<void> {
     await this.#awaitReadable(LINEARIZABLE, options);
-    // The caller may read or renew leases next.
+    // Revoke overdue leases first, because the caller may read or renew leases next.
     if (this.#options.expiry.backlog !== undefined) await this.#options.expiry.expireIfDue([]);
     await this.#awaitInstall(options);
   }
 
-  /** Returns undefined unless a repair or a snapshot install is running, which may take any time. */
+  /**
+   * Waits for a running repair or snapshot install, but only until the call's deadline, because either may
+   * take very long. Returns undefined if none is running.
+   */
   #awaitInstall(options: CallOptions | undefined): Promise<void> | undefined {
     const install = this.#replicator.pendingInstall();
     return install && this.#beforeDeadline(install, options);
@@ -238,8 +266,8 @@ export class KeyReads {
       pauseCount !== this.#confirmedPauses ||
       this.#replicator.readyLoop.wasPausedFor(this.#replicator.electionTimeoutMs);
     if (!wasPaused || this.#replicator.isSingleNode()) return this.#awaitMinRevision(request, options);
-    // After a stall, the node may be partitioned while stale messages still arrive from its sockets. Confirm
-    // with a quorum.
+    // After a process pause, the node may be partitioned while old messages still arrive from its socket
+    // buffers. Confirm contact with a quorum through a read index.
     return this.#readIndex(options).then(() => {
       this.#confirmedPauses = Math.max(this.#confirmedPauses, pauseCount);
       return this.#awaitMinRevision(request, options);
@@ -354,7 +382,10 @@ export class KeyReads {
     );
   }
 
-  /** Deletes the expired keys. A read of one key does not wait for a whole backlog. */
+  /**
+   * Deletes expired keys. While there is a backlog of them, a read of one key deletes only that key, so that
+   * it need not wait for the rest.
+   */
   #expire(key: Uint8Array | undefined): Promise<void> {
     const { expiry } = this.#options;
     if (key === undefined || expiry.backlog === undefined) return expiry.expireAllDue();
@@ -365,7 +396,10 @@ export class KeyReads {
     return this.#expire(key).then(() => this.#afterInstall(read));
   }
 
-  /** Deletes the expired keys of the whole range first, because later pages use this one's revision. */
+  /**
+   * Reads a page, after deleting expired keys if any lie in the whole range. Later pages are read at this
+   * page's revision, and would otherwise return them.
+   */
   #scan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
     const isDue =
       this.#hidesExpired(request) &&

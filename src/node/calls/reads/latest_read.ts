@@ -1,4 +1,10 @@
-/** Reads the engine at the node's newest revision, on behalf of the node's own services. */
+/**
+ * Reads the engine at the newest revision for the node's own services, such as leases and queues.
+ *
+ * A read that waits for the disk fails with COMPACTED if a compaction or a snapshot install removes its
+ * revision meanwhile. These callers want only the newest state, so `readLatest(node, (revision) =>
+ * engine.get(key, revision))` retries for them.
+ */
 import { hasCode } from '../../../foundation/errors.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 
@@ -8,7 +14,7 @@ interface ReadingNode {
   readonly checkOpen: () => void;
 }
 
-/** Starts again at a newer revision if a compaction or a snapshot overtakes the read. */
+/** Calls `read` with the newest revision, and again with a newer one whenever it fails with COMPACTED. */
 export function readLatest<T>(
   node: ReadingNode,
   read: (revision: number) => MaybePromise<T>,

@@ -1,6 +1,10 @@
 /**
  * Serves pages of committed log entries to continuous backups and replicas, and retains the entries that
  * backups still need.
+ *
+ * Both follow the Raft log by long polling. For example, a backup asks for the entries from index 501 and
+ * reports that it has archived up to 500. `LogPages` waits for entry 501 and returns a page. `ArchiveHold`
+ * keeps the log after 500 from being truncated.
  */
 
 import { KvError } from '../../../foundation/errors.ts';
@@ -106,13 +110,20 @@ export class LogPages {
   }
 }
 
-/** An archiver that restarts within this time, even on another machine, resumes without a gap. */
+/**
+ * How long entries are retained after a backup's last request. A backup that restarts within this time, even
+ * on another machine, resumes without a gap.
+ */
 export const HOLD_MS = 15 * 60_000;
 const MAX_READERS = 16;
-/** Replicas ask at least once a second. */
+/**
+ * A replica that has been silent for this long counts as gone. A running one polls at least once a second.
+ */
 const REPLICA_GONE_MS = 60_000;
 const MARKER_FILE = 'log.archived';
-/** Stands for the backups of a marker file without names, as releases before 0.6.0 write it. */
+/**
+ * The placeholder name for the backups of a marker file that lists none, as releases before 0.6.0 write it.
+ */
 const EARLIER_READER = 'before the restart';
 
 interface ArchiveHoldOptions {
@@ -130,18 +141,18 @@ interface ArchiveHoldOptions {
 interface Reader {
   readonly archived: number;
   readonly untilMs: number;
-  /** Known only from the marker file. */
+  /** True if the backup is known only from the marker file, and has not polled since the restart. */
   readonly isEarlier?: true;
 }
 
 /**
  * Retains log entries until continuous backups (`kvorum backup start`) have archived them.
  *
- * Each backup polls all members in turn and reports its last archived index. Later entries are retained for
- * `HOLD_MS` after its last request. The marker file `log.archived` preserves the hold across a restart, so
- * that the backup has time to reconnect. It has a line with the name of each backup.
+ * Each backup polls the members one after another and reports its last archived index. Later entries are
+ * retained for `HOLD_MS` after its last request. The marker file `log.archived` preserves the hold across a
+ * restart, so that the backup has time to reconnect. It has a line with the name of each backup.
  *
- * Invariant: the hold is released when the log exceeds `maxBytes` or the spare disk space. A stalled backup
+ * Invariant: the hold is released when the log exceeds `maxBytes` or the spare disk space. A stuck backup
  * thus takes at most half of the space that the store has left, and never stops writes.
  */
 export class ArchiveHold {
@@ -177,7 +188,9 @@ export class ArchiveHold {
       this.#readers.set(name, { archived: 0, untilMs: clock.monotonicMs() + HOLD_MS, isEarlier: true });
   }
 
-  /** Returns the backup that has archived least, however long the log is. */
+  /**
+   * Returns the backup that is furthest behind, even if the hold was released because the log is too large.
+   */
   slowest(): { readonly archived: number; readonly silentMs: number } | undefined {
     const nowMs = this.#options.clock.monotonicMs();
     const [reader] = [...this.#readers.values()]
@@ -203,7 +216,8 @@ export class ArchiveHold {
     this.#readers.set(reader, { archived, untilMs });
     const [oldest] = this.#readers.keys();
     if (this.#readers.size > MAX_READERS && oldest !== undefined) this.#readers.delete(oldest);
-    // A short program may end before the next round.
+    // Write the marker file at once, because a short-lived program may exit before the next housekeeping
+    // round.
     this.#updateMark();
   }
 
@@ -243,7 +257,8 @@ export class ArchiveHold {
   }
 
   #updateMark(): void {
-    // Once a backup is back, the others are not written again, or short runs would wait for them for ever.
+    // Once any backup has polled, list only those that have polled since the restart. Otherwise a store that
+    // never stays open for `HOLD_MS` would retain the log for a vanished backup forever.
     const names = [...this.#readers].flatMap(([name, { isEarlier }]) => (isEarlier ? [] : `${name}\n`));
     const mark = this.#readers.size > 0 ? names.sort().join('') || this.#mark : undefined;
     if (this.#isBusy || this.#mark === mark) return;
@@ -268,7 +283,8 @@ export class ArchiveHold {
     const file = `${path}/${MARKER_FILE}`;
     if (mark === undefined) await disk.remove(file);
     else {
-      // In place, because an empty file holds the log too, and can be made on a full disk.
+      // Overwrite in place instead of renaming a new file. Even an empty marker retains the log, and it can
+      // be created on a full disk.
       const marker = await disk.open(file, 'open');
       try {
         await marker.truncate(0);

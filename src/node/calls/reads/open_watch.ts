@@ -1,9 +1,14 @@
 /**
- * One running watch: the hub's sink, the consumer's handle, and its reservation in the heap. A node may hold
- * a hundred thousand, so all that is one object without closures.
+ * One running watch. `openWatch` registers it with the watch hub (kv/watch/watch_hub.ts), which matches
+ * applied events to watches. The hub then calls `deliver` for each revision with events, and the consumer
+ * calls `resume` or `cancel`.
+ *
+ * A node may hold a hundred thousand watches. So one object without closures is the hub's sink, the
+ * consumer's handle and the record of the heap that the watch is charged.
  *
  * Invariants:
- * - A watch is counted before it is registered, and released exactly once.
+ * - A client's watch is checked against the heap limit before it is registered. Its charge is released
+ *   exactly once.
  * - An error in a consumer ends only its watch. It never reaches the applier, which delivers events.
  */
 import { KvError } from '../../../foundation/errors.ts';
@@ -22,9 +27,9 @@ import { clientHeap, heapShareBytes } from '../../../storage/process_memory.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import type { Recipient, WatchDeliveries } from './watch_deliveries.ts';
 
-/** The heap of a watch in the hub and here, with its first place in a queue, and without its keys. */
+/** The heap that one watch takes here and in the hub, including its first queue entry but not its keys. */
 const WATCH_BYTES = 800;
-/** The heap of a key's typed array. */
+/** The heap overhead of the typed array that holds a key. */
 const KEY_BYTES = 224;
 const LIMIT_BYTES = heapShareBytes('watches');
 
@@ -36,7 +41,10 @@ export interface WatchHost {
   readonly deliveries: WatchDeliveries;
   readonly open: Map<number, OpenWatch>;
   readonly maxQueueBytes: number;
-  /** Whether progress may be reported now. */
+  /**
+   * Whether progress notifications may be sent, which they may not while this node is behind or has no
+   * leader.
+   */
   isCurrent(): boolean;
   report(error: unknown): void;
 }
@@ -51,7 +59,7 @@ export function openWatch(
   const { start, end } = request;
   const keyBytes = KEY_BYTES + start.length + (end === undefined ? 0 : KEY_BYTES + end.length);
   const heapBytes = WATCH_BYTES + keyBytes + (consumer.heapBytes ?? 0);
-  // The store's own program decides for itself how to use its heap.
+  // The limit applies only to clients. The program that embeds the store manages its own heap.
   const isClient = caller !== undefined || responseMemory !== undefined;
   if (isClient && clientHeap.heldBytes + heapBytes > LIMIT_BYTES)
     throw new KvError(
@@ -74,8 +82,8 @@ export class OpenWatch implements WatcherSink, WatchHandle {
   readonly rangeEnd: Uint8Array | undefined;
   fromRevision = 0;
   /**
-   * How many revisions the next pass over history asks for, if that is bounded. A key's versions come newest
-   * first, so a pass without a bound would read all of them to keep the oldest few.
+   * The number of revisions that the next history read covers, or undefined for no limit. The engine returns
+   * a key's versions newest first, so an unlimited read would scan all of them only to keep the oldest few.
    */
   passRevisions: number | undefined;
   protected readonly host: WatchHost;
@@ -153,7 +161,10 @@ export class OpenWatch implements WatcherSink, WatchHandle {
   }
 }
 
-/** A watch whose batches a connection encodes. */
+/**
+ * The watch of a remote client. Its connection encodes each batch of events, so watch_deliveries.ts must
+ * admit each delivery.
+ */
 class RemoteWatch extends OpenWatch implements Recipient {
   readonly memory: ResponseMemory;
   grant: ResponseReservation | undefined;

@@ -2,12 +2,16 @@
  * Range reads outside transactions, with all of etcd's range options. Ranges are scanned in pages to bound
  * memory use and event loop delay.
  *
+ * For example, a range with `limit: 10` sorted by modification revision must scan every key. `RangeReads`
+ * reads the first page at the requested read level and all others at that page's revision, and feeds them to
+ * a `RangeCollector`, which filters, sorts and counts.
+ *
  * Invariants:
  * - A response reflects a single revision, despite concurrent writes or compaction.
  * - A read buffers at most about twice the response size limit, and keeps a page only after reserving memory
  *   for it.
  * - An oversized response without a limit is rejected, never truncated.
- * - A response with `more` holds a record after which to continue.
+ * - A response with `more` has at least one record, so that the client can continue after it.
  */
 
 import { KvError } from '../../../foundation/errors.ts';
@@ -41,11 +45,14 @@ const PAGE_RECORDS = 1_000;
 const KEYS_ONLY_PAGE_RECORDS = 4_000;
 const PAGE_BYTES = 256 * 1024;
 const FREE_PAGE_BYTES = 64 * 1024;
-/** This many records of up to 2 KiB fit a page. */
+/** The largest limit for the single-page fast path. This many records of up to 2 KiB fit in a page. */
 const ONE_PAGE_RECORDS = 128;
-/** What the objects of one buffered record take on the heap, which dwarfs a small key and value. */
+/** The heap overhead of one buffered record's objects, which far exceeds a small key and value. */
 const RECORD_HEAP_BYTES = 320;
-/** The records of one response to a remote client. More would exhaust the heap while they are encoded. */
+/**
+ * The maximum number of records in a response to a remote client. More would exhaust the heap during
+ * encoding.
+ */
 const MAX_REMOTE_RECORDS = Math.floor(heapShareBytes('rangeRecords') / RECORD_HEAP_BYTES);
 
 interface RangeLimits {
@@ -98,7 +105,10 @@ export class RangeReads {
     return this.#ports.clock.monotonicMs() + (options?.timeoutMs ?? this.#limits.requestTimeoutMs);
   }
 
-  /** Saves the short ranges of an embedded store the collector. A page that falls short is read again. */
+  /**
+   * The fast path for an embedded store's short ranges: one scan, without a `RangeCollector`. Falls back to
+   * `#collect` if the page is incomplete or exceeds the response limit.
+   */
   async #readOnePage(request: RangeRequest, options: CallOptions | undefined): Promise<RangeResponse> {
     const { key: start, end, level, minRevision, limit, keysOnly } = request;
     const reverse = scansReverse(request);
@@ -151,7 +161,8 @@ export class RangeReads {
           if (typeof revision !== 'number') {
             collector.clear();
             await revision.reserved;
-            // It now holds memory, so it must not queue behind its connection's new reads again.
+            // The read holds its memory from here on, so its retry must not queue behind the connection's
+            // newer reads.
             call = { ...options, responseMemory: undefined };
             continue;
           }
@@ -201,16 +212,18 @@ export class RangeReads {
     const isHistorical = !readsLatest(request);
     let from = request.key;
     let to = compareKeys(from, end) < 0 ? end : from;
-    // A page says whether more follows. Only a sort needs the record itself.
+    // An unsorted, unfiltered read learns from the page whether more keys follow. Other reads need one extra
+    // record to find out.
     const wanted = fullScan ? Number.POSITIVE_INFINITY : request.limit + (collector.isPlain ? 0 : 1);
     let { level, revision, minRevision, atTimeMs } = request;
     let responseRevision = 0;
-    // `hold` covers the pages, and a second reservation could wait for it forever.
+    // The pages reserve no memory of their own: `hold` covers them, and a second reservation could deadlock
+    // with it.
     const pageOptions = hold === undefined ? options : { ...options, responseMemory: undefined };
     for (let taken = 0; ; ) {
       const keysOnly = needsNoValues(request) || collector.countsOnly;
       const pageSize = keysOnly ? KEYS_ONLY_PAGE_RECORDS : PAGE_RECORDS;
-      // With a known count, a page needs no more than the result and the record that shows `more`.
+      // If the range's count is cached, read only the requested records, plus one to determine `more`.
       const isKnown = taken === 0 ? counting?.mayBeKnown : collector.total !== undefined;
       const enough = isKnown && request.limit > 0 && collector.isPlain ? request.limit + 1 : wanted;
       const limit = isKnown && request.countOnly ? 1 : Math.min(pageSize, enough - taken);
@@ -228,7 +241,8 @@ export class RangeReads {
           keysOnly,
           continuesLatest: !isHistorical && revision !== 0,
         },
-        // Before its first page the read holds nothing, so that page can wait before it is loaded.
+        // The first page reserves through `hold` before it is loaded. Waiting is cheap then, because the read
+        // has no records to discard.
         taken === 0 && hold !== undefined
           ? { ...options, responseMemory: lend(hold, keysOnly, options?.responseMemory?.connection) }
           : pageOptions,
@@ -287,8 +301,9 @@ export class RangeReads {
 }
 
 /**
- * Lets a page grow the reservation of its range, which the range releases. The range reserves all values that
- * it gets, so a page that is read before it has memory may be read in vain.
+ * Lets a page's scan reserve memory through `hold`, the reservation of the whole range, which only the range
+ * releases. Pages with values reserve early (`FREE_PAGE_BYTES`), because the range must discard a page for
+ * which it then gets no memory.
  */
 function lend(hold: ResponseReservation, keysOnly: boolean, connection: object | undefined): ResponseMemory {
   return {
@@ -302,7 +317,7 @@ function lend(hold: ResponseReservation, keysOnly: boolean, connection: object |
   };
 }
 
-/** One read's use of the remembered counts. */
+/** Looks up and updates the cache of range key counts (kv/ranges/range_counts.ts) for one read. */
 class Counting {
   readonly mayBeKnown: boolean;
   readonly #store: CountedStore;
@@ -316,7 +331,7 @@ class Counting {
     this.mayBeKnown = store.rangeCounts.mayKnow(bounds);
   }
 
-  /** Call once the revision of the read is known. Returns the count, if it is remembered. */
+  /** Call once the revision of the read is known. Returns the range's key count if it is cached. */
   begin(revision: number): number | undefined {
     const counts = this.#store.rangeCounts;
     this.#begun = { counts, revision };
@@ -326,7 +341,10 @@ class Counting {
     return count;
   }
 
-  /** @param firstRecords The range's first records, if a next page may begin after them. */
+  /**
+   * Caches the range's key count, and that of the remainder which the client's next page will ask for.
+   * @param firstRecords The returned records, if a next page may begin after them. Otherwise empty.
+   */
   end(count: number, firstRecords: readonly StoredRecord[]): void {
     this.#report?.(count);
     this.#report = undefined;
@@ -336,13 +354,15 @@ class Counting {
     this.#begun.counts.remember(rest, this.#begun.revision, count - firstRecords.length);
   }
 
-  /** Does nothing after `end`. */
+  /** Tells the cache that this read will report no count. Does nothing after `end`. */
   abandon(): void {
     this.#report?.(undefined);
   }
 }
 
-/** Whether the request asks for the first few of the newest entries, in key order. */
+/**
+ * Whether the request asks for a few keys in key order at the latest revision, so that one page can serve it.
+ */
 function fitsOnePage(request: RangeRequest): boolean {
   const { key, end, limit, sortTarget, revision, atTimeMs } = request;
   if (end === undefined || sortTarget !== 'key' || revision !== 0 || atTimeMs !== undefined) return false;

@@ -1,6 +1,10 @@
 /**
- * Reserves response memory for one get or page. As the read's meter, it learns the size of a value before
- * the value is loaded, so a read that has to wait has cost little.
+ * Reserves response memory for one get or scan page, so that many concurrent large reads cannot exhaust the
+ * node's memory.
+ *
+ * The engine calls `charge` with a value's size before it loads the value. For example, a get finds a 10 MiB
+ * value while the response budget is full. `charge` throws `MUST_WAIT`, which aborts the read before it has
+ * cost much. The caller passes that error to `restart`, which waits for the memory and repeats the read.
  *
  * Invariant: a read that waits holds no records. It starts again once it has the memory.
  */
@@ -15,7 +19,7 @@ import {
 } from '../../../service/service.ts';
 import type { Uses } from '../../replication/replicator.ts';
 
-/** Unwinds a read that has no memory. `restart` catches it. */
+/** Thrown to abort a read that must wait for memory. `restart` recognizes it, so no client sees it. */
 const MUST_WAIT = new KvError('OVERLOADED', 'the read waits for response memory');
 
 type Host = Uses<never>;
@@ -35,7 +39,10 @@ export class ReadMemory implements ReadMeter {
     this.#freeBytes = freeBytes;
   }
 
-  /** Reserves the largest charge and not their sum, because a read drops what it has only passed. */
+  /**
+   * Reserves the largest size charged so far, not the sum, because a read does not keep the records that it
+   * skips.
+   */
   charge(_keys: number, bytes: number): void {
     if (bytes > this.#freeBytes) this.#reserve(bytes);
   }
@@ -44,23 +51,24 @@ export class ReadMemory implements ReadMeter {
     this.#hold ??= this.#options.responseMemory?.begin();
     if (this.#reserved === undefined) {
       this.#reserved = this.#hold?.grow(bytes, this.#replicator.deadline(this.#options));
-      // `restart` reports the error, but the read may take a turn to unwind.
+      // Avoid an unhandled rejection: `restart` reports the error, but may be called only in a later turn.
       this.#reserved?.catch(() => undefined);
     }
     if (this.#reserved !== undefined) throw MUST_WAIT;
   }
 
-  /** Unwinds a read that has its memory, as if it had to wait. */
+  /** Aborts the read although it has its memory, so that `restart` runs it again. */
   unwind(): never {
     this.#reserved ??= Promise.resolve();
     throw MUST_WAIT;
   }
 
-  /** Call it with the size of the answer. Throws as `charge` does. */
+  /** Call with the final size of the response. Like `charge`, throws `MUST_WAIT` if the read must wait. */
   finish(sizeBytes: number): void {
     this.charge(0, sizeBytes);
     if (this.#hold === undefined && sizeBytes > UNCOUNTED_RESPONSE_BYTES) this.#countMedium(sizeBytes);
-    // The listener charges an answer when it writes it, and all reads of one read index finish before that.
+    // Release the reservation later, not here. The listener charges a response only when it writes it, and
+    // all reads that shared a read index finish before that, so their responses would be uncounted meanwhile.
     if (this.#hold !== undefined) this.#replicator.ports.timers.soon(() => this.release());
   }
 
@@ -76,13 +84,19 @@ export class ReadMemory implements ReadMeter {
     this.#hold?.release();
   }
 
-  /** As `restart`, for a read that will ask for less instead of waiting. */
+  /**
+   * Like `restart`, but only releases the reservation, for a caller that retries with a smaller read instead
+   * of waiting. Rethrows any error but `MUST_WAIT`.
+   */
   cancel(error: unknown): void {
     this.release();
     if (error !== MUST_WAIT) throw error;
   }
 
-  /** Call it with whatever the read throws. Rethrows a real error. */
+  /**
+   * Call with any error that the read throws. After `MUST_WAIT`, waits for the memory and calls `reread`.
+   * Rethrows other errors.
+   */
   restart<T>(error: unknown, reread: (options: CallOptions) => MaybePromise<T>): Promise<T> {
     if (error !== MUST_WAIT || this.#reserved === undefined) {
       this.release();
@@ -94,19 +108,20 @@ export class ReadMemory implements ReadMeter {
   }
 }
 
-/** A listing up to this size is built before it is counted. */
+/** A listing up to this size is built without reserving memory first, and is counted afterwards. */
 const FREE_LISTING_BYTES = 64 * 1024;
-/** A larger listing takes tens of milliseconds in one step. */
+/** Building a listing above this size blocks the event loop for tens of milliseconds. */
 const LONG_LISTING_BYTES = 2 * 1024 * 1024;
-/** What an item of a listing takes beside its own bytes: its objects, and its text in JSON. */
+/** The overhead of one item of a listing beyond its own bytes: its objects and its JSON text. */
 export const LISTED_ITEM_BYTES = 128;
 
 /**
  * Builds a listing, such as all leases, within the response budget. One read barrier releases many calls at
  * once, and each would otherwise build its own copy.
  *
- * A long listing is built after a pause. Node accepts one connection in each iteration of the event loop, and
- * sees only in a later one that its client has left. A queue of such connections would cost a listing each.
+ * A long listing is built only after a short delay, and only if its client is still connected. Node.js
+ * accepts one connection per turn, and notices only in a later turn that the client has disconnected. Without
+ * the delay, each abandoned connection in the accept queue would cost a whole listing.
  * @param build Calls `reserve` with the listing's size before it builds it. It may run twice.
  * @throws KvError OVERLOADED if the call times out while it waits for memory
  */

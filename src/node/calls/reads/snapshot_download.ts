@@ -1,10 +1,13 @@
 /**
- * Streams a snapshot of this node's store to a client, as `kvorum snapshot` asks for it.
+ * Streams a snapshot of this node's store to a client, for example for `kvorum snapshot`.
+ *
+ * `startDownload` claims a snapshot and returns its revision, its size and an iterator of chunks. Each chunk
+ * is read only when the client is ready for it, so a slow client costs little memory.
  *
  * Invariants:
  * - A download over the network holds a share of `chunkMemory` until it ends or its client leaves. Further
  *   downloads wait for a share until their timeout.
- * - Between two reads it holds one chunk, however large the values are.
+ * - Between two reads, a download holds one chunk, however large the values are.
  */
 
 import { AwaitedClaim, type WaitLimit } from '../../../foundation/byte_semaphore.ts';
@@ -26,7 +29,8 @@ type Host = Uses<'engine' | 'health' | 'isSingleNode' | 'raft' | 'snapshots' | '
 export async function startDownload(host: Host, options: CallOptions | undefined): Promise<SnapshotStream> {
   host.checkOpen();
   const share = new AwaitedClaim(host.snapshots.chunkMemory, CHUNK_BYTES);
-  // Only remote callers get a share. A local one may abandon its stream, and would never release it.
+  // Only remote callers reserve chunk memory. An in-process caller may abandon its stream without notice, and
+  // would never release the reservation.
   const waiting = options?.onLeaving && share.acquire(() => waitLimit(host, options));
   let claimed: SnapshotClaim | undefined;
   let hasEnded = false;
@@ -64,7 +68,10 @@ function waitLimit({ timers, clock, deadline }: Host, options: CallOptions): Wai
   return { timers, leftMs, error: () => new KvError('OVERLOADED', message) };
 }
 
-/** A snapshot begins with a flush, which may never end. The caller is then sent to another node. */
+/**
+ * Claims a snapshot. That begins with a flush, which may never finish on a full or stalled disk. A cluster
+ * member then fails with UNAVAILABLE, so that the client tries another node.
+ */
 async function claimSnapshot(host: Host): ReturnType<Host['snapshots']['claim']> {
   const { snapshots, raft, engine, health, waiters } = host;
   if (host.isSingleNode()) return snapshots.claim();

@@ -1,13 +1,15 @@
 /**
- * Decides when a remote watcher gets its next batch. Each watcher's connection encodes its own copy, so a
- * revision that went to all of them at once would take its size times their number.
+ * Decides when a remote watcher gets its next batch of events. Each watcher's connection encodes its own
+ * copy, so delivering a 100 KiB write to 10,000 watchers at once would take about 1 GB.
  *
- * A batch needs space in its connection, room in the response budget, and a part of a turn of the event loop.
- * The turn matters because sockets take small writes only when it ends.
+ * `admit` therefore allows a batch only if its connection is not full, the response budget has memory for it,
+ * and this event loop turn has not yet delivered `TURN_BYTES`. The limit per turn is needed because small
+ * socket writes are flushed only when the turn ends. A watcher that is not admitted waits in its connection's
+ * queue (`Line`), and is resumed later.
  *
  * Invariants:
- * - A watcher that waits holds only its bounded queue (kv/watch/event_queue.ts).
- * - Connections take turns, and so do the watchers of each.
+ * - A watcher that waits holds only its bounded event queue (kv/watch/event_queue.ts).
+ * - Connections are served round-robin, and so are the watchers of each connection.
  * - A connection has at most one request waiting in the response budget.
  * - A connection charges an encoded batch to the budget before the next batch is admitted.
  */
@@ -18,11 +20,20 @@ import type { Timers } from '../../../foundation/ports.ts';
 import type { BatchSource } from '../../../kv/watch/watch_hub.ts';
 import type { ResponseMemory, ResponseReservation } from '../../../service/service.ts';
 
-/** What the watchers may get in one turn: once from writes, once from their queues, once from history. */
+/**
+ * The bytes that all watchers together may receive in one turn. The limit applies separately to live events,
+ * queued events and history.
+ */
 export const TURN_BYTES = 4 * 1024 * 1024;
-/** A delivery takes at least as long as this many bytes do. */
+/**
+ * The minimum charge for a delivery, because even an empty one takes about as long as sending this many
+ * bytes.
+ */
 export const DELIVERY_BYTES = 2 * 1024;
-/** Encoding a larger revision would hold up the write's own answer, so it takes a later turn of its own. */
+/**
+ * A batch of this size or more is delivered in a later turn of its own, because encoding it would delay the
+ * response to the write that caused it.
+ */
 const LARGE_BYTES = 1024 * 1024;
 
 export interface Recipient {
@@ -39,16 +50,16 @@ export interface Recipient {
 interface Line {
   readonly memory: ResponseMemory;
   readonly recipients: LinkedMap<Recipient, true>;
-  /** Set while the line waits for the response budget instead of a turn. */
+  /** Set while this connection waits for the response budget. It is not in `#ready` meanwhile. */
   request: { readonly recipient: Recipient; readonly hold: ResponseReservation } | undefined;
 }
 
 export class WatchDeliveries {
   readonly #timers: Pick<Timers, 'afterIo'>;
   readonly #lines = new ChurnMap<ResponseMemory, Line>();
-  /** The lines that wait for a turn. */
+  /** The connections whose watchers wait only for a later turn, in round-robin order. */
   readonly #ready = new LinkedMap<Line, true>();
-  /** What was admitted since the last turn of the lines began or ended. */
+  /** The bytes admitted since `#takeTurn` last began or ended. */
   #spentBytes = 0;
   #served: Recipient | undefined;
   #isScheduled = false;
@@ -60,10 +71,11 @@ export class WatchDeliveries {
   /** Returns true if the batch may be delivered now. Otherwise the recipient is resumed later. */
   admit(recipient: Recipient, bytes: number, source: BatchSource): boolean {
     const isGranted = recipient.grant !== undefined;
-    // The delivery follows at once, and the budget admits nobody in between.
+    // Releasing the granted memory here is safe: the delivery follows synchronously, before the budget can
+    // grant that memory to another request.
     this.leave(recipient);
     if (recipient.pauseIfFull()) return false;
-    // The reader of history paces itself.
+    // History is not limited here, because watches.ts limits its own history reads per turn.
     const isPaced = source !== 'history';
     if (!isGranted) {
       const isDue = this.#spentBytes < TURN_BYTES && (bytes < LARGE_BYTES || this.#served === recipient);
@@ -126,7 +138,10 @@ export class WatchDeliveries {
     return line;
   }
 
-  /** Lets a line wait for a turn if it has watchers and does not wait for the budget. */
+  /**
+   * Puts a connection into `#ready` and schedules `#takeTurn`, unless the connection has no waiting watcher
+   * or waits for the budget.
+   */
   #place(line: Line): void {
     const isEmpty = line.recipients.size === 0;
     if (isEmpty) this.#lines.delete(line.memory);
@@ -134,7 +149,7 @@ export class WatchDeliveries {
     this.#ready.set(line, true);
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    // Two turns pass, because answers leave in the first.
+    // Wait two turns, so that the responses to the writes are sent first.
     this.#timers.afterIo(() => this.#timers.afterIo(() => this.#takeTurn()));
   }
 

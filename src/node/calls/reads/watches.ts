@@ -1,10 +1,14 @@
 /**
- * A node's watches. Connects apply to the watch hub (kv/watch/watch_hub.ts) and reads history for lagging
- * watchers.
+ * A node's watches. Connects apply to the watch hub (kv/watch/watch_hub.ts), which delivers live events, and
+ * reads past events from storage for the watchers that lag.
+ *
+ * For example, a watch from revision 100 on a store at revision 500 begins as a lagging watcher. `Watches`
+ * reads the versions of its range from 100 on and delivers them. Once the watcher has caught up, the hub
+ * delivers events as they are applied.
  *
  * History is read for one range at a time, yielding between pages, and the watchers of that range share the
  * read. A watcher that is catching up holds back automatic compaction (`lowestNeeded`). A watcher with a
- * stalled consumer does not, and ends with COMPACTED if compaction overtakes it.
+ * stuck consumer does not, and ends with COMPACTED if its next revision is compacted.
  */
 import { asError, isCorruptionError, KvError } from '../../../foundation/errors.ts';
 import type { TimerHandle, Timers } from '../../../foundation/ports.ts';
@@ -33,12 +37,18 @@ import { DELIVERY_BYTES, TURN_BYTES, WatchDeliveries } from './watch_deliveries.
 /** Maximum size of the historical events collected for one delivery. */
 const MAX_HISTORY_BYTES = 1024 * 1024;
 const MAX_PAGE_BYTES = 1024 * 1024;
-/** The previous values of one revision may always take this much, even if `maxRangeBytes` is lower. */
+/**
+ * The previous values (`prevKv`) of one revision's events may always take this much, even if `maxRangeBytes`
+ * is lower.
+ */
 const MIN_PREVIOUS_BYTES = Math.max(64 * 1024 * 1024, heapShareBytes('previousValues'));
 const PAGE_RECORDS = 1_000;
-/** If a pass over history stays within its budget, the next reads this many times the revisions. */
+/** If a history read stays within its byte limit, the next one covers this many times as many revisions. */
 const PASS_GROWTH = 16;
-/** A read of history takes at least as long as delivering this many bytes does. */
+/**
+ * Each history read is charged this much against `TURN_BYTES`, because it takes at least as long as
+ * delivering that many bytes.
+ */
 const PASS_BYTES = 32 * 1024;
 const PROGRESS_INTERVAL_MS = 5_000;
 /** Total queue limit across all watchers, as a multiple of the per-watcher limit. */
@@ -55,7 +65,7 @@ interface WatchesOptions {
   readonly pendingInstall: () => Promise<void> | undefined;
   /** Whether this is a single node, so no peer has an intact copy of corrupt data. */
   readonly isSingleNode: () => boolean;
-  /** Whether progress may be reported now. By default it always may. */
+  /** Whether progress notifications may be sent at the moment. Default: always. */
   readonly isCurrent?: () => boolean;
   readonly onFailure: (error: unknown) => void;
 }
@@ -73,11 +83,14 @@ export class Watches {
   readonly #hub: WatchHub;
   readonly #open = new Map<number, OpenWatch>();
   readonly #host: WatchHost;
-  /** Runs while there are watches. */
+  /** Sends periodic progress notifications. Runs only while there are watches. */
   #progressTimer: TimerHandle | undefined;
-  /** The rounds of progress notifications that are running or due. Many watches take several turns. */
+  /**
+   * The number of rounds of progress notifications that are running or due, at most 2. With many watches, a
+   * round takes several turns.
+   */
   #progressRounds = 0;
-  /** What the reader of history has done since it last yielded. */
+  /** The work that history reads have done since they last yielded, counted in bytes. */
   #spentBytes = 0;
   #reading = false;
   #closed = false;
@@ -112,7 +125,8 @@ export class Watches {
       isCurrent: options.isCurrent ?? (() => true),
       report: (error) => this.#report(error),
     };
-    // A quiet watch resumes after its last progress notification, which must not be compacted.
+    // A client resumes an idle watch after its last progress notification. Send a new one when that revision
+    // is compacted, or the resumed watch would fail with COMPACTED.
     stateMachine.onCompacted = () => {
       if (stateMachine.oldestWatchable > this.#progressRevision + 1) this.#sendProgress();
     };
@@ -140,7 +154,8 @@ export class Watches {
   start(request: WatchRequest, consumer: WatchSink, options: WatchOptions = {}): WatchHandle {
     if (this.#closed) throw new KvError('UNAVAILABLE', 'the node is stopping');
     const { start, end } = request;
-    // History is read in the background, where the engine's refusal of such a bound would stop the node.
+    // Reject oversized keys here. History is read in the background, where the engine's error for such a key
+    // would stop the node.
     if (Math.max(start.length, end?.length ?? 0) > MAX_KEY_BYTES + 2)
       throw new KvError('KEY_TOO_LARGE', `the start or end key of the watch exceeds ${MAX_KEY_BYTES} bytes`);
     const handle = openWatch(this.#host, request, consumer, options);
@@ -163,7 +178,9 @@ export class Watches {
     this.#hub.markAllLagging();
   }
 
-  /** Ends all watches, because the node applies nothing. */
+  /**
+   * Ends all watches because this node is stuck and applies no entries. Their clients resume on another node.
+   */
   abandon(): void {
     if (this.#open.size > 0) this.#hub.endAll(leftBehindError());
   }
@@ -176,7 +193,7 @@ export class Watches {
     this.#hub.endAll(reason?.(false) ?? stopping);
   }
 
-  /** Hands an error to the boundary of the timers, which logs it. */
+  /** Logs an error by throwing it in a guarded timer (timer_boundary.ts), away from the caller's stack. */
   #report(error: unknown): void {
     this.#options.timers.soon(() => {
       throw error;
@@ -242,7 +259,10 @@ export class Watches {
     }
   }
 
-  /** Counts work of the reader of history. Returns a promise for the next turn once this one is used up. */
+  /**
+   * Charges the work of a history read to this turn. Returns a promise for the next turn once `TURN_BYTES`
+   * are used up.
+   */
   #spend(bytes: number): Promise<void> | undefined {
     this.#spentBytes += bytes;
     if (this.#spentBytes < TURN_BYTES) return undefined;
@@ -266,8 +286,8 @@ export class Watches {
   }
 
   /**
-   * Reads history for one watcher, and also delivers it to those after it that need a part of it. Returns the
-   * position of the first watcher that needs another read.
+   * Reads history for the watcher `lagging[first]`, and also delivers it to the following watchers of the
+   * same range that need a part of it. Returns the index of the first watcher that needs another read.
    */
   async #catchUp(lagging: readonly LaggingWatcher[], first: number): Promise<number> {
     await this.#spend(PASS_BYTES);
@@ -302,7 +322,8 @@ export class Watches {
       const served = this.#open.get(id);
       if (served !== undefined) served.passRevisions = nextPassRevisions;
       const state = this.#hub.catchUp(id, completeUpTo, events, batches);
-      // Earlier events go first, so that the error cannot overtake them in a listener's queue.
+      // Fail the watch only when no earlier events are left to deliver, so that the error cannot overtake
+      // them in the listener's queue.
       if (isNextTooLarge && state === 'lagging' && events.length === 0)
         this.#hub.fail(id, previousTooLarge(completeUpTo + 1));
       const turn = this.#spend(bytes);
@@ -370,7 +391,8 @@ const compareReads = (a: LaggingWatcher, b: LaggingWatcher): number =>
 type CheckedWatch = Pick<OpenWatch, 'identity' | 'start' | 'rangeEnd' | 'cancel' | 'end'>;
 
 /**
- * Ends watches that have lost their permission. It wraps no watch, so delivering events costs nothing extra.
+ * Ends watches that have lost their permission. It checks all watches when the permissions change, instead of
+ * checking each event, so delivery costs nothing extra.
  *
  * Invariants:
  * - A watch is cancelled before the command after the revocation is applied.
@@ -400,7 +422,10 @@ export class AuthWatches {
     }
   }
 
-  /** A watch outlives its token's expiry, but not its signing key, its user or its permission. */
+  /**
+   * Checks a watch's permission. The watch survives the expiry of its token, but not the removal of its
+   * signing key, user or permission.
+   */
   #check({ identity, start, rangeEnd }: CheckedWatch): void {
     this.#gate.checkKeys(identity && { ...identity, expiresAtMs: 0 }, start, rangeEnd);
   }

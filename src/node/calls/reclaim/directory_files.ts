@@ -1,5 +1,9 @@
 /**
- * The files that are set aside in a data directory, and its size.
+ * File operations of a reclaim (reclaim_job.ts): measuring the data directory, and finding and removing
+ * set-aside entries.
+ *
+ * A repair, salvage or recovery sets old data aside under a name such as `tree.damaged-1`. Such a copy may
+ * still hold the history that the user wants erased.
  *
  * Invariant: a file that Kvorum has not created is never removed.
  */
@@ -18,7 +22,7 @@ export async function removeEntries(disk: Disk, path: string, names: readonly st
   await disk.syncDirectory(path);
 }
 
-/** Leaves out the small files of a fixed size. */
+/** Returns the size of the data directory, without its small fixed-size files. */
 export async function directoryBytes(disk: Disk, path: string): Promise<number> {
   return sumOf(disk, path, [...LARGE_ENTRIES, ...(await setAsideEntries(disk, path))]);
 }
@@ -29,7 +33,7 @@ async function sumOf(disk: Disk, directory: string, names: readonly string[]): P
     const path = `${directory}/${name}`;
     const inner = await tryList(disk, path);
     if (inner !== undefined) bytes += await sumOf(disk, path, inner);
-    // Closing RocksDB's lock file would release its lock.
+    // Measuring a file opens it, and closing RocksDB's `LOCK` file again would release RocksDB's lock.
     else if (name !== 'LOCK') bytes += await fileBytes(disk, path);
   }
   return bytes;

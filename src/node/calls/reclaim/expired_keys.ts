@@ -1,8 +1,11 @@
 /**
- * Waits until the leader has deleted the keys and leases that expired before a reclaim began. Until then
- * they are live data, which a reclaim keeps.
+ * Waits until the leader has deleted the keys and leases that expired before a reclaim began.
  *
- * It reads only this node's replicated state, so it works on a follower, and under a leader of any release.
+ * For example, a secret's TTL ends just before the user runs `kvorum reclaim`. Until the leader logs its
+ * deletion, the secret is live data, which the reclaim would keep on disk.
+ *
+ * The wait reads only this node's replicated state, so it works on a follower, and under a leader of any
+ * release.
  */
 
 import { KvError } from '../../../foundation/errors.ts';
@@ -12,7 +15,10 @@ import type { Uses } from '../../replication/replicator.ts';
 import { readLatest } from '../reads/latest_read.ts';
 import { waitUpTo } from './reclaim_job.ts';
 
-/** The longest wait for the next deletion, beyond the time that a new leader gives the owners of leases. */
+/**
+ * How long to wait for the next deletion. An election timeout is added, because a new leader gives lease
+ * owners that long to renew.
+ */
 const PATIENCE_MS = 30_000;
 const PAGE_BYTES = 1024 * 1024;
 
@@ -50,6 +56,7 @@ async function firstRow(replicator: Host, rows: KeyRange): Promise<StoredRecord 
 }
 
 /**
+ * Resolves when no key or lease is left that expired by `dueMs`.
  * @param dueMs A store time that this node has applied, so that no later write can expire before it.
  * @throws KvError TIMEOUT
  */
@@ -63,7 +70,7 @@ export async function awaitExpiry(replicator: Host, dueMs: number): Promise<void
     const [lease] = stateMachine.leases.due(dueMs, 1);
     const row = await firstRow(replicator, { start, end });
     if (row === undefined && lease === undefined) return;
-    // The next scan skips the rows that are deleted by now.
+    // Start the next scan at this row, to skip the tombstones of the rows before it.
     if (row !== undefined) start = new Uint8Array(row.key);
     const position = `${lease?.id} ${row?.key}`;
     const atMs = clock.monotonicMs();

@@ -1,10 +1,17 @@
 /**
- * Removes compacted history from every file of this node's directory.
+ * One member's part of a reclaim: removes compacted history from every file of this node's directory.
+ *
+ * Compaction only hides old versions, and their bytes stay in tables and log segments. So the job waits until
+ * the node has applied the reclaim's index, removes set-aside copies and snapshot files, starts a new log
+ * segment, rewrites the tables, and deletes the older segments. reclaim_service.ts starts the job and reports
+ * its status.
+ *
+ * With the scope `space`, as for `etcdctl defrag`, the job only frees disk space and promises no erasure.
  *
  * Invariants:
- * - Each step is one that a node may take at any time, so a kill needs no recovery of its own.
+ * - Each step is one that a node may take at any time, so a crash during the job needs no special recovery.
  * - A step that fails does not stop the others, which may free the space that it lacked.
- * - Entries that a continuous backup has not archived are never cut.
+ * - Entries that a continuous backup has not archived are never truncated.
  * - Unless its scope is `space`, a job ends without a problem only if all removals are durable.
  */
 
@@ -27,15 +34,18 @@ import type { CommandSubmitter } from '../command_submitter.ts';
 import type { ArchiveHold } from '../reads/log_pages.ts';
 import { directoryBytes, removeEntries, setAsideEntries } from './directory_files.ts';
 
-/** How long a job waits for something that makes no progress. */
+/** How long a job waits without progress, such as for apply or for a follower, before it gives up. */
 const PATIENCE_MS = 30_000;
-/** The same for the scope `space`, because etcdctl gives up after five seconds. */
+/** Replaces `PATIENCE_MS` for the scope `space`, because `etcdctl defrag` times out after five seconds. */
 const SHORT_PATIENCE_MS = 1_000;
 const FULL_DISK_MS = 10_000;
-/** A backup asks the members in turn, and each for up to this long. */
+/** A continuous backup polls the members one after another, each for up to this long. */
 const BACKUP_VISIT_MS = 5_000;
 const BACKUP_PATIENCE_MS = 120_000;
-/** A replica that lacks a cut entry copies the whole store. One that keeps up has fetched it by now. */
+/**
+ * The delay before log truncation that lets replicas fetch the last entries. A replica that misses a
+ * truncated entry must copy the whole store.
+ */
 const REPLICA_MS = 1_000;
 const SNAPSHOT_CHECK_MS = 200;
 const NO_PROGRESS_MINUTES = 10;
@@ -59,7 +69,8 @@ export interface JobParts {
 }
 
 /**
- * Waits until `isDone` holds, or `position` has not changed for `limitMs`. Keeps a sleeping node awake.
+ * Waits until `isDone` returns true, or `position` has not changed for `limitMs`. Returns the last result of
+ * `isDone`. The wait keeps an idle embedded node from slowing its timers.
  * @throws KvError UNAVAILABLE when the node stops
  */
 export async function waitUpTo(
@@ -104,7 +115,10 @@ export class ReclaimJob {
     return this.status.step === 'ended';
   }
 
-  /** A snapshot from a member that was not clean yet may have brought history back. */
+  /**
+   * Whether a successful job must run again, because the node has since installed a snapshot. Its sender may
+   * not have been reclaimed yet, so the snapshot may have brought history back.
+   */
   get isOutdated(): boolean {
     return this.hasEnded && this.status.problem === '' && this.#hasInstalled;
   }
@@ -114,7 +128,7 @@ export class ReclaimJob {
     return snapshots.installing || snapshots.installedCount !== this.#installedCount;
   }
 
-  /** Describes a job that seems to hang, as on a disk that does not respond. */
+  /** A message if the job is stuck, for example on a stalled disk. Otherwise undefined. */
   get stuckStep(): string | undefined {
     if (this.#replicator.clock.monotonicMs() - this.#progressedAtMs < NO_PROGRESS_MINUTES * 60_000)
       return undefined;
@@ -147,7 +161,7 @@ export class ReclaimJob {
     this.#update({ beforeBytes: await directoryBytes(disk, path) });
     if (this.#erases) await this.#step('files', () => this.#removeSetAside());
     await this.#step('files', () => this.#removeSnapshotFiles());
-    // What can go at once makes room for the merges.
+    // Truncate the log first if nothing needs it, to free disk space for rewriting the tables.
     let segment: number | undefined;
     await this.#step('log', async () => {
       segment = await log.seal();
@@ -216,7 +230,7 @@ export class ReclaimJob {
     return work;
   }
 
-  /** Gives up on a full disk, where the engine would retry for ever. */
+  /** Flushes the memtables. Gives up on a full disk, where the engine would retry forever. */
   async #checkpoint(): Promise<void> {
     const { engine, applier } = this.#replicator;
     this.#checkIntact();
@@ -230,7 +244,8 @@ export class ReclaimJob {
 
   async #rewriteTables(): Promise<void> {
     const { engine, stateMachine, snapshots } = this.#replicator;
-    // As in etcd, a watch from the compact revision still works after a defragmentation.
+    // The scope `space` keeps the events at the compact revision, so that a watch from that revision still
+    // works, as after etcd's defragmentation.
     const revision = this.#erases ? stateMachine.compactRevision : stateMachine.oldestWatchable - 1;
     await this.#checkpoint();
     const rewriting = engine.reclaim(revision, {
@@ -238,7 +253,8 @@ export class ReclaimJob {
     });
     stateMachine.onCompacted?.();
     const isRewritten = await this.#watch(rewriting, SNAPSHOT_CHECK_MS, () => {
-      // The old tables stay for as long as a snapshot reads them.
+      // Old tables cannot be deleted while an outgoing snapshot reads them. Drop the snapshots that are not
+      // being read, and report if the job waits only for the others.
       if (snapshots.dropUnread() && this.status.leftBytes === 0)
         this.status = { ...this.status, step: 'snapshots' };
     });
@@ -265,7 +281,10 @@ export class ReclaimJob {
     return raft.status().progress.filter(({ id, match }) => id !== raft.id && match < index);
   }
 
-  /** @param segment The first to stay, or undefined if the log could not begin one. */
+  /**
+   * Deletes the log before `segment`, after waiting for the followers, replicas and backups that need it.
+   * @param segment The first segment to keep, or undefined if there was no disk space to create it.
+   */
   async #dropLog(segment: number | undefined): Promise<void> {
     const { log, applier } = this.#replicator;
     if (segment === undefined) throw new KvError('NO_SPACE', 'no disk space for a new log segment');
@@ -274,7 +293,7 @@ export class ReclaimJob {
     const index = log.lastIndexBefore(segment);
     if (!(await this.#awaitFollowers(index))) {
       if (!this.#erases) return;
-      // Without the log, its transfer would be in vain.
+      // A follower that is loading a snapshot needs the entries after it, or it would need another snapshot.
       if (this.#replicator.snapshots.isSending)
         throw new KvError('UNAVAILABLE', 'the log stays for a follower that is loading a snapshot');
     }
@@ -289,11 +308,15 @@ export class ReclaimJob {
     );
   }
 
-  /** Spares a follower that keeps up a snapshot. Returns false if one responds but makes no progress. */
+  /**
+   * Waits until the followers have the log up to `index`, so that truncation does not force a snapshot on
+   * them. Does not wait for unreachable followers. Returns false if one responds but makes no progress.
+   */
   async #awaitFollowers(index: number): Promise<boolean> {
     const replicator = this.#replicator;
     const lagging = () => this.#followersBelow(index);
-    // Each quorum check resets the activity, so only a longer silence counts.
+    // Raft's quorum check resets `recentlyActive` periodically, so a follower counts as unreachable only if
+    // the flag stays false for this long.
     const silenceMs = Math.min(replicator.electionTimeoutMs, this.#patienceMs);
     const isDone = (): boolean => lagging().length === 0;
     const isHeard = (): boolean => isDone() || lagging().some(({ recentlyActive }) => recentlyActive);
@@ -313,7 +336,8 @@ export class ReclaimJob {
   async #awaitBackups(index: number): Promise<void> {
     const { hold, submitter } = this.#parts;
     this.#update({ step: 'backup' });
-    // A backup holds on to the last command that it has archived (history_anchor.ts). This one does nothing.
+    // A backup keeps the log from the last command that it has archived on. Log a no-op, so that this command
+    // lies after `index`.
     const nothing = { type: 'closeSession', session: 0 } as const;
     throwIfFailed(await submitter.submitInternal(nothing, { identity: INTERNAL_IDENTITY }));
     const goneMs = 2 * BACKUP_VISIT_MS * this.#replicator.applier.appliedConfiguration.members.length;

@@ -1,11 +1,17 @@
 /**
- * The two calls of a reclaim (docs/internals/decisions/0039_a_reclaim_is_polled.md). `begin` changes the
- * replicated state. `poll` then has one member clean its directory (reclaim_job.ts), through any node.
+ * The two calls behind `kvorum reclaim`, which erases history from all files
+ * (docs/internals/decisions/0039_a_reclaim_is_polled.md). A reclaim may take hours, so the client drives it
+ * by polling.
+ *
+ * The client calls `begin` once. It changes the replicated state, for example by compacting, and returns a
+ * random run number and a log index. The client then calls `poll` for each member, through any node, until
+ * that member has cleaned its directory (reclaim_job.ts).
  *
  * Invariants:
  * - Only commands that every release knows are logged.
- * - Nothing is stored about a run. A member that does not know the run of a poll begins its job.
- * - A node runs one job at a time, and a job goes on when the polls end.
+ * - Nothing is stored about a run. A member starts a job when a poll names a run that it does not know, also
+ *   after a restart.
+ * - A node runs one job at a time, and a job continues if the client stops polling.
  */
 
 import * as z from 'zod';
@@ -35,7 +41,10 @@ import { type JobParts, ReclaimJob, waitUpTo } from './reclaim_job.ts';
 
 const POLL_MS = 1_000;
 const PEER_TIMEOUT_MS = 3_000;
-/** A client that is at work acknowledges its results within this time, and so keeps its session. */
+/**
+ * How long `begin` waits before it closes sessions. An active client acknowledges its results within this
+ * time, and so keeps its session.
+ */
 const ACKNOWLEDGE_MS = 1_000;
 const CLOSES_AT_ONCE = 256;
 const MAX_JOBS = 32;
@@ -84,7 +93,7 @@ interface ReclaimParts extends JobParts {
 export class ReclaimService {
   readonly #replicator: Host;
   readonly #parts: ReclaimParts;
-  /** Oldest first. */
+  /** The running, queued and recently finished jobs, oldest first. */
   readonly #jobs = new Map<string, ReclaimJob>();
   readonly #jobLock = new SerialLock();
 
@@ -114,7 +123,8 @@ export class ReclaimService {
     const { submitter, barrier } = this.#parts;
     await this.#dropExpired(call);
     const { revision, compactRevision } = stateMachine;
-    // A store that was never written to stays new, as an import from etcd requires.
+    // Do not compact a store that was never written to. It must stay untouched, or an import from etcd would
+    // reject it.
     if (revision <= Math.max(1, compactRevision)) return;
     const result = await submitter.submit(encodeCommand({ type: 'compact', revision }), call);
     if (result.type === 'failed' && result.code !== 'COMPACTED') throwIfFailed(result);
@@ -126,18 +136,22 @@ export class ReclaimService {
     const { duties, submitter, barrier } = this.#parts;
     if (this.#replicator.isSingleNode()) {
       await duties.expireAllDue(raft.term);
-      // It cannot delete unreadable keys. Its job frees what it can, and reports the damaged table.
+      // A damaged node cannot delete expired keys that it cannot read, so do not wait for them. The job frees
+      // what it can, and reports the damaged table.
       if (health.facts.isDamaged) return;
     }
     if (!(await canExpire(this.#replicator))) return;
-    // Only the leader's clock decides what has expired. This command does nothing, but has its timestamp.
+    // Log a no-op to get a current timestamp from the leader, whose clock alone decides what has expired.
     const asCluster = { identity: INTERNAL_IDENTITY, timeoutMs: call?.timeoutMs };
     throwIfFailed(await submitter.submitInternal({ type: 'closeSession', session: 0 }, asCluster));
     await barrier(call);
     await awaitExpiry(this.#replicator, stateMachine.timeMs);
   }
 
-  /** Closes the sessions that keep keys or values. A retry in a closed session is refused, not applied. */
+  /**
+   * Closes the write sessions whose cached results contain keys or values, which a reclaim must erase too. A
+   * retry in a closed session is rejected, so it is never applied twice.
+   */
   async #dropResults(call: CallOptions | undefined): Promise<void> {
     const { sessions } = this.#replicator.stateMachine;
     const { submitter, barrier } = this.#parts;
@@ -164,7 +178,7 @@ export class ReclaimService {
       return answer?.reclaim ?? { ...NO_PROGRESS, step: 'ended', problem };
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
-      // The caller polls again at once.
+      // Delay the response, because the caller polls again at once and would spin.
       await waitUpTo(this.#replicator, POLL_MS, () => false);
       return { ...NO_PROGRESS, step: 'unreachable', problem: error.message };
     }
@@ -178,7 +192,8 @@ export class ReclaimService {
   async #pollHere(request: ReclaimPoll): Promise<ReclaimStatus> {
     const job = this.#jobOf(request);
     await waitUpTo(this.#replicator, POLL_MS, () => job.hasEnded);
-    // A job that the end of this node has cut short begins again in its next life.
+    // If the node's shutdown has aborted the job, fail the poll instead of reporting the job as ended. A poll
+    // after the restart starts it again.
     this.#replicator.checkOpen();
     const running = [...this.#jobs.values()].find(({ hasEnded }) => !hasEnded);
     const problem = job.hasEnded ? undefined : running?.stuckStep;
