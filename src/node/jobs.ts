@@ -1,4 +1,11 @@
-/** The table of a node's background jobs. background/periodic_tasks.ts runs them, in this order. */
+/**
+ * The table of a node's background jobs: everything that the node does on a timer, in one place.
+ *
+ * Each row gives an interval, a condition and the work. For example,
+ * `each(SECOND_MS, isAlive, node.checkMembers)` runs the member checks once a second, unless the node has
+ * failed. A `duty` runs only on the leader. background/periodic_tasks.ts runs the jobs of each interval in
+ * the table's order.
+ */
 
 import { SAMPLE_MS } from './background/monitor.ts';
 import type { Job } from './background/periodic_tasks.ts';
@@ -10,7 +17,7 @@ const SECOND_MS = 1_000;
 
 type Host = Uses<'clockCheck' | 'health' | 'logRoom' | 'raft' | 'snapshots' | 'updateThrottle'>;
 
-/** The work of the parts that only the node knows. */
+/** The jobs that node.ts implements itself, because they need its private components. */
 interface NodeWork {
   tick(): void;
   /** Ends the calls whose deadlines have passed. */
@@ -18,7 +25,7 @@ interface NodeWork {
   sendStoreTime(): void;
   checkMembers(): void;
   checkFeatures(): void;
-  /** Runs a round of housekeeping, if the state may be flushed. */
+  /** Runs a round of housekeeping (flushes and log truncation), unless the node must not flush. */
   keepHouse(): void;
 }
 
@@ -41,7 +48,8 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     each(SAMPLE_MS, leads, run, { isGuarded: true, ...more });
   return [
     each(tickMs, undefined, node.tick),
-    // Writes wait while the store frees space, so its steps follow each other at once.
+    // While the node frees space on a low disk, writes wait. These jobs then run on every tick, to keep that
+    // wait short.
     each(tickMs, isFreeingSpace, () => snapshots.freeSpace()),
     each(tickMs, isFreeingSpace, () => gauge.run()),
     each(tickMs, () => isFreeingSpace() || housekeeping.isDueEarly, node.keepHouse),
@@ -66,7 +74,8 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     each(SECOND_MS, isAlive, () => gauge.run()),
     each(SECOND_MS, isAlive, node.checkMembers),
     each(SECOND_MS, isAlive, node.checkFeatures),
-    // So that NO_SPACE ends even without writes.
+    // After refusing a write, check the space again, so that the health NO_SPACE clears even if no further
+    // write arrives.
     each(SECOND_MS, isRefusing, () => logRoom.hasSpace(0)),
     each(SECOND_MS, isAlive, () => snapshots.sweep(SECOND_MS, health.policy.freesSpace)),
     each(SECOND_MS, isAlive, node.keepHouse),

@@ -1,4 +1,11 @@
-/** Constructs the parts that a node's background jobs (jobs.ts) run, and tells each what it needs to know. */
+/**
+ * Constructs the components that a node's background jobs (jobs.ts) run: housekeeping, the leader's duties,
+ * the space gauge, the monitor and others.
+ *
+ * Most of them take narrow callbacks instead of the whole node, and this file supplies those. For example,
+ * `Housekeeping` must not truncate log entries that a backup still needs, so its `archivedUpTo` is wired to
+ * the `ArchiveHold` that tracks the backups.
+ */
 
 import { keepsAllHistory } from '../kv/compaction.ts';
 import { hasNoPeers } from '../raft/configuration.ts';
@@ -28,7 +35,10 @@ import type { Replicator } from './replication/replicator.ts';
 
 /** Required working space, as a multiple of the largest unit in which disk space is allocated and freed. */
 const WORKING_SPACE_FACTOR = 3;
-/** Timeout for a replacement. A joint change takes two log entries and blocks no other calls. */
+/**
+ * Timeout for replacing a failed voter with a learner. The joint consensus change takes two log entries and
+ * blocks no other calls.
+ */
 const REPLACE_TIMEOUT_MS = 10_000;
 
 interface Services {
@@ -36,7 +46,7 @@ interface Services {
   readonly forwarding: Forwarding;
   readonly membership: Membership;
   readonly watches: Watches;
-  /** Constructed later. */
+  /** A function, because the service is constructed after these components. */
   readonly maintenance: () => MaintenanceService;
   readonly onHousekeepingFailure: (error: unknown) => void;
 }
@@ -114,7 +124,8 @@ function makeSpaceGauge(replicator: Replicator): SpaceGauge {
     gate: engine.spaceGate,
     isInstalling: () => replicator.snapshots.installing,
     maxBytes: 2 * largestMemtableBytes(storage) + storage.tableSizeBytes,
-    // Memtables that exceed the log are flushed, and serve only as a cache.
+    // Count the memtables only up to the size of the log. Any more have been flushed, and serve only as a
+    // cache.
     dataBytes: () =>
       Math.min(dataBytesOf(replicator.storage), engine.stats().tree.sizeBytes + 2 * log.sizeBytes()),
     demand: () => {

@@ -1,5 +1,10 @@
 /**
- * One node: opens storage, connects the replicator (replicator.ts) to the service, and runs the timers.
+ * One node. `KvorumNode` opens the storage, builds the replicator (replication/replicator.ts) and the
+ * services on top of it, and runs the background jobs (jobs.ts). Embedded stores and servers both run one.
+ *
+ * A typical life: `KvorumNode.start(options)` opens the directory and starts the transport, `whenApplied`
+ * waits for a leader and the log replay, clients call `node.service`, and `stop` transfers leadership, drains
+ * the pending writes and closes the storage.
  *
  * Invariants: there is no module state, so nodes can share a process. `stop` releases all timers, handles and
  * locks. After a disk or apply failure, the node rejects all calls and notifies `onEnd`.
@@ -45,13 +50,15 @@ import { asStorageError, STOPPING } from './stop_reason.ts';
 
 const HAND_OVER_MS = 1_500;
 const CHECKPOINT_MS = 5_000;
-/** An embedded store that closes begins overdue merges for this long. */
+/** When an embedded store closes, it starts overdue LSM compactions for at most this long. */
 const OVERDUE_MS = 3_000;
 const REMOVED_LINGER_MS = 250;
 const PROGRESS_CHECK_MS = 500;
 
 interface StartOptions extends NodeOptions {
-  /** The class that is otherwise loaded on first use. A simulation cannot wait for that. */
+  /**
+   * Replaces the dynamic import of this class on first use, because the simulator cannot wait for real I/O.
+   */
   readonly ReclaimService?: typeof ReclaimService | undefined;
 }
 
@@ -87,7 +94,7 @@ export class KvorumNode {
   #tasks: PeriodicTasks | undefined;
   /** Counts gaps between ticks longer than an election timeout (process paused or overloaded). */
   #pauseCount = 0;
-  /** The revision when `whenApplied` first resolved. */
+  /** The revision at the end of the log replay, when `whenApplied` first resolved. */
   #replayedRevision: number | undefined;
   #stopping: Promise<void> | undefined;
   readonly service: KvService;
@@ -336,7 +343,9 @@ export class KvorumNode {
     else if (this.#storage.lost !== undefined) this.#repair.reportCorruption(this.#storage.lost, true);
     const { voters } = this.#storage.appliedConfiguration;
     const isSoleVoter = voters.length === 1 && voters[0] === this.identity.nodeId;
-    // The log stays empty during the wait, so a start that is killed meanwhile waits again.
+    // A new single node may be a cluster member whose directory was wiped, so it waits for former peers to
+    // dial it. Its log stays empty meanwhile, so a node that is killed during the wait waits again on
+    // restart.
     if (isSoleVoter && raft.lastIndex === 0 && this.#options.hasKnownAddress === true) {
       const { config, ports } = this.#options;
       await this.#checks.forks.awaitFormerPeers(config.membership.bootstrapWaitMs, ports.timers);
@@ -361,7 +370,8 @@ export class KvorumNode {
       checkFeatures: () => this.features.run(),
       keepHouse: () => this.#mayFlush && this.#background.housekeeping.run(),
     });
-    // Reader threads see an expired key until it is deleted, also after the machine was suspended.
+    // An idle embedded store may slow its timers ("sleep"), but not if it has reader threads. They see an
+    // expired key until a timer deletes it, also after the machine was suspended.
     const maySleep = this.#options.embedded === true && this.#options.publisher === undefined;
     const sleeper = maySleep
       ? sleeperOf(this.#replicator, gauge, this.#watches, duties.keyExpiry)
@@ -403,7 +413,7 @@ export class KvorumNode {
 
   /**
    * Resolves when a leader is known and the log is applied through the first entry of its term, or when
-   * `isPointless` holds.
+   * `isPointless` returns true.
    * @throws KvError TIMEOUT or NO_LEADER after `patienceMs` without progress
    */
   async whenApplied(patienceMs: number, isPointless = (): boolean => false): Promise<void> {
@@ -421,8 +431,10 @@ export class KvorumNode {
   }
 
   /**
-   * Waits for as long as entries are applied, or wait for a disk that has space. It counts checks, not
-   * time, so that a pause of the process is no stall.
+   * Waits until `isDone` returns true, and throws `error()` after `patienceMs` without progress. Progress
+   * means that entries were applied, or that the node is busy with them and blocked by neither a full disk
+   * nor a snapshot install. The wait counts checks instead of elapsed time, so that a process pause does not
+   * use up `patienceMs`.
    */
   async #whileProgressing(isDone: () => boolean, patienceMs: number, error: () => KvError): Promise<void> {
     const { waiters, applier, readyLoop, logRoom, clock, pendingInstall } = this.#replicator;
@@ -447,7 +459,9 @@ export class KvorumNode {
   }
 
   /**
-   * Does now what the timers would do after the wall clock has jumped. REQUIRES: this node is the sole voter.
+   * Adjusts the store clock to a jump of the wall clock, and expires the keys, leases and calls that are then
+   * due, without waiting for the timers.
+   * REQUIRES: this node is the sole voter.
    */
   async followClock(): Promise<void> {
     this.#replicator.storeClock.adjust();
@@ -460,7 +474,10 @@ export class KvorumNode {
     return this.#replicator.storeClock.nowMs();
   }
 
-  /** As `ExpiryBacklog.backlog`. */
+  /**
+   * Resolves when the keys that expired while the store was closed have been deleted. Undefined if none is
+   * left.
+   */
   get expiryBacklog(): Promise<void> | undefined {
     return this.#background.duties.keyExpiry.backlog;
   }
@@ -493,7 +510,7 @@ export class KvorumNode {
     return !readyLoop.failed && !snapshots.installing && this.#repair.blocked === undefined;
   }
 
-  /** Frees this store's buffers for the other stores of the process. */
+  /** Flushes the memtable and drops caches, because other stores in this process need the shared memory. */
   async #shed(): Promise<void> {
     const { applier, health, timers } = this.#replicator;
     const { engine, log, stateMachine } = this.#storage;
@@ -501,7 +518,7 @@ export class KvorumNode {
     if (!this.#mayFlush || health.facts.isStopping) return;
     stateMachine.versionCache.clear();
     log.releaseCached(applier.appliedIndex, 0);
-    // On a nearly full disk, housekeeping flushes as soon as the flush may fit.
+    // On a nearly full disk, leave the flush to housekeeping, which starts it once it may fit.
     if (!health.policy.freesSpace)
       await engine.shed(applier.appliedIndex, applier.appliedTerm, applier.capture);
   }
@@ -531,7 +548,8 @@ export class KvorumNode {
             node: id,
             error,
           });
-          // It may have connected before the removal was applied. A rejected redial notifies it.
+          // The removed node may have connected before the removal was applied. Close that connection: the
+          // node redials, and the rejected handshake tells it of the removal.
           this.#replicator.transport.removePeer(id);
         });
       }
@@ -575,7 +593,7 @@ export class KvorumNode {
 
   /**
    * Transfers leadership, drains pending writes and closes everything. Idempotent.
-   * @param mayRestart False if the data ends with the node, so that a checkpoint is of no use.
+   * @param mayRestart False if the data is discarded with the node, which makes a checkpoint useless.
    */
   stop(mayRestart = true): Promise<void> {
     this.#stopping ??= this.#stop(mayRestart);
@@ -597,7 +615,8 @@ export class KvorumNode {
     const { counts } = this.#submitter.admission;
     const isDrained = (): boolean => !proposals.pending && counts.reads + counts.memory === 0;
     try {
-      // Peers may keep forwarding writes, and another leader can finish the pending ones.
+      // Only a single node waits for as long as it makes progress. A cluster member stops at the deadline,
+      // because peers may keep forwarding writes, and another leader can commit the pending ones.
       if (hasNoPeers(applier.appliedConfiguration, raft.id))
         await this.#whileProgressing(isDrained, HAND_OVER_MS, timeoutError);
       else await waiters.until(isDrained, deadlineMs, timeoutError);
@@ -609,19 +628,22 @@ export class KvorumNode {
   async #compactHistory(): Promise<void> {
     const { engine, stateMachine } = this.#storage;
     await engine.space.counted();
-    // A run that has changed no key has added no history.
+    // No key has changed since the store was opened, so there is no new history to compact.
     if (stateMachine.revision === this.#replayedRevision) return;
     const mayWrite = this.#replicator.health.policy.expectsRoom && !stateMachine.alarms.has('corrupt');
     if (mayWrite && this.#replicator.isSingleNode()) await this.#background.duties.compactHistory();
   }
 
-  /** Spares the next start the replay of the log. It gives up on a full disk, and never rejects. */
+  /**
+   * Flushes and truncates the log, so that the next start need not replay it. Gives up on a full disk, and
+   * never rejects.
+   */
   async #checkpoint(): Promise<void> {
     const { disk, path, logger } = this.#options;
     const { waiters, logRoom, clock } = this.#replicator;
     let isDone = false;
     try {
-      // A program that has removed its store has nothing left to save.
+      // The application has deleted the data directory, so there is nothing to save.
       if (!(await disk.exists(`${path}/node.json`))) return;
       void this.#background.housekeeping.shrink().then(() => {
         isDone = true;
@@ -640,7 +662,8 @@ export class KvorumNode {
   async #stop(mayRestart: boolean): Promise<void> {
     const { readyLoop, applier } = this.#replicator;
     if (!readyLoop.failed) await this.#handOver();
-    // A program may never keep its store open for as long as background work takes.
+    // A short-lived program may always close its store before the background jobs run, so an embedded store
+    // does their work here.
     const catchesUp = mayRestart && this.#options.embedded === true;
     if (catchesUp && this.#mayFlush) await this.#compactHistory();
     if (mayRestart && this.#mayFlush && this.#background.housekeeping.canShrink) await this.#checkpoint();
@@ -660,7 +683,8 @@ export class KvorumNode {
 }
 
 /**
- * An embedded store reaches no peers, so a member that needs their votes would never be elected.
+ * Rejects opening a cluster member's directory as an embedded store. An embedded store has no peer
+ * connections, so a member that needs votes would never be elected.
  * @param isAlone Whether the node may run without the other members.
  * @throws KvError CONFIG_INVALID
  */

@@ -1,4 +1,10 @@
-/** Options for starting a node. */
+/**
+ * The options of `KvorumNode.start` (node.ts): the settings, and everything that a node needs from its
+ * environment.
+ *
+ * A node creates no clock, disk or transport itself. A server passes real ones, and the simulator passes
+ * simulated ones to the same code.
+ */
 import type { Transport } from '../../transports/transport.ts';
 import type { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
@@ -29,24 +35,39 @@ export interface MemberReplaced {
 export interface NodeOptions {
   readonly path: string;
   readonly config: Config;
-  /** For Raft, the applier and storage. An error in one of their timers ends the process. */
+  /**
+   * The clock, timers and randomness for Raft, the applier and storage. An exception in one of these timers
+   * ends the process.
+   */
   readonly ports: Ports;
-  /** For all other work (timer_boundary.ts). Default: `ports.timers`, so that tests see every error. */
+  /**
+   * The timers for all other work, which log an exception and keep the process alive (timer_boundary.ts).
+   * Default: `ports.timers`, so that tests see every error.
+   */
   readonly guardedTimers?: Timers | undefined;
   readonly disk: Disk;
   readonly logger: Logger;
   readonly version: string;
   readonly pid: number;
   readonly rssBytes: () => number;
-  /** The processor time that the process has used. It tells a busy node from a throttled one. */
+  /**
+   * Returns the CPU time that the process has used, to distinguish a busy node from one that gets too little
+   * CPU.
+   */
   readonly cpuMs?: (() => number) | undefined;
   /** Creates the node's identity if the directory is new. */
   readonly create: () => Promise<Identity>;
   /** Creates the peer transport once the identity is known. */
   readonly transport: (identity: Identity) => Transport;
-  /** True if members of a cluster could have this node's peer address from an earlier directory. */
+  /**
+   * True if other nodes may know this node's peer address from an earlier data directory. A new single node
+   * then waits for them to dial it before it bootstraps (checks/fork_check.ts).
+   */
   readonly hasKnownAddress?: boolean | undefined;
-  /** True if the options list other founders, which dial this node even if its directory is not theirs. */
+  /**
+   * True if the options list other initial members. They dial this node even if its directory belongs to
+   * another cluster.
+   */
   readonly hasOtherFounders?: boolean | undefined;
   /** The address scheme of the custom transport, if the node has one. */
   readonly customScheme?: string | undefined;

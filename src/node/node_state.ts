@@ -1,6 +1,9 @@
 /**
- * The state stored with each flush and at the start of each snapshot: the cluster configuration and the state
- * machine's non-record state, both at the applied index.
+ * Encodes the replicated state that is not stored as key-value records: the cluster configuration, and the
+ * state machine's tables, such as sessions, leases and users.
+ *
+ * Each flush stores this state as of its applied index, and each snapshot begins with it. After a restart,
+ * the node decodes it and replays only the log entries after that index.
  *
  *     state := version:u8(1) configuration:byteString kvState:byteString
  */

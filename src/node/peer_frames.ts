@@ -1,4 +1,10 @@
-/** Dispatches incoming peer frames by type, and exchanges addresses and the store time with peers. */
+/**
+ * Handles the frames that arrive from peers. Raft messages, RPCs and the store time share one connection, and
+ * a frame's first byte says which it carries. For example, `FRAME_RAFT` goes to the ready loop and
+ * `FRAME_REQUEST` to peers/peer_rpc.ts.
+ *
+ * When a connection opens, the node also introduces itself: it sends its own address and the store time.
+ */
 
 import type { Transport } from '../../transports/transport.ts';
 import { isPeerAddress } from '../foundation/address.ts';
@@ -82,7 +88,10 @@ export class PeerFrames {
     if (!this.wasRemoved(from)) this.#replicator.readyLoop.onIntroduction(from, address);
   }
 
-  /** Called when either the outbound or the inbound connection opens, because the round trip needs both. */
+  /**
+   * Asks whether the peer supports tracing. Called when either the outbound or the inbound connection opens,
+   * because the round trip needs both.
+   */
   #probeTracing(peer: number): void {
     const { tracer } = this.#replicator;
     const { rpc } = this.#options;

@@ -1,6 +1,10 @@
 /**
  * The errors that callers receive when a node stops or fails, or its disk does.
  *
+ * One failure needs different errors for different callers. After a failed fsync, a server's client gets the
+ * retryable UNAVAILABLE and can try another member, while an embedded store's caller gets a permanent error.
+ * Each error also says whether the caller's write may have been applied.
+ *
  * Invariant: an error is retryable only if a retry can succeed without intervention. A supervisor restarts a
  * server, and other members serve in the meantime. An embedded store stays failed until the application
  * reopens it.

@@ -2,6 +2,10 @@
  * Lets callers wait for a condition on the node's state, such as a known leader, a revision or a
  * configuration.
  *
+ * For example, a sequential read calls `until(() => stateMachine.revision >= minRevision, deadlineMs,
+ * error)`. The node calls `check` when its state changes and `sweep` periodically, so no waiter needs a timer
+ * of its own.
+ *
  * Invariants:
  * - Every waiter is settled once: when its predicate holds, at its deadline, or when the node closes.
  * - Predicates must be cheap and free of side effects. They run after every applied batch and every role
@@ -77,6 +81,6 @@ export const tooManyWaiters = (): KvError =>
     `too many requests are waiting on this node (the limit is ${MAX_WAITERS}); try again`,
   );
 
-/** The error of a call that finds no leader, or has waited for one in vain. */
+/** The error for a call that finds no leader, or times out waiting for one. */
 export const noLeaderError = (): KvError =>
   new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');

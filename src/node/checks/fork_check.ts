@@ -1,6 +1,14 @@
 /**
- * Compares this node's lineage with those of its peers, and keeps Raft traffic of another history out
+ * Detects peers whose log has forked from this node's, and blocks their Raft messages
  * (docs/internals/decisions/0023_a_history_has_an_identity.md).
+ *
+ * Raft assumes that an index and a term identify an entry. That fails if, for example, two of three members
+ * are wiped and bootstrapped again: they reuse indexes and terms for different writes, and the third member's
+ * log seems to match theirs. So each term's first entry carries a random mark, and peers compare their lists
+ * of marks, called lineages. A node stops if it has forked from a majority of the voters.
+ *
+ * The check also stops a new or rolled-back single node when a peer dials it and expects another member at
+ * its address (`onForeignDial`).
  *
  * Invariants:
  * - The lineage is the first frame on every connection, so a fork is known before the peer's Raft messages.
@@ -29,10 +37,16 @@ export const VACANT_RETRY_MS = 100;
 const WAIT_STEP_MS = 25;
 /** A longer wait is logged, because the start would seem to hang. */
 const QUIET_WAIT_MS = 1_000;
-/** An older store is not stopped by a dial: a misconfigured stranger must not end a store in use. */
+/**
+ * Only a store younger than this stops when another cluster dials it. A misconfigured node must not be able
+ * to stop an established store.
+ */
 const NEW_STORE_MS = 24 * 3_600_000;
 
-/** `isVoter`: whether the sender is a voter in the configuration that it has applied. */
+/**
+ * What a node reports about itself: its id, whether it is a voter in its applied configuration, and its
+ * lineage.
+ */
 const claimSchema = lazy(() =>
   z.object({ id: z.number().int().min(1), isVoter: z.boolean(), history: lineageSchema() }),
 );
@@ -49,9 +63,12 @@ interface ForkCheckOptions {
   readonly rpc: PeerRpc;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Stops this node for good. Without `remedy`, the operator is told to replace the member. */
+  /** Stops this node permanently. Without `remedy`, the error tells the operator to replace the member. */
   readonly stop: (problem: string, remedy?: string) => void;
-  /** As in `NodeOptions`. */
+  /**
+   * True if the options list other initial members, which dial this node even if its directory belongs to
+   * another cluster.
+   */
   readonly hasOtherFounders: boolean;
 }
 
@@ -91,8 +108,9 @@ export class ForkCheck {
   }
 
   /**
-   * Gives former peers time to dial a new single node, which cannot tell a first start from an emptied
-   * directory. It counts steps, not time, so that a pause of the process hides no dial.
+   * Gives former peers time to dial a new single node, which cannot otherwise distinguish a first start from
+   * a wiped directory. Counts sleeps instead of elapsed time, so that a process pause does not use up the
+   * wait.
    */
   async awaitFormerPeers(waitMs: number, timers: Timers): Promise<void> {
     if (waitMs > QUIET_WAIT_MS)
@@ -103,7 +121,10 @@ export class ForkCheck {
     this.#isBootstrapping = false;
   }
 
-  /** Stops a new or rolled-back store if a peer expects a member that it does not know at this address. */
+  /**
+   * Handles a dial that was meant for another cluster or node id. Stops this node if the dial shows that its
+   * directory was wiped or rolled back.
+   */
   onForeignDial({ isOwnCluster, clusterId, from, to, remote }: ForeignDial): void {
     const { record, raft, clock, stop } = this.#options;
     const { lastId } = raft.status().configuration;
@@ -114,12 +135,14 @@ export class ForkCheck {
         `${replacement(to)}. To start a new store instead, stop the other cluster or choose another --peer-listen, and empty the directory`,
       );
     }
-    // A member dials again and again, so one stray hello is no evidence.
+    // Act only on the second such dial in a row. A real member keeps redialing, so a single handshake is no
+    // evidence.
     const previous = this.#lastForeignDial;
     this.#lastForeignDial = `${clusterId} ${to}`;
     if (this.#lastForeignDial !== previous) return;
     if (isOwnCluster) {
-      // Only a sole voter can add members, so it knows every id.
+      // If this node really is the sole voter, it added every member itself. An id above `lastId` then proves
+      // that its directory is stale.
       if (!this.#isSoleVoter || to <= lastId) return;
       return stop(
         `stale data directory: this node is the only voter in its configuration, but node ${from} (${remote}) expects the newer member ${to} at this address; the directory was restored from a copy made before the cluster grew`,
@@ -130,7 +153,8 @@ export class ForkCheck {
     const isNew =
       record.bootstrappedMs > 0 && Math.abs(clock.wallMs() - record.bootstrappedMs) < NEW_STORE_MS;
     if (!neverHadPeers || !isNew) return;
-    // An emptied founder would not be alone. This directory has run alone before, and may be the only copy.
+    // With other initial members configured, a wiped directory would have bootstrapped with them, not alone.
+    // So this store ran alone before, and may be the only copy of its data: keep it running.
     if (this.#options.hasOtherFounders) return;
     stop(
       `this store was bootstrapped empty at ${new Date(record.bootstrappedMs).toISOString()}, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory. Writes that this store accepted are not in that cluster`,
@@ -174,7 +198,8 @@ export class ForkCheck {
     const { record, raft, applier, logger, stop } = this.#options;
     const { configuration, lastIndex } = raft.status();
     const fork = findFork(record.at(applier), history);
-    // Only a sole voter can commit entries, so no other voter's log may reach beyond its own.
+    // If this node really is the sole voter, it committed every entry itself. Another voter with a longer log
+    // then proves that this directory is stale.
     const isAhead = (history.terms.at(-1)?.last ?? 0) > lastIndex;
     if (this.#isSoleVoter && peerVotes && (fork !== undefined || isAhead)) {
       this.#forked.add(peer);

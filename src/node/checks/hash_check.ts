@@ -1,9 +1,10 @@
 /**
- * Compares this node's keys with those of its peers, a small range at a time, and stops the node if it
- * differs from a majority of the voters.
+ * Detects silent data divergence. Continuously compares this node's keys with those of its peers, a small
+ * range at a time, and stops the node if it differs from a majority of the voters.
  *
- * A round hashes the next keys at this node's revision and asks one voter for the hash of the same range.
- * Only a difference makes it ask all of them.
+ * In each round, the node hashes the next keys at its current revision, and asks one voter for its hash of
+ * the same range and revision. If the hashes match, the next round continues after that range. If they
+ * differ, the node asks all voters.
  *
  * Invariants:
  * - At most one round is in flight, and it reads at most `PAGES_PER_ROUND` pages here.
@@ -28,10 +29,16 @@ import type { Applier } from '../replication/applier.ts';
 import type { Waiters } from '../waiters.ts';
 
 const PAGES_PER_ROUND = 2;
-/** A peer with the same keys needs about as many pages. More than this many give no response. */
+/**
+ * The most pages that this node hashes for a peer's request. With the same keys it needs about
+ * `PAGES_PER_ROUND`. Beyond the limit, it responds with OVERLOADED.
+ */
 const MAX_PAGES_FOR_PEER = 64;
 const TIMEOUT_MS = 5_000;
-/** The hash of a peer that has applied the entry without reaching the revision. */
+/**
+ * Sent instead of a hash by a node that has applied the requested index but has a lower revision. It matches
+ * no hash, so it counts as a difference.
+ */
 const REVISION_MISSING = 'revision missing';
 
 const count = lazy(() => z.number().int().min(0));
@@ -54,7 +61,7 @@ export interface HashCheckOptions extends KeyHashOptions {
   readonly warnings: BoundedWarnings;
   /** 0 disables this node's rounds. It still responds to its peers. */
   readonly intervalMs: number;
-  /** Stops this node for good. */
+  /** Stops this node permanently. */
   readonly stop: (problem: string) => void;
   readonly raiseAlarm: (alarm: Alarm) => Promise<unknown>;
 }
@@ -114,7 +121,8 @@ export class HashCheck {
     const start = this.#start;
     const range = { start, end: USER_SPACE_END, revision, compactRevision: revision };
     const { hash, next, versions } = await hashRange(this.#options, range, PAGES_PER_ROUND);
-    // An import adds keys to the newest revision, also to that of a new store.
+    // Skip a store that is empty or being imported into. An import adds keys without a new revision, even at
+    // a new store's revision, so members could differ legitimately.
     if (revision <= NEW_STORE_REVISION && (versions === 0 || stateMachine.imports.running !== undefined))
       return;
     const keys = { start: base64(start), end: base64(next ?? USER_SPACE_END) };
@@ -151,7 +159,8 @@ export class HashCheck {
         nodes: differing.join(),
       }),
     );
-    // All voters have responded and none can be called right, so writes stop until an operator decides.
+    // All voters have responded, but no hash has a majority. Raise the CORRUPT alarm, which blocks writes
+    // until an operator decides which copy is right.
     if (majority === undefined && !hashes.includes(undefined) && !stateMachine.alarms.has('corrupt'))
       await raiseAlarm({ type: 'corrupt', member: raft.id, byNode: true });
     return majority !== undefined;

@@ -1,6 +1,12 @@
 /**
- * Wires together the checks that a member still is what its peers take it for: its epochs (start_check.ts),
- * its lineage (fork_check.ts) and its keys (hash_check.ts). Each can stop the node with MEMBER_STATE_LOST.
+ * Wires together the three checks that catch a member whose data is not what its peers assume. Raft itself
+ * trusts every member's disk, so it would not notice. Each check can stop the node with MEMBER_STATE_LOST.
+ *
+ * - start_check.ts detects a directory that was wiped or restored from a backup, by its epoch.
+ * - fork_check.ts detects a log from a different history, as after a second bootstrap.
+ * - hash_check.ts detects keys that differ from those of the other members.
+ *
+ * The node passes every peer frame through `admits`, and calls `run` once a second.
  */
 
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';

@@ -3,10 +3,11 @@
  * a lost log tail. Such a member could vote for a leader that lacks acknowledged writes. It stops with
  * MEMBER_STATE_LOST and never starts from that directory again.
  *
- * The node sends its epoch (epoch_record.ts) to every peer. A peer rejects it if it knows a later epoch, or a
- * different one with the same number. The peer also reports the terms that the node led and the entries that
- * it acknowledged since the peer started. The node neither accepts Raft messages nor campaigns until enough
- * peers accept.
+ * The node sends its epoch, a start counter with a random mark (epoch_record.ts), to every peer. A peer
+ * rejects it if it knows a later epoch, or a different one with the same number. For example, a node restored
+ * from a backup announces epoch 5, but its peers remember epoch 9. The peer also reports the terms that the
+ * node led and the entries that it acknowledged since the peer started. The node neither accepts Raft
+ * messages nor campaigns until enough peers accept.
  *
  * Normally a majority including this node is enough. An initial member's first start needs more, because new
  * peers have no history: the responders must intersect every majority that it could have belonged to. With
@@ -89,7 +90,7 @@ interface StartCheckOptions {
   readonly keepsAcknowledged: boolean;
   /** Whether a majority of the initial members can bootstrap (`membership.bootstrapWithMajority`). */
   readonly bootstrapsWithMajority: boolean;
-  /** Whether the peer has shown another history (fork_check.ts). */
+  /** Whether the peer's log has forked from this node's (fork_check.ts). */
   readonly isForked: (peer: NodeId) => boolean;
   /** Reports that a follower's log ends at `lastIndex`, even if it acknowledged more. */
   readonly onLogEnd: (follower: NodeId, lastIndex: number) => void;
@@ -186,7 +187,8 @@ export class StartCheck {
     if (!success) throw new KvError('PROTOCOL', 'malformed epoch request from a peer');
     const { raft, record, isForked, onLogEnd } = this.#options;
     const { id, lastIndex, ...epoch } = data.epoch;
-    // Another history can give the id of a member to another node, whose epochs say nothing about the member.
+    // Ignore the epoch of a forked peer. In its history, the same id may belong to a different node, so its
+    // epoch must not be recorded for this cluster's member.
     if (isForked(id))
       throw new KvError('CLUSTER_MISMATCH', `the log of node ${id} has diverged from this node's`);
     if (lastIndex !== undefined) onLogEnd(id, lastIndex);

@@ -1,6 +1,10 @@
 /**
  * RPC between nodes over the transport: one request frame and one response frame, matched by id.
  *
+ * Nodes use it for everything but Raft messages, such as forwarded writes and status queries. For example,
+ * `rpc.call(leader, PEER_WRITE, command, timeoutMs)` resolves with the body that the leader's handler
+ * returns, or rejects with the handler's error.
+ *
  * The transport does not distinguish process incarnations, so a response to a request sent before a restart
  * can still arrive. Each incarnation therefore starts its ids at a random number, and a stale response
  * matches no request.
@@ -73,7 +77,10 @@ export class PeerRpc {
   readonly #breaker: CircuitBreaker;
   readonly #pending = new PendingMap<number, PendingCall>();
   readonly #tracingPeers = new Set<NodeId>();
-  /** The value of `#lastId` at each connected peer's latest response. */
+  /**
+   * For each connected peer, the newest request id that had been issued when its latest response arrived. A
+   * pending request with a higher id has seen no response from that peer since it was sent.
+   */
   readonly #lastIdAtResponse = new Map<NodeId, number>();
   #lastId: number;
   #incoming = 0;
@@ -167,7 +174,8 @@ export class PeerRpc {
     const nowMs = this.#nowMs();
     for (const [id, pending] of this.#pending) {
       if (pending.deadlineMs > nowMs) continue;
-      // A peer that has answered other calls meanwhile is only busy, and can serve those with more time.
+      // Count the timeout towards the circuit breaker only if the peer has answered nothing since this
+      // request was sent. Otherwise the peer is merely busy, and can still serve calls with longer timeouts.
       if (id > (this.#lastIdAtResponse.get(pending.peer) ?? 0)) this.#breaker.recordTimeout(pending.peer);
       this.#fail(id, pending, 'TIMEOUT', `the request to node ${pending.peer} timed out`);
     }
@@ -237,8 +245,8 @@ export class CircuitBreaker {
   }
 
   /**
-   * Closes the circuit. Called on any response, however late, and on disconnect, which the next call detects
-   * itself.
+   * Closes the circuit. Called on any response, however late. Also called on a disconnect, after which the
+   * transport fails calls immediately without the breaker.
    */
   reset(peer: NodeId): void {
     if (this.#circuits.size > 0) this.#circuits.delete(peer);

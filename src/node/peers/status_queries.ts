@@ -1,6 +1,8 @@
 /**
- * Peer queries added after release 0.1.0. They travel in the body of a status request. Release 0.1.0 ignores
- * that body and responds with its status.
+ * Named JSON queries between nodes, which let a release add a peer call without breaking a rolling upgrade. A
+ * query travels in the body of a status request (PEER_STATUS), which every release accepts. For example, a
+ * follower sends `{ "clocks": {} }`, and the leader's responder for `clocks` answers. Release 0.1.0 ignores
+ * the body and responds with its status.
  *
  *     query := { NAME: ... }          answer := { NAME: ... }          JSON
  *

@@ -1,10 +1,14 @@
 /**
- * The features that older releases cannot handle, each with the feature level that introduced it.
+ * The table of features that older releases cannot handle, each with the feature level that introduced it,
+ * and the encoding of the cluster's active feature level.
  *
- * Levels are integers. Release 0.1.0 reports none and counts as level 0. Every release that adds a feature
- * here increments `SUPPORTED_LEVEL`. feature_gate.ts blocks a feature until all members support it.
+ * For example, `etcdImport` has feature level 2. A member that supports only 1 could not apply an import
+ * command, so calls/feature_gate.ts blocks imports until all members support 2.
  *
- * Invariant: a feature is never removed from the table, and its level never changes.
+ * Feature levels are integers. Release 0.1.0 reports none and counts as 0. Every release that adds a feature
+ * here increments `SUPPORTED_LEVEL`.
+ *
+ * Invariant: a feature is never removed from the table, and its feature level never changes.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
@@ -21,14 +25,14 @@ import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 export const SUPPORTED_LEVEL = 5;
 
 interface FeatureSpec {
-  /** The first level that supports the feature. */
+  /** The first feature level that supports the feature. */
   readonly since: number;
   /** A description of the feature, used as the subject of error messages. */
   readonly what: string;
   /**
    * True if the feature persists commands or records. Its first use then rules out a downgrade, so the
-   * cluster's level must be raised first. False if it only adds peer calls, which just need every member to
-   * support them.
+   * cluster's feature level must be raised first. False if it only adds peer calls, which just need every
+   * member to support them.
    */
   readonly isStored: boolean;
 }
@@ -56,7 +60,10 @@ export const FEATURES = {
   customTransports: { since: 5, what: "a member with a custom transport's address", isStored: true },
 } as const satisfies Record<string, FeatureSpec>;
 
-/** The lowest level at which every release that lacks the level refuses the directory (level_mark.ts). */
+/**
+ * From this feature level on, the data directory carries a mark that makes every release without support for
+ * it refuse to start (level_mark.ts).
+ */
 export const MARKED_LEVEL = FEATURES.levelMark.since;
 
 export type Feature = keyof typeof FEATURES;
@@ -81,13 +88,14 @@ function isAtomicWrite(operation: Operation): boolean {
 }
 
 /**
- * Stores the active feature level in the replicated state, under one key in the system key space.
+ * Returns the command that stores the active feature level in the replicated state, under one key in the
+ * system key space.
  *
  *     key   := 0x00 'v'
  *     value := level:varint
  *
  * An ordinary put writes it, so every release can apply, snapshot and restore it. Clients cannot access this
- * key space. A missing key means level 0.
+ * key space. A missing key means feature level 0.
  */
 export function levelCommand(level: number): Command & { readonly type: 'write' } {
   const value = new ByteWriter(8).varint(level).finish();
@@ -95,11 +103,14 @@ export function levelCommand(level: number): Command & { readonly type: 'write' 
   return { type: 'write', id: NO_WRITE_ID, operation: { type: 'put', key: LEVEL_KEY, value, ...noOptions } };
 }
 
-/** No `levelCommand` is longer, even under the cluster's identity. */
+/**
+ * An upper bound on the encoded size of a `levelCommand`, even when it is wrapped in the cluster's identity.
+ */
 const MAX_LEVEL_COMMAND_BYTES = 32;
 
 /**
- * Returns the highest level that a `levelCommand` in these entries sets, or 0. Decodes few other commands.
+ * Returns the highest feature level that a `levelCommand` in these entries sets, or 0. For speed, it decodes
+ * only short commands that contain the bytes of the feature level's key.
  * @throws KvError PROTOCOL, UNSUPPORTED_VERSION for a malformed entry
  */
 export function levelSetBy(entries: readonly Entry[]): number {
@@ -124,13 +135,16 @@ function holdsLevelKey(data: Uint8Array, start: number, end: number): boolean {
   return false;
 }
 
-/** Returns the level that a record holds, or 0 if it has another key. */
+/** Returns the feature level that a record holds, or 0 if it has another key. */
 export function levelOfRecord({ key, value }: Pick<StoredRecord, 'key' | 'value'>): number {
   const isLevel = key.length === LEVEL_KEY.length && holdsLevelKey(key, 0, key.length);
   return isLevel ? new ByteReader(value).varint() : 0;
 }
 
-/** @throws KvError UNSUPPORTED_VERSION if this release does not support the level of the data in `source` */
+/**
+ * @throws KvError UNSUPPORTED_VERSION if this release does not support the feature level of the data in
+ * `source`
+ */
 export function refuseNewerLevel(level: number, source: string): void {
   if (level <= SUPPORTED_LEVEL) return;
   throw new KvError(

@@ -1,12 +1,15 @@
 /**
  * A transport wrapper that blocks peers whose release is too old for the cluster's feature level.
  *
+ * For example, the feature level is 4, and a member restarts with a release that supports only 3. It could
+ * not apply the newer commands, so calls/feature_gate.ts calls `refuse` for it.
+ *
  * A rejected peer remains a member, but no Raft messages are exchanged with it. Its connection is closed, and
  * the handshake reports the reason when it redials. After `REFUSED_MS` it may connect again, still without
  * Raft traffic, to report its release. It is admitted once it has been upgraded.
  *
- * Until a connected peer has reported a sufficient level, it gets heartbeats but no entries or snapshots.
- * Raft resends those as if they had been lost.
+ * Until a connected peer has reported a sufficient feature level, it gets heartbeats but no entries or
+ * snapshots. Raft resends those as if they had been lost.
  */
 import type {
   PeerRejection,
@@ -23,7 +26,9 @@ import { TYPE_NUMBERS } from '../../wire/raft_codec.ts';
 const REFUSED_MS = 5_000;
 
 interface LevelCheck {
-  /** Whether the peer is known to support all that this node's log and snapshots may hold. */
+  /**
+   * Whether the peer is known to support the feature level of everything in this node's log and snapshots.
+   */
   passes(peer: NodeId): boolean;
   query(peer: NodeId): void;
 }
@@ -40,7 +45,10 @@ export class GuardedTransport implements Transport {
   readonly #addresses = new Map<NodeId, string>();
   readonly #refused = new Map<NodeId, PeerRejection>();
   readonly #raftBlockedPeers = new Set<NodeId>();
-  /** Peers from which data was withheld. Their next Raft message shows that they can answer a query. */
+  /**
+   * Peers from which entries or snapshots were withheld. Their next Raft message shows that they are
+   * reachable, and triggers a query for their feature level.
+   */
   readonly #waitingPeers = new Set<NodeId>();
   #closed = false;
   levelCheck: LevelCheck | undefined;
