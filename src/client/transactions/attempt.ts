@@ -1,6 +1,11 @@
 /**
- * One run of a transaction's function: serves its reads from one snapshot and its own writes, notes what it
- * read, and commits if none of that has changed.
+ * One run of a transaction's function, under optimistic concurrency control, as in etcd's STM. An attempt
+ * serves reads from one snapshot overlaid with its own buffered writes, and records what was read. Its commit
+ * is one `txn` command that applies the writes only if none of that has changed.
+ *
+ * For example, if the function gets `a`, last modified at revision 7, and puts `b`, the commit is "if the
+ * modRevision of `a` is 7, put `b`". If the comparison fails, attempts.ts runs the function again with a new
+ * `Attempt`.
  *
  * Invariant: every key and range that a result depends on is compared in the commit.
  */
@@ -45,9 +50,15 @@ const MAX_RANGE_BYTES = 64 * 1024 * 1024;
 const MAX_RECHECKED_KEYS = 500;
 const MAX_NAMED_KEYS = 3;
 
-/** An own write may be read before there is a snapshot, and `getMany` rereads if revisions differ. */
+/**
+ * Wraps a record as a response, always with revision 0. A buffered write may be read before the snapshot has
+ * a revision, and `getMany` would read again if the revisions of its responses differed.
+ */
 const asResponse = (record: StoredRecord | undefined): GetResponse => ({ revision: 0, record });
-/** The range of a tuple prefix starts with the key after that tuple. */
+/**
+ * Formats the start of a range for an error message. The range of a tuple prefix starts at that tuple plus a
+ * zero byte, so this strips the byte to show the tuple.
+ */
 const startText = (start: Uint8Array): string =>
   keyText(
     start.length > 2 && decodeTupleFrom(start, 1) === undefined && start.at(-1) === 0
@@ -59,19 +70,25 @@ export class Attempt implements ReadSource, TransactionInternals {
   readonly core: StoreCore;
   readonly channel = this;
   readonly writes = new WriteBuffer();
-  /** True once a read has found that the snapshot holds an expired key. The attempt must be repeated. */
+  /** True once the snapshot is known to be stale, as when it holds an expired key. Forces a new attempt. */
   isOutdated = false;
-  /** The revision of the commit, if it wrote something and had no guards. */
+  /** The revision of the commit. It stays 0 if nothing was written, or if the commit had `CommitGuard`s. */
   revision = 0;
-  /** A collection has joined it, or runs the application's function in it. */
+  /**
+   * A collection takes part in this attempt. After a conflict, attempts.ts then checks whether the function
+   * itself causes the conflict, by writing to a collection without `tx`.
+   */
   hasCollections = false;
   orderPrefix: string | undefined;
-  /** May delay the commit. */
+  /** Called just before the commit is sent. If it returns a promise, the commit waits for it. */
   beforeSend: ((writes: readonly Write[], options: ChannelOptions) => unknown) | undefined;
-  /** What is read from here directly is not compared in the commit. */
+  /** Reads that use the snapshot directly are not recorded, so the commit does not compare them. */
   readonly snapshot: Snapshot;
   readonly #callOptions: CallOptionsOf;
-  /** May repeat a key. A transaction that writes nothing need not pay for finding out. */
+  /**
+   * One comparison for each read of a key. Duplicates are removed only at the commit, so a read-only
+   * transaction does not pay for that.
+   */
   readonly #readKeys: Compare[] = [];
   readonly #readRanges: StoredRange[] = [];
   #pendingCalls = 0;
@@ -109,11 +126,14 @@ export class Attempt implements ReadSource, TransactionInternals {
     return this.core.checked(known, options, extra);
   }
 
-  /** Counts a read as pending until it settles. */
+  /**
+   * Counts a read as pending until it settles, so that `commit` can reject a function that did not await it.
+   */
   pending<T>(read: Promise<T>): Promise<T> {
     this.#pendingCalls++;
     if (this.core.isRemote) {
-      // A second reaction on `read` would hide the caller from its error's stack (caller_stack.ts).
+      // Return a chained promise. If both this method and the caller attached handlers to `read`, the async
+      // stack trace of its error would lose the caller (caller_stack.ts).
       const result: Promise<T> = read.then(this.#settleWith, (error: unknown) => {
         result.catch(IGNORE);
         throw this.#settleWith(error);
@@ -121,19 +141,26 @@ export class Attempt implements ReadSource, TransactionInternals {
       return result;
     }
     this.#lastRead = read;
-    // One step later than the read's own caller, so that an embedded read without `await` still counts.
+    // An embedded read may be resolved already. The count drops one microtask after the caller's own `await`
+    // would resume, so that a read without `await` is still pending at the commit.
     read.then(IGNORE, IGNORE).then(this.#settle);
     return read;
   }
 
-  /** Returns what to await for the function's result. A read that it returns must settle first. */
+  /**
+   * Returns what to await for the function's result. A function like `(tx) => tx.get(key)` returns the read's
+   * own promise. This adds one microtask then, so that the read no longer counts as pending at the commit.
+   */
   resultOf<T>(returned: T | Promise<T>): T | Promise<T> {
     return returned instanceof Promise && returned === this.#lastRead
       ? returned.then((one) => one)
       : returned;
   }
 
-  /** Counts a key as about to be rewritten from its old value, until the returned function is called. */
+  /**
+   * Marks a key as being read by an increment, touch or update, until the returned function is called.
+   * `checkOrder` rejects other writes of the key meanwhile.
+   */
   beginModify(key: Uint8Array): () => void {
     const own = { key };
     this.#modifying ??= new Set();
@@ -141,7 +168,10 @@ export class Attempt implements ReadSource, TransactionInternals {
     return () => this.#modifying?.delete(own);
   }
 
-  /** Refuses a write that an earlier increment, touch or update of the same key would overtake. */
+  /**
+   * Rejects a write to a key that an earlier increment, touch or update is still reading. That call would
+   * write after this one, so the two would take effect in the wrong order.
+   */
   checkOrder(start: Uint8Array, end?: Uint8Array): void {
     for (const { key } of this.#modifying ?? [])
       if (end === undefined ? compareKeys(start, key) === 0 : rangeContains(start, end, key))
@@ -209,7 +239,10 @@ export class Attempt implements ReadSource, TransactionInternals {
       : this.overlaid(write, stored);
   }
 
-  /** Whether a key with this write has to be read from the snapshot too. */
+  /**
+   * Whether reading a key needs the snapshot, given the key's buffered write. It does if there is no such
+   * write, or if the write is a put that keeps the stored expiry.
+   */
   static needsStored(write: Write | undefined): boolean {
     return write === undefined || (write.type === 'put' && write.keepTtl === true);
   }
@@ -233,12 +266,15 @@ export class Attempt implements ReadSource, TransactionInternals {
     return record;
   }
 
-  /** Commits only if a key that was not read has this revision. REQUIRES: the attempt reads nothing. */
+  /**
+   * Makes the commit require that a key has this `modRevision` (0 for a missing key), without reading the
+   * key. REQUIRES: the attempt reads nothing.
+   */
   assume(key: Uint8Array, modRevision: number): void {
     this.#readKeys.push(revisionCompare(key, modRevision));
   }
 
-  /** Returns a key as this transaction sees it. */
+  /** Returns a key's record as this transaction sees it: the buffered write if any, or else `stored`. */
   overlaid(write: Write | undefined, stored: StoredRecord | undefined): StoredRecord | undefined {
     if (write === undefined) return stored;
     return write.type === 'put' ? this.#recordOf(write, stored) : undefined;
@@ -252,7 +288,8 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   async scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse> {
-    // The later pages of a scan name the revision of its first.
+    // Only the first page has the caller's read options. Later pages carry the first page's revision, which
+    // `#checkRead` would reject.
     if (request.minRevision === 0) this.#checkRead(request);
     const { reverse, limit } = request;
     const rest = { ...request, end: request.end ?? USER_SPACE_END };
@@ -265,11 +302,13 @@ export class Attempt implements ReadSource, TransactionInternals {
       const records = merged.slice(0, limit);
       const isCut = merged.length > limit;
       const read = isCut ? upTo(rest, reverse, records.at(-1)) : covered;
-      // Nobody can change an empty range, and below feature level 4 only root may compare one.
+      // A range with `start >= end` holds no key, so it needs no comparison. Below feature level 4, a node
+      // would also deny that comparison to every user but root.
       if (compareKeys(read.start, read.end) < 0) this.#readRanges.push(read);
       if (records.length > 0 || !page.more)
         return { revision: page.revision, records, more: isCut || page.more };
-      // The transaction has deleted the whole page, and may have deleted many more.
+      // The transaction's own deletes hide this whole page, and may hide many more records. So read on, in
+      // full-size pages.
       rest.limit = PAGE_RECORDS;
       if (reverse) rest.end = covered.start;
       else rest.start = covered.end;
@@ -323,7 +362,8 @@ export class Attempt implements ReadSource, TransactionInternals {
 
   async #checkExpiry(record: StoredRecord): Promise<void> {
     const isGone = await this.snapshot.isGone(record);
-    // A page that a scan has prefetched may arrive during the commit, which must not be repeated then.
+    // A page that a scan has prefetched may arrive after the function has returned. The commit may be in
+    // flight by then, and marking the attempt as outdated could apply the transaction twice.
     if (isGone && !this.#hasEnded) this.isOutdated = true;
   }
 
@@ -342,13 +382,16 @@ export class Attempt implements ReadSource, TransactionInternals {
     return { reads: [...this.#distinctReads().keys()], ranges, writes: this.writes.keys };
   }
 
-  /** Names a few of the keys that have changed since they were read, or else the ranges that were read. */
+  /**
+   * For the message of a conflict: names a few of the keys that have changed since they were read. If it
+   * finds none, it names the ranges that were read.
+   */
   async changedKeys(): Promise<string[]> {
     const changed = async ({ key, number }: Compare): Promise<string[]> => {
       const record = await this.snapshot.latest(key);
       return (record?.modRevision ?? 0) === number ? [] : [keyText(key)];
     };
-    // A read that fails leaves its key unnamed. The conflict is what the caller must learn.
+    // A failed read only leaves its key out of the list, so that its error does not replace the conflict.
     const reads = [...this.#distinctReads().values()].slice(0, MAX_RECHECKED_KEYS);
     const keys = (await Promise.allSettled(reads.map(changed))).flatMap((one) =>
       one.status === 'fulfilled' ? one.value : [],
@@ -370,7 +413,8 @@ export class Attempt implements ReadSource, TransactionInternals {
     if (this.writes.size === 0) return true;
     core.checkOpen();
     const reads = this.#distinctReads();
-    // A key that was read in two versions has changed since the snapshot.
+    // If `latest` and another read have seen different revisions of one key, the key has changed during the
+    // attempt, which is a conflict.
     if (
       this.#hasReadLatest &&
       this.#readKeys.some(({ key, number }) => reads.get(nameOf(key))!.number !== number)
@@ -399,7 +443,11 @@ export class Attempt implements ReadSource, TransactionInternals {
     return succeeded;
   }
 
-  /** The failure branch reads each guard's key, which tells a broken guard from a conflict. */
+  /**
+   * Commits with `CommitGuard`s. Each requires that a key, such as the claim on a queue's job, still has its
+   * create revision. The `txn`'s failure branch reads those keys, to tell the two causes of a failure apart:
+   * a broken guard throws its error, and an ordinary conflict returns false and is retried.
+   */
   async #commitGuarded(guards: CommitGuard[], reads: Compare[], success: Write[]): Promise<boolean> {
     const { core } = this;
     const own = guards.map(
@@ -425,7 +473,11 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 }
 
-/** Counts the key, and returns it only if it was created again. A session keeps only small results. */
+/**
+ * Returns the read that shows whether a guard is broken: the count is 0 if its key was deleted, and a record
+ * is returned only if the key was created again. The result is kept this small because a client session
+ * stores only small results for retries.
+ */
 function readOfGuard({ key, createRevision }: CommitGuard): RangeOp {
   const selection = {
     ...PLAIN_SELECTION,

@@ -1,11 +1,19 @@
 /**
- * Runs a transaction's function until an attempt commits.
+ * The retry loop of optimistic transactions: it runs a transaction's function until one run, an "attempt"
+ * (attempt.ts), commits without a conflict.
  *
- * After a conflict, the next attempt takes a lock on what the last one has touched (key_locks.ts), and other
- * transactions wait for that lock. A hurried call passes the locks (function_waits.ts). Two exceptions keep
- * that from starving anyone: a function that has lost a conflict waits for its lock however long it takes,
- * and no call passes a running attempt whose transaction has lost under a lock before. A deadline ends both
- * of these waits.
+ * Retries alone would starve a slow transaction: one that takes 100 ms always loses against others that write
+ * the same key every 10 ms. So the loop escalates:
+ * - The first attempt takes no lock.
+ * - After a conflict, the next attempt locks the keys that the last one has read and written (key_locks.ts).
+ *   The store's other transactions wait for that lock before they commit, but a call that has waited too long
+ *   (is "hurried", function_waits.ts) passes the lock, which means that it ignores it.
+ * - A call whose own function has lost a conflict passes no lock. It waits for its own lock however long that
+ *   takes.
+ * - If that call loses even under a lock, or has one attempt left, it also takes a "guard": a lock in a
+ *   second table, which hurried calls do not pass.
+ *
+ * A call with a timeout spends at most half of its remaining time in any one of these waits.
  *
  * Invariant: the function runs again only after an attempt that is known to have written nothing.
  */
@@ -26,13 +34,20 @@ import type { Ticket } from './ticket.ts';
 
 const DEFAULT_ATTEMPTS = 64;
 const MAX_PAUSE_MS = 500;
-/** A compaction may overtake a short transaction by chance, but overtakes a slow one every time. */
+/**
+ * How many attempts may fail because their snapshot's revision was compacted. A short transaction meets that
+ * by chance, and a retry helps. A slow one meets it every time, so the limit is low.
+ */
 const MAX_COMPACTED_ATTEMPTS = 3;
-/** An embedded store needs no timer for these, so they also work where a test has stopped the timers. */
+/**
+ * How many conflicts under a lock an embedded store retries at once, before it starts to back off. These
+ * retries need no timer, so they also work when an application's test fakes the timers.
+ */
 const PROMPT_ATTEMPTS = 8;
 /**
- * A lock lasts at most this long, plus a multiple of the first attempt's time. Its function may be waiting
- * for a transaction that it has not called itself, which waits for the lock.
+ * An attempt holds its lock for at most `LOCK_MS` plus `LOCK_FACTOR` times the duration of the first attempt.
+ * The limit breaks a deadlock that no ticket shows: the function may await a transaction that was started
+ * elsewhere, and that waits for this lock.
  */
 const LOCK_MS = 250;
 const LOCK_FACTOR = 4;
@@ -58,7 +73,7 @@ export async function runAttempts<T>(
   };
   let lock: KeyLock | undefined;
   let lockMs: number | undefined;
-  /** The last attempt's, if the next one must not be passed. */
+  /** The keys of the last attempt, if the next attempt must take a guard on them. */
   let guarded: Footprint | undefined;
   let mayPass = true;
   for (let attempts = 1, compacted = 0, losses = 0; ; attempts++) {
@@ -79,11 +94,14 @@ export async function runAttempts<T>(
         : core.order.functions.follow(call, () => attempt.resultOf(work(attempt))));
       attempt.end();
       const { keyLocks: locks } = core;
-      // An enclosing transaction that holds a lock waits for this one.
+      // Respect the locks of other transactions before the commit. A nested transaction skips this if an
+      // enclosing one holds a lock, because the holder awaits the nested one and they would deadlock.
       if (locks !== undefined && !locks.isEmpty && !call.ancestors().some((one) => one.releaseLock)) {
         const { footprint } = attempt;
         const others =
           lock === undefined && !call.isHurried ? locks.conflictsWith(footprint.writes) : undefined;
+        // If a lock's holder will overwrite what this attempt has read, waiting would only end in a conflict.
+        // So the attempt is dropped, and the next one queues for a lock.
         gaveWay = others !== undefined && attempts < maxAttempts && locks.overwrites(footprint);
         if (others !== undefined && !gaveWay) await waitFor(core, call, others, true, callOptions());
         if (!gaveWay && guarded === undefined && (call.isHurried || others !== undefined))
@@ -110,7 +128,8 @@ export async function runAttempts<T>(
     lockMs ??= LOCK_MS + LOCK_FACTOR * (clock.monotonicMs() - startMs);
     if (call.hasFunction && !gaveWay) mayPass = false;
     guarded = !mayPass && (lock !== undefined || attempts + 1 >= maxAttempts) ? footprint : undefined;
-    // A lock does not hold back other processes, or writes outside transactions.
+    // The attempt has lost despite its lock, which holds back neither other processes nor plain writes. Only
+    // a random backoff helps against those.
     if (lock !== undefined && ++losses > (core.isRemote ? 0 : PROMPT_ATTEMPTS)) {
       const pauseMs = backoffMs(1, MAX_PAUSE_MS, attempts) * random.next();
       const delayMs = Math.min(pauseMs, callOptions().timeoutMs ?? pauseMs);
@@ -121,7 +140,10 @@ export async function runAttempts<T>(
   }
 }
 
-/** Takes a lock that no call passes, for an attempt that must not starve or a commit that may spoil one. */
+/**
+ * Takes a guard: a lock that even hurried calls wait for. An attempt that must not lose again takes one. So
+ * does a commit that may have passed ordinary locks, so that it cannot make such an attempt conflict.
+ */
 async function takeGuard(
   core: StoreCore,
   call: Ticket,
@@ -144,7 +166,10 @@ function hold(call: Ticket, release: () => void): void {
   };
 }
 
-/** Returns early if the call is cancelled, or after half of its remaining time, so that it can go ahead. */
+/**
+ * Waits for `locks`. It returns early if the call is cancelled, or after half of the call's remaining time,
+ * so that the call can still try to commit without the locks.
+ */
 async function waitFor(
   { ports, order }: StoreCore,
   call: Ticket,
@@ -161,7 +186,10 @@ async function waitFor(
   done.abort();
 }
 
-/** Tells the enclosing transactions that their own functions have written these keys. */
+/**
+ * Reports the keys that a nested transaction has committed to the enclosing transactions. One that has read
+ * such a key would conflict in every attempt, so it fails early (`conflictWithItself`).
+ */
 function noteNestedWrites(call: Ticket, { writes }: Attempt): void {
   for (const { nestedWrites } of call.ancestors()) nestedWrites?.push(...writes.keys);
 }

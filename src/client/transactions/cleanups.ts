@@ -1,8 +1,14 @@
 /**
- * Keeps the deletes of keys that seldom exist (`isCleanup`) from pushing a transaction over its limits.
+ * Drops needless deletes from a transaction that would otherwise exceed the limits of one command.
  *
- * Invariant: a cleanup is left out only if a linearizable read has found that its key is missing or expires.
- * The commit does not compare that key, so a delete may be a cleanup only if skipping it loses no data.
+ * A "cleanup" is a delete of a key that seldom exists (`isCleanup`). For example, when a queue erases a job,
+ * it also deletes three keys that few jobs have, because that is cheaper than reading them first. In a
+ * transaction over many jobs, these deletes alone can exceed `maxTxnOperations`. Only then does the commit
+ * read those keys, and drop the deletes that it can do without.
+ *
+ * Invariant: a cleanup is dropped only if a linearizable read has found that its key is missing or has an
+ * expiry. The commit does not compare that key, so mark a delete as a cleanup only if skipping it loses no
+ * data.
  */
 import type { Operation } from '../../kv/model/command.ts';
 import type { StoreLimits } from '../requests/operations.ts';
@@ -11,7 +17,10 @@ import { isCleanup, type Write } from './write_buffer.ts';
 
 const READS_AT_ONCE = 256;
 
-/** Leaves half of the largest request for comparisons and the encoding. */
+/**
+ * Whether the writes may exceed the limits of one command. Keys and values may fill only half of its bytes,
+ * because the comparisons and the encoding need room too.
+ */
 export function mayNotFit(writes: readonly Operation[], limits: StoreLimits): boolean {
   let bytes = 0;
   for (const write of writes)

@@ -1,21 +1,24 @@
 /**
- * Lets a store write to a range while it clears that range, with the same result as after the clear.
+ * The state of one running `clear`. It lets the store write to the range during the clear, with the same
+ * result as if the write had waited for the clear to end.
  *
- * A clear deletes its keys in batches, which may take minutes. A later write does not wait for them. It has
- * the clear sweep its own key first, which deletes that key if it is there, and the batches then skip the
- * key. Keys that other stores create are skipped by their revision.
+ * A clear deletes its keys in batches, which may take minutes. Suppose that the application calls
+ * `users.clear()` and then `users.put('zoe', value)`. A late batch must not delete the new record, and the
+ * put must not see the old one. So the clear first "sweeps" that key: it deletes the key ahead of the
+ * batches, if it exists. The put waits only for the sweep, and the batches skip the key. Keys that other
+ * stores create meanwhile are skipped too, by their create revision.
  *
- * Invariant: each key belongs either to the batches or, once a later call has taken it, to one sweep.
+ * Invariant: each key is deleted either by the batches or, once a later call writes it, by one sweep.
  */
 import { cancelled } from '../requests/call_options.ts';
 import type { CallOptions } from '../types/store_types.ts';
 import type { Ticket } from './ticket.ts';
 import { contains, type NameRange, type Scope } from './write_scope.ts';
 
-/** Once later calls have written this many keys, those for further keys wait for the end of the clear. */
+/** Bounds the set of swept keys. Once it is full, a write to any further key waits for the clear to end. */
 export const MAX_SWEPT_KEYS = 250_000;
 
-/** What a layer does to clear. Keys are named by `nameOf`. */
+/** The deletes of a clear, which each layer implements for its own data. Keys are named by `nameOf`. */
 export interface ClearSteps {
   /** Deletes those of the keys that exist, and are not `isNew`. */
   sweep(keys: readonly string[], ticket: Ticket): Promise<unknown>;
@@ -42,7 +45,7 @@ export class Clearing {
     this.#steps = steps;
   }
 
-  /** Takes the revision of the clear's first read, and ignores those of later reads. */
+  /** Records the revision of the clear's first read. Keys that are created after it survive the clear. */
   beginAt(revision: number): void {
     this.#revision = Math.min(this.#revision, revision);
   }
@@ -65,12 +68,15 @@ export class Clearing {
     return keys.filter((key) => this.ranges.some((range) => contains(range, key)) && !this.isSwept(key));
   }
 
-  /** Takes the keys from the batches. */
+  /** Makes the batches skip these keys. */
   spare(keys: readonly string[]): void {
     for (const key of keys) this.#swept.add(key);
   }
 
-  /** @param inOrder Runs the sweep in a ticket on the keys. Its failure is the clear's. */
+  /**
+   * Deletes the keys ahead of the batches. If that fails, the clear fails, and not the write that waits.
+   * @param inOrder Runs its argument under a ticket on the keys.
+   */
   sweep(
     keys: readonly string[],
     inOrder: (work: (ticket: Ticket) => Promise<unknown>) => Promise<unknown>,
@@ -85,7 +91,8 @@ export class Clearing {
   }
 
   /**
-   * @param inOrder Runs the batches in the clear's ticket. No sweep starts after that ticket.
+   * Runs the batches, and resolves when they and all sweeps have ended.
+   * @param inOrder Runs its argument under the clear's ticket. No sweep is added once that ticket has ended.
    * @throws the error of a batch or of a sweep
    */
   run(

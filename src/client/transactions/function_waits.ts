@@ -1,15 +1,22 @@
 /**
- * Limits how long calls wait for the application's functions, such as that of an `update` (decision 36).
+ * Limits how long writes wait for an application's function, such as that of an `update` (decision 36).
  *
- * Such a function may be slow, or may await a later write of the same store, which waits for that function.
- * There is one remedy for both: the function's call gives way. Its ticket ends, and if another write then
- * changes what it has read, its function runs again.
+ * An update keeps its ticket (write_order.ts) while its function runs. So in `update('a', f); put('a', 1)`,
+ * the put waits for `f`. That is a problem if `f` is slow, and a deadlock if `f` awaits that put.
+ *
+ * Both cases have one remedy: the update "gives way". Its ticket ends while its function still runs, and the
+ * waiting writes start. If they change what the update has read, its commit conflicts and its function runs
+ * again.
+ *
+ * A call is "hurried" once it has waited for functions for `PATIENCE_MS`, or has waited for half of its
+ * timeout. Every call that it waits for, directly or not, is then hurried too, and also "urged": asked to
+ * give way.
  *
  * Invariants:
- * - A call that has waited for functions for `PATIENCE_MS`, or for half of its timeout, is hurried. Every
- *   call that it waits for is then hurried too, and urged.
- * - A call gives way if it is urged or part of a cycle, and its function outlasts an event loop iteration.
- * - A call releases its key lock when it, or a call of its function, waits. So locks are part of no cycle.
+ * - A call gives way if it is urged or part of a cycle of waits, and its function outlasts an event loop
+ *   turn.
+ * - A call releases its key lock (key_locks.ts) when it, or a call that its function has made, starts to
+ *   wait. So locks are part of no cycle.
  */
 import type { AsyncLocalStorage } from 'node:async_hooks';
 import { propertyOf } from '../../foundation/is_object.ts';
@@ -19,11 +26,15 @@ import { Warnings } from '../../foundation/warnings.ts';
 import type { Ticket } from './ticket.ts';
 
 const PATIENCE_MS = 1_000;
-/** A schema hardly ever waits for `close`, so `close` waits longer for it than for other functions. */
+/**
+ * How long `close` waits for an asynchronous schema. The limit exists because a function may itself await
+ * `close`. A schema hardly ever does, so it gets longer than the `PATIENCE_MS` of other functions.
+ */
 export const SCHEMA_CLOSE_MS = 5_000;
 /**
- * Waits are sampled, so that a blocked event loop counts as one step. A prime keeps the samples from always
- * falling between two functions that sleep for a round time.
+ * The interval of the timer that measures waits. Each tick adds this much to a wait, so a blocked event loop
+ * counts as one tick however long it lasts. The number is prime, so that the ticks do not always fall between
+ * two functions that each sleep for a round time.
  */
 const STEP_MS = 23;
 const NONE: readonly never[] = [];
@@ -32,21 +43,24 @@ const warnings = new Warnings('KVORUM_WRITE_ORDER');
 export interface TicketOwner {
   /** Lets the later calls start. */
   endTicket(ticket: Ticket): void;
-  /** Also lets `close` go on without the call. */
+  /** Ends the ticket, and also stops `close` from waiting for the call. */
   endCall(ticket: Ticket): void;
 }
 
 export class FunctionWaits {
   readonly #owner: TicketOwner;
   readonly #timers: Timers;
-  /** Enabled only while a function runs, because it slows every promise of the process on Node.js 20. */
+  /**
+   * Tracks which call's function is executing. It is enabled only while a function runs, because it slows
+   * every promise of the process on Node.js 20.
+   */
   #context: AsyncLocalStorage<Ticket | undefined> | undefined;
   #running = 0;
   /** The calls that await their function, and for how much longer `close` waits for each. */
   readonly #inFunction = new Map<Ticket, number>();
   /** The calls that wait for key locks, and thus for the functions of other calls. */
   readonly #atLocks = new Set<Ticket>();
-  /** The calls that may have to give way. */
+  /** The calls that the next `#review` checks, because they may have to give way. */
   readonly #suspects = new Set<Ticket>();
   #waits = 0;
   #sampler: TimerHandle | undefined;
@@ -57,13 +71,16 @@ export class FunctionWaits {
     this.#owner = owner;
   }
 
-  /** The call whose function is the caller, also after an `await`. */
+  /** The ticket of the call whose function is executing, even after an `await`. Undefined outside of one. */
   get enclosing(): Ticket | undefined {
     const ticket = this.#running === 0 ? undefined : this.#context?.getStore();
     return ticket?.runs ? ticket : undefined;
   }
 
-  /** Starts background work, whose calls are not those of the function that has caused it. */
+  /**
+   * Starts background work, such as an index build, outside the current function's context. The calls of that
+   * work then do not count as calls that the function awaits.
+   */
   outside(start: () => void): void {
     if (this.enclosing === undefined) start();
     else this.#context!.run(undefined, start);
@@ -88,14 +105,17 @@ export class FunctionWaits {
     }
   }
 
-  /** Runs the function of an update. */
+  /** Runs the function of an update. If it returns a promise, the update may give way until that settles. */
   callOut<T>(ticket: Ticket, run: () => MaybePromise<T>): MaybePromise<T> {
     ticket.hasFunction = true;
     const result = this.follow(ticket, run);
     return result instanceof Promise ? this.awaitFunction(ticket, result, PATIENCE_MS) : result;
   }
 
-  /** @param closeMs For how long `close` waits for the function. */
+  /**
+   * Awaits the result of a function or an asynchronous schema. Meanwhile the call may have to give way.
+   * @param closeMs How long `close` waits for the result.
+   */
   async awaitFunction<T>(ticket: Ticket, result: Promise<T>, closeMs: number): Promise<T> {
     this.#inFunction.set(ticket, closeMs);
     if (ticket.isUrged) this.#suspect(ticket);
@@ -108,8 +128,9 @@ export class FunctionWaits {
 
   /**
    * Waits for the key locks of other transactions.
-   * @param mayPass The wait ends when the call is hurried. Otherwise an urged update gives way, and a call
-   *   without a function passes only for a deadline behind it.
+   * @param mayPass If true, the call stops waiting and ignores the locks as soon as it is hurried. If false,
+   *   a call with a function keeps waiting, but gives way when it is urged. A call without a function cannot
+   *   give way, so it ignores the locks once a call behind it nears its timeout (`isDue`).
    */
   async awaitLocks(ticket: Ticket, locks: Promise<unknown>, mayPass: boolean): Promise<void> {
     const passes = (): boolean => (mayPass ? ticket.isHurried : ticket.isDue && !ticket.hasFunction);
@@ -124,14 +145,17 @@ export class FunctionWaits {
     endWait();
   }
 
-  /** Notes that a call waits for others, until the returned function is called. */
+  /**
+   * Registers that a call starts to wait, and returns the function that ends the wait. The call and its
+   * enclosing calls release their key locks, and the enclosing calls are checked for a deadlock.
+   */
   beginWait(ticket: Ticket, timeoutMs?: number): () => void {
     ticket.releaseLock?.();
     for (const ancestor of ticket.ancestors()) {
       ancestor.releaseLock?.();
       this.#suspect(ancestor);
     }
-    // The other half is for the call's own work.
+    // The call is hurried after half of its timeout, which leaves the other half for its own work.
     const timer =
       timeoutMs === undefined
         ? undefined
@@ -147,14 +171,18 @@ export class FunctionWaits {
     };
   }
 
-  /** Like `beginWait`, for `close`. A function may be waiting for that, too. */
+  /**
+   * Like `beginWait`, for `close`. A function may itself await `close`, so from here on `#sample` counts down
+   * how long `close` still waits for each function.
+   */
   beginClose(closing: Ticket): () => void {
     this.#isClosing = true;
     return this.beginWait(closing);
   }
 
   #nextSample(): TimerHandle {
-    // This ends a deadlock between calls, so it must run under fake timers too.
+    // The samples break deadlocks between calls, so they must also run when an application's test fakes the
+    // timers.
     const { afterRealTime } = this.#timers;
     return afterRealTime?.(STEP_MS, this.#sample) ?? this.#timers.after(STEP_MS, this.#sample);
   }
@@ -176,6 +204,7 @@ export class FunctionWaits {
     this.#review();
   };
 
+  /** Marks a call as hurried, and all calls that it waits for, directly or not, as hurried and urged. */
   #hurry(first: Ticket, isDue = false): void {
     const tickets = [first];
     for (const ticket of tickets) {
@@ -191,7 +220,10 @@ export class FunctionWaits {
     }
   }
 
-  /** The delay spares a function that does not wait for I/O, or does not await the call that it has made. */
+  /**
+   * Schedules a check of whether the call must give way. The check runs after pending I/O. By then a function
+   * that awaits neither I/O nor a queued write has returned, and its call keeps its ticket.
+   */
   #suspect(ticket: Ticket): void {
     if (this.#suspects.size === 0) this.#timers.afterIo(this.#review);
     this.#suspects.add(ticket);
@@ -200,7 +232,8 @@ export class FunctionWaits {
   readonly #review = (): void => {
     for (const ticket of this.#suspects) {
       this.#suspects.delete(ticket);
-      // A call without a function keeps its ticket, because it might overwrite a later write otherwise.
+      // At a key lock, only a call with a function gives way, because its retry builds on the newer value.
+      // Any other call keeps its ticket, or its retry might overwrite a later write.
       const isSlow = this.#inFunction.has(ticket) || (ticket.hasFunction && this.#atLocks.has(ticket));
       if (ticket.later === undefined || !isSlow) continue;
       if (ticket.isUrged)
@@ -214,7 +247,10 @@ export class FunctionWaits {
   };
 }
 
-/** Assumes that a running function awaits the calls that it has made. */
+/**
+ * Whether the ticket is part of a cycle of waits. Promises do not show who awaits them, so this assumes that
+ * a running function awaits every call that it has made.
+ */
 function waitsForItself(ticket: Ticket): boolean {
   const waiters = new Set(ticket.later);
   for (const { later, enclosing } of waiters) {

@@ -1,10 +1,14 @@
 /**
- * Orders the transactions of one store that have conflicted, so that a slow one is not starved by quick ones,
- * and so that many on one key need two attempts each.
+ * In-memory read and write locks on keys and ranges, which a store's transactions take after a conflict
+ * (attempts.ts). They are local to the store: nodes and other processes know nothing of them.
+ *
+ * Suppose that 100 transactions change one key at once. Without locks, each round of retries has one winner,
+ * so the last transaction needs 100 attempts. With locks, the 99 losers queue up and need two attempts each.
+ * The same queue keeps quick transactions from starving a slow one.
  *
  * Invariants:
  * - A lock waits only for locks that were taken before it, so the waits form no cycle.
- * - Locks decide only when a transaction runs. Its comparisons decide whether it commits.
+ * - Locks decide only when a transaction runs. The comparisons in its commit decide whether it commits.
  */
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { rangeContains } from '../../kv/model/keyspace.ts';
@@ -19,21 +23,27 @@ export interface Footprint {
 }
 
 export interface KeyLock {
-  /** Undefined if no earlier lock is in the way. */
+  /** Resolves when the lock is granted. Undefined if it was granted at once. */
   readonly ready: Promise<unknown> | undefined;
   end(): void;
 }
 
-/** The last lock that writes a key or range, and the later ones that read it. Each resolves at its end. */
+/**
+ * The locks on one key or range: the newest write lock, and the read locks that were taken after it. Each
+ * lock is represented by a promise that resolves when the lock ends.
+ */
 interface Holders {
   writer: Promise<unknown> | undefined;
   readers: Set<Promise<unknown>>;
 }
 
-/** Every written key is compared with each range. Further ranges get no lock. */
+/**
+ * The most ranges that are locked at a time, because every written key is checked against each of them.
+ * Further ranges stay unlocked.
+ */
 const MAX_RANGES = 64;
 
-/** No name of a key has this character. */
+/** Names a range. The separator is above the byte range, so the result differs from every key's name. */
 const rangeName = ({ start, end }: StoredRange): string => `${nameOf(start)}\u0100${nameOf(end)}`;
 const contains = ({ start, end }: StoredRange, keys: readonly Uint8Array[]): boolean =>
   keys.some((key) => rangeContains(start, end, key));
@@ -46,12 +56,15 @@ export class KeyLocks {
     return this.#holders.size === 0;
   }
 
-  /** Returns the end of the locks that these writes would make fail, or undefined if there are none. */
+  /**
+   * Returns a promise for the end of all locks that cover one of these keys, or undefined if there are none.
+   * Writing the keys earlier could make the holders of those locks conflict.
+   */
   conflictsWith(writes: readonly Uint8Array[]): Promise<unknown> | undefined {
     return allOf(this.#conflicting(writes));
   }
 
-  /** Whether a lock is going to write something that an attempt has read. */
+  /** Whether another transaction has a write lock on a key or range that an attempt has read. */
   overwrites({ reads, ranges }: Footprint): boolean {
     return [...reads, ...ranges.map(rangeName)].some((name) => this.#holders.get(name)?.writer !== undefined);
   }
@@ -68,7 +81,8 @@ export class KeyLocks {
     for (const name of isWritten.keys()) earlier.add(this.#holders.get(name)?.writer);
     const ready = allOf(earlier);
     let end = (): void => undefined;
-    // A lock that is given up while it waits must not let the next one pass those before it.
+    // A lock can be ended before it is granted. It still counts until its predecessors have ended, or the
+    // next lock would overtake them.
     const ended = Promise.all([ready, new Promise<void>((resolve) => (end = resolve))]).then(() => {
       for (const name of isWritten.keys()) this.#release(name, ended);
     });

@@ -1,8 +1,13 @@
 /**
- * Reads keys and pages at one revision.
+ * A consistent view of the store for a series of reads, such as those of a transaction. It holds no data,
+ * only the revision at which all its reads run.
  *
- * Invariant: the first answer to a linearizable read fixes the revision. A read that was sent beside it is
- * repeated at that revision, unless its answer holds there too.
+ * No request is spent on choosing that revision. The first read is linearizable, and the revision of its
+ * response becomes the snapshot's. Reads that were sent concurrently may be answered at other revisions. If
+ * `get('a')` returns first at revision 7 and `get('b')` then returns at 9, `b` is read again at 7, unless its
+ * record shows that it was last modified at or before 7.
+ *
+ * Invariant: every result of `get` and `scan` is valid at the revision that the first response has fixed.
  */
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import type {
@@ -20,7 +25,7 @@ export const LATEST: ReadOptions = { level: 'linearizable', minRevision: 0, revi
 export type CallOptionsOf = (own?: ChannelOptions) => ChannelOptions;
 
 export class Snapshot {
-  /** Undefined until the first answer. */
+  /** The options for a read at the snapshot's revision. Undefined until the first response has fixed it. */
   at: ReadOptions | undefined;
   readonly #core: StoreCore;
   readonly #callOptions: CallOptionsOf;
@@ -51,7 +56,11 @@ export class Snapshot {
     return (await this.#get(key, LATEST)).record;
   }
 
-  /** A snapshot shows an expired key until it is deleted, which a linearizable read does at once. */
+  /**
+   * Whether a record that looks expired is really gone. The snapshot's revision may still hold the record,
+   * but a linearizable read has the store delete an expired key at once, and so gives the store's own
+   * verdict.
+   */
   async isGone({ key }: StoredRecord): Promise<boolean> {
     return (await this.latest(key)) === undefined;
   }

@@ -1,9 +1,13 @@
 /**
- * A call's place in the order of one store's writes (write_order.ts), and its edges in the graph of waits.
+ * A ticket is a call's place in the order of one store's writes (write_order.ts). The tickets form a graph of
+ * which call waits for which.
  *
- * For `update('a', f); put('a', 1); put('b', 2)`, the first put waits for the update because of their key,
- * and the second put for the first because both are plain writes. Calls that `f` makes have the update as
- * their `enclosing` ticket.
+ * For `update('a', f); put('a', 1); put('b', 2)`, the first put waits for the update because they share a
+ * key, and the second put waits for the first because both are plain writes. Calls that `f` makes have the
+ * update as their `enclosing` ticket.
+ *
+ * The fields from `hasFunction` on serve function_waits.ts and attempts.ts, which keep a slow function such
+ * as `f` from blocking other calls for long.
  */
 import type { KvError } from '../../foundation/errors.ts';
 import type { Scope } from './write_scope.ts';
@@ -12,44 +16,51 @@ export class Ticket {
   readonly scope: Scope;
   /** Grows with the order of the calls. */
   readonly sequence: number;
-  /** The call whose function has made this call. */
+  /** The ticket of the call whose function has made this call, as when an update's function calls `put`. */
   enclosing: Ticket | undefined;
   hasStarted = false;
-  /** Later calls no longer wait for it. The call itself may still be running. */
+  /** Later calls no longer wait for this ticket. Its call may still be running, if it has given way. */
   hasEnded = false;
-  /** A plain write that later calls wait for, whatever their keys. */
+  /** The call is a plain write that waits or may be retried, so all later calls wait for it, on any key. */
   isHeld = false;
-  /** `close` waits for the call. */
+  /** The call has not finished, so the store's `close` waits for it. */
   isPending = false;
-  /** The tickets directly before it, which stay listed until they and all before them have ended. */
+  /** The direct predecessors. Each stays in the set until it and all its own predecessors have ended. */
   earlier: Set<Ticket> | undefined;
+  /** The direct successors: the tickets that have this one in `earlier`. */
   later: Ticket[] | undefined;
-  /** How many of the earlier tickets keep it from starting. */
+  /** How many tickets in `earlier` still block this one. The call starts when this reaches 0. */
   blockers = 0;
-  /** Set while it waits for earlier tickets. */
+  /** Starts the call. Set only while the call waits for earlier tickets. */
   wake: (() => void) | undefined;
-  /** Set if it, or a ticket directly before it, has found the store unreachable. */
+  /** The error with which this call, or a direct predecessor, has found the store unreachable. */
   outage: KvError | undefined;
 
   /** The call runs a function of the application, so a retry may be slow. */
   hasFunction = false;
-  /** The last plain write of its function that has had to wait. */
+  /** The newest held plain write that this call's function has made. */
   lastHeld: Ticket | undefined;
-  /** How many runs of its function have not finished. */
+  /** How many runs of this call's function are in progress. */
   runs = 0;
-  /** For how long it has waited for the functions of other calls. */
+  /** How long this call has waited for the functions of other calls, in total. */
   waitedMs = 0;
-  /** It, or a call behind it, waits no longer for functions. */
+  /** This call, or one queued behind it, has waited too long for the functions of other calls. */
   isHurried = false;
-  /** A call behind it is hurried, so its own function must not hold that call up. */
+  /** A call queued behind this one is hurried, so this call must give way if its own function is slow. */
   isUrged = false;
-  /** A call behind it is about to time out. */
+  /** A call queued behind this one has spent half of its `timeoutMs` waiting. */
   isDue = false;
-  /** Set while it waits for key locks. Ends that wait if it may end now. */
+  /**
+   * Set while the call waits for key locks (key_locks.ts). Calling it ends that wait, provided that the call
+   * has become entitled to skip the locks (`FunctionWaits.awaitLocks`).
+   */
   passLocks: (() => void) | undefined;
-  /** Set while it holds a key lock. */
+  /** Releases the call's key locks. Set only while it holds one. */
   releaseLock: (() => void) | undefined;
-  /** If set, collects the keys that the transactions of its function write. */
+  /**
+   * If set, collects the keys that transactions nested in this call's function have committed. attempts.ts
+   * uses them to detect a transaction that conflicts with its own function.
+   */
   nestedWrites: Uint8Array[] | undefined;
 
   constructor(scope: Scope, sequence: number, enclosing: Ticket | undefined) {
@@ -58,11 +69,12 @@ export class Ticket {
     this.enclosing = enclosing;
   }
 
+  /** Whether a successor must still wait for this ticket. Within a group, it waits only for the start. */
   blocks({ scope: { group } }: Ticket): boolean {
     return !this.hasStarted || group === undefined || group !== this.scope.group;
   }
 
-  /** Lists the calls from whose running functions this call stems, the innermost first. */
+  /** Returns the chain of `enclosing` tickets whose functions are still running, the innermost first. */
   ancestors(): Ticket[] {
     const found: Ticket[] = [];
     for (let one = this.enclosing; one !== undefined && one.runs > 0; one = one.enclosing) found.push(one);

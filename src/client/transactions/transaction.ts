@@ -1,4 +1,10 @@
-/** `store.transaction`: gives a function the `Transaction` API over each of its attempts. */
+/**
+ * Implements `store.transaction` and `store.update`, and the `tx` object that a transaction's function gets.
+ *
+ * In `store.transaction(async (tx) => tx.put('b', await tx.get('a')))`, `tx` validates the arguments, applies
+ * the view's codec and prefix, and passes both calls to the current `Attempt` (attempt.ts), which records the
+ * read and buffers the write. After a conflict, attempts.ts runs the function again with a new `tx`.
+ */
 
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
@@ -53,7 +59,8 @@ import { deletion, nameOf, type Write } from './write_buffer.ts';
 import { scopeOf } from './write_scope.ts';
 
 /**
- * For a layer that has the ticket on its keys.
+ * Runs a transaction without waiting for the store's earlier writes. A layer calls this when it already holds
+ * the ticket on its keys.
  * @throws KvError as `runAttempts`
  */
 export function runTransaction<In, Out, K, T>(
@@ -66,7 +73,8 @@ export function runTransaction<In, Out, K, T>(
 }
 
 /**
- * Runs a transaction of the application. Its keys are not known at its call, so it takes no ticket.
+ * Runs `store.transaction`. The keys are not known at the call, so it takes no ticket on them, and later
+ * writes do not wait for it. Its commit waits for the earlier calls on the keys that it writes.
  * @throws KvError as `runAttempts`
  */
 export function runAfterEarlierWrites<In, Out, K, T>(
@@ -112,7 +120,9 @@ export function runUpdate<In, Out, K, V extends In | undefined>(
           ttlMs,
         });
       } finally {
-        // The read may have passed an earlier put, and without a commit nothing would compare it.
+        // The read may have overtaken an earlier plain write that was still in flight. A commit would detect
+        // that as a conflict, but an attempt that writes nothing sends no commit. So wait for that write, and
+        // repeat the attempt if the key has changed.
         if (unseen !== undefined && attempt.writes.size === 0 && !(await wasSeen)) {
           await withSignalAndTimeout(left, false, core.ports.timers, () => order.afterPlainWrites(unseen));
           unseen = undefined;
@@ -268,8 +278,10 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
   }
 
   /**
-   * Reads a key, and passes it to a write with no ticket in between, so that concurrent calls see each other.
-   * @param prepare Validates the arguments, and returns the write.
+   * The read-modify-write behind `touch`, `increment` and `update`. After the read, it looks up the key's
+   * buffered write and calls the write step with no `await` in between. So two concurrent increments of one
+   * key in a transaction both count.
+   * @param prepare Validates the arguments, and returns the write step.
    */
   #modify<T>(
     key: AnyKey,
@@ -313,8 +325,9 @@ function rewrite(
     ignoreLease: false,
   } as const;
   if (!keepTtl || old === undefined) return put;
-  // `keepTtl` needs a finished upgrade, so it is sent only where it matters.
+  // A cluster accepts `keepTtl` only from a certain feature level on, so a key without an expiry omits it.
   if (old.expiresAtMs === 0) return { ...put, ttlMs: 0 };
-  // `ttlMs` applies if the key expires just before the commit. The old value must not get a new life then.
+  // The node uses `ttlMs` only if the key expires just before the commit. With 1 ms, the rewritten value then
+  // expires at once, instead of living for ever.
   return { ...put, keepTtl, ttlMs: 1 };
 }

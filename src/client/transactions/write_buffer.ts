@@ -1,10 +1,15 @@
 /**
- * The writes of a transaction's function, until they are committed.
+ * Buffers the writes of a transaction's function until the commit. The function's reads look here first, so
+ * they see its own writes.
+ *
+ * A node rejects a `txn` that writes a key twice, so the buffer reduces the writes to their net effect. Two
+ * puts of one key become the second put. A delete of the range [a, z) and then a put of `m` become the put
+ * and two range deletes, one on each side of `m`.
  *
  * Invariants:
  * - A key has at most one write, which is newer than every deleted range that contains it.
- * - No put overlaps another operation, because a node rejects such a transaction. Puts with `appendRevision`
- *   are the exception: only the node knows their keys.
+ * - In `operations`, no put overlaps another operation. Puts with `appendRevision` are the exception, because
+ *   only the node knows their final keys.
  */
 import { compareKeys, keyAfter } from '../../foundation/record.ts';
 import type { DeleteOp, Operation, PutOp } from '../../kv/model/command.ts';
@@ -13,7 +18,7 @@ import type { StoredRange } from '../requests/key_range.ts';
 
 export type Write = PutOp | DeleteOp;
 
-/** Returns a key as a string for maps. */
+/** Returns a key's "name": a string with one character per byte, which can be the key of a `Map`. */
 export const nameOf = (key: Uint8Array): string => Buffer.prototype.latin1Slice.call(key, 0, key.length);
 export const deletion = (key: Uint8Array, end?: Uint8Array): DeleteOp => ({
   type: 'delete',
@@ -47,7 +52,7 @@ export class WriteBuffer {
     return this.#writes.size + this.#deletedRanges.length + this.#appended.length;
   }
 
-  /** The size without the cleanups, which the commit may drop. */
+  /** The size without the deletes that the commit may drop (cleanups.ts). */
   get requiredSize(): number {
     return this.size - this.#cleanups;
   }
@@ -76,7 +81,10 @@ export class WriteBuffer {
     }
   }
 
-  /** `keepTtl` refers to the key as this transaction has left it. */
+  /**
+   * Resolves a put's `keepTtl` against the buffered write that it replaces. The put must keep the expiry that
+   * the earlier write has left, and the node, which never sees that write, would keep the stored one.
+   */
   #withKeptExpiry(put: PutOp): PutOp {
     const earlier = put.keepTtl && this.find(put.key);
     if (earlier === undefined) return put;

@@ -1,15 +1,26 @@
 /**
- * Makes one store's writes take effect in the order of their calls (decision 36).
+ * Makes the writes of one store take effect in the order of their calls, even if the application does not
+ * await them one by one (decision 36).
  *
- * The channel keeps commands in order, which is enough for a plain write such as `put`. A call that reads
- * before it writes sends its command late, so it takes a ticket on its keys, and later calls for those keys
- * wait for that ticket. A plain write that has to wait holds up all later calls, whatever their keys.
- * function_waits.ts limits the waits for the application's functions, and clearing.ts those for a clear.
+ * The channel keeps commands in order, which is enough for a plain write such as `put`. But a call that reads
+ * before it writes sends its command late:
+ *
+ *     store.update('a', f); // reads, runs f, and only then sends its commit
+ *     store.put('a', 1);    // would overtake that commit
+ *     store.put('b', 2);    // must not overtake the first put
+ *
+ * So the update takes a ticket on its key (ticket.ts), and later calls for that key wait until the ticket
+ * ends. A plain write takes a ticket only if it has to wait, as the first put does. That write is then
+ * "held": all later calls wait for it, whatever their keys, so plain writes keep their order.
+ *
+ * Two kinds of wait could be long, and have their own files: function_waits.ts limits the wait for an
+ * application's function such as `f`, and clearing.ts lets a write proceed during a `clear`.
  *
  * Invariants:
- * - A ticket takes all its keys within its call, and waits only for earlier ones, so none form a cycle.
- * - Tickets decide only when a call runs. Its comparisons decide whether it commits.
- * - Nothing refers to a ticket once it and those before it have ended.
+ * - A call takes its ticket on all its keys in one synchronous step, and a ticket waits only for earlier
+ *   tickets. So tickets form no cycle.
+ * - Tickets decide only when a call runs. The comparisons in its commit decide whether it commits.
+ * - Nothing refers to a ticket once that ticket and all tickets before it have ended.
  */
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
@@ -22,33 +33,52 @@ import { FunctionWaits } from './function_waits.ts';
 import { Ticket } from './ticket.ts';
 import { contains, covers, type NameRange, overlap, PLAIN, type Scope } from './write_scope.ts';
 
-/** A call waits for the end of further clears, or a burst of clears and puts would cost their product. */
+/**
+ * The most running clears that sweep (delete ahead of their batches) the keys of one later write. The write
+ * waits for any further clear to end. Otherwise N clears and M puts would cause N * M sweeps.
+ */
 const MAX_SWEEPS = 4;
 const NONE: readonly never[] = [];
 
-/** Gets the call's options, with the time that the wait has left. */
+/** The work of a call. Its `options` are the caller's, with `timeoutMs` reduced by the time spent waiting. */
 export type TicketWork<O, T> = (options: O, ticket: Ticket) => MaybePromise<T>;
 
 export class WriteOrder {
-  /** Counts the tickets that were taken. */
+  /** The sequence number of the newest ticket. */
   sequence = 0;
-  /** No call is pending, and the store is not closing. A field, because every plain write reads it. */
+  /**
+   * True if no call is pending and the store is not closing. It is a field and not a getter, because every
+   * plain write reads it.
+   */
   isIdle = true;
-  /** As the options of a plain write, says that its caller has the ticket. */
+  /**
+   * A marker, compared by identity. A call that holds a ticket passes this object as the options of its own
+   * plain writes. The store then sends them at once, instead of queueing them behind that same ticket.
+   */
   readonly hasTicket: CallOptions = {};
-  /** A plain write takes no ticket unless it has to wait: the channel keeps such writes in order. */
+  /**
+   * The result of the newest plain write that may still be in flight. Such a write usually has no ticket, so
+   * a call whose reads must see it awaits this promise (`afterPlainWrites`).
+   */
   lastPlainWrite: Promise<unknown> | undefined;
   readonly functions: FunctionWaits;
   readonly #ports: Ports;
   readonly #defaultTimeoutMs: number;
+  /** The newest ticket on each key, which is the tail of that key's queue. */
   readonly #lastOfKey = new ChurnMap<string, Ticket>();
   readonly #lastOfRange = new Map<NameRange, Ticket>();
-  /** The plain writes that have not sent their commands, except those that another of them waits for. */
+  /**
+   * The held plain writes, for which every new call waits. A held write is left out once a newer held write
+   * waits for it, because waiting for the newer one covers both.
+   */
   readonly #held = new Set<Ticket>();
   /** The clears that have not ended, in the order of their calls. */
   readonly #clears = new Map<Ticket, Clearing>();
   #pending = 0;
-  /** The only ticket. Its keys enter the maps when another call looks, so a lone caller hashes none. */
+  /**
+   * A ticket that was taken while the store was idle, and is not in the maps yet. It is added only when a
+   * second call looks for earlier tickets, so a program that awaits each write never pays for hashing keys.
+   */
   #unlisted: Ticket | undefined;
   #onDrained: (() => void) | undefined;
 
@@ -61,7 +91,7 @@ export class WriteOrder {
     });
   }
 
-  /** The number of entries that it keeps. */
+  /** The number of entries in all maps and sets, by which tests detect a leak. */
   get size(): number {
     return this.#lastOfKey.size + this.#lastOfRange.size + this.#clears.size + this.#held.size;
   }
@@ -83,7 +113,8 @@ export class WriteOrder {
   }
 
   /**
-   * Runs `work` in its ticket: within this call, if it has no earlier ticket to wait for.
+   * Takes a ticket on `scope`, and runs `work` when no earlier ticket blocks it. If none does, `work` starts
+   * synchronously.
    * @throws KvError CLOSED, CANCELLED, TIMEOUT, or what `work` throws
    */
   run<O extends CallOptions, T>(scope: Scope, options: O, work: TicketWork<O, T>): Promise<T> {
@@ -96,7 +127,10 @@ export class WriteOrder {
     return this.#startOrWait(ticket, options, work);
   }
 
-  /** Runs a clear after the earlier calls in its ranges. Only later calls with a range wait for its end. */
+  /**
+   * Runs a clear after the earlier calls in its ranges. A later call on an overlapping range waits for the
+   * clear to end. A later call on single keys normally does not (clearing.ts).
+   */
   clear(clearing: Clearing, options: CallOptions): Promise<void> {
     const scope = { ranges: clearing.ranges };
     const ticket = this.#newTicket(scope, this.#earlierThan(scope));
@@ -106,27 +140,38 @@ export class WriteOrder {
     );
   }
 
-  /** Resolves when the clears in the range that precede the ticket have ended. Undefined without any. */
+  /**
+   * Returns a promise for the end of the clears that overlap `range` and were called before `ticket`, or
+   * undefined if there are none.
+   */
   clearsBefore(ticket: Ticket, range: NameRange): Promise<unknown> | undefined {
     if (this.#clears.size === 0) return undefined;
     const ends = [...this.#clears].flatMap(([{ sequence }, { ranges, ended }]) =>
       sequence < ticket.sequence && ranges.some((own) => overlap(own, range)) ? [ended] : [],
     );
-    // Their callers get their errors.
+    // A failed clear reports its error to its own caller, so the error is ignored here.
     return ends.length === 0 ? undefined : Promise.allSettled(ends);
   }
 
-  /** Returns the place of a call whose keys are not known yet. No other call waits for it. */
+  /**
+   * Records the current position in the order, for a call whose keys are not known yet, such as a
+   * `transaction`. The result is a ticket without keys, for which no other call waits. The call passes it to
+   * `after` once it knows its keys.
+   */
   placeOfCall(): Ticket {
     const place = new Ticket({}, this.sequence, this.functions.enclosing);
     if (!this.isIdle) place.earlier = this.#lastOf({});
     return place;
   }
 
-  /** Waits for the tickets that precede `place`, holding up no later call. Returns the remaining options. */
+  /**
+   * Waits for the tickets on `scope` that were taken before `place`, without making any later call wait.
+   * Returns `options` with the timeout reduced by the wait.
+   */
   after<O extends CallOptions>(scope: Scope, options: O, place = this.placeOfCall()): MaybePromise<O> {
     const { sequence } = place;
     const found = this.#earlierThan({ ...scope, kind: 'inner' }, sequence);
+    // The maps hold only the newest ticket of a key. If that is newer than `place`, follow its edges back.
     for (const ticket of found)
       if (ticket.sequence > sequence) for (const one of ticket.earlier ?? NONE) found.add(one);
     for (const held of place.earlier ?? NONE) if (!held.hasEnded || held.earlier?.size) found.add(held);
@@ -145,7 +190,10 @@ export class WriteOrder {
     });
   }
 
-  /** Resolves when reads see the plain writes up to this one. Their callers get their errors. */
+  /**
+   * Resolves when the plain write `last` has ended, and with it all earlier ones, so that a read sees their
+   * effects. It never rejects, because a failed write reports its error to its own caller.
+   */
   async afterPlainWrites(last = this.lastPlainWrite): Promise<void> {
     await Promise.allSettled([last]);
     if (this.lastPlainWrite === last) this.lastPlainWrite = undefined;
@@ -153,20 +201,23 @@ export class WriteOrder {
 
   /** Resolves to whether the plain write had already ended at this call. */
   async hasEnded(write: Promise<unknown>): Promise<boolean> {
-    // The write's caller gets its error.
+    // `write` wins the race only if it has already settled. Its error goes to its own caller.
     const hasEnded = (await Promise.race([write, NONE]).catch(() => undefined)) !== NONE;
     if (hasEnded && this.lastPlainWrite === write) this.lastPlainWrite = undefined;
     return hasEnded;
   }
 
-  /** Refuses new calls, and resolves when the others have ended. REQUIRES: it is not idle. */
+  /** For `close`: rejects new calls, and resolves when the pending ones have ended. REQUIRES: `!isIdle`. */
   drain(): Promise<void> {
     const endWait = this.functions.beginClose(this.placeOfCall());
     return new Promise<void>((resolve) => (this.#onDrained = resolve)).then(endWait);
   }
 
   /**
-   * Like `#lastOf`, but first gives the clears up to `sequence` a ticket to sweep the scope's keys.
+   * Returns the tickets that a new call on `scope` must wait for. If a running clear might still delete some
+   * of the call's keys, this first queues a sweep of those keys (clearing.ts), so that the call waits for the
+   * sweep instead of the whole clear.
+   * @param sequence Clears that were called after this sequence number are ignored.
    * @throws KvError CLOSED
    */
   #earlierThan(scope: Scope, sequence = this.sequence): Set<Ticket> {
@@ -175,7 +226,8 @@ export class WriteOrder {
     let sweeps = 0;
     for (const [clear, clearing] of this.#clears) {
       if (clear.sequence > sequence || clear.hasEnded) continue;
-      // A call that waits for a later call with a range thereby waits for the whole clear.
+      // A range call that was made after the clear waits for the whole clear. The new call waits for that
+      // range call on the keys in its range, so those keys need no sweep.
       const behind = [...this.#lastOfRange].filter(([, ticket]) => ticket.sequence > clear.sequence);
       const keys = clearing
         .keysAtRisk(scope)
@@ -195,7 +247,10 @@ export class WriteOrder {
     return addAll(this.#lastOf(scope), awaited);
   }
 
-  /** Returns the tickets directly before a new one. */
+  /**
+   * Returns the direct predecessors of a new ticket: the newest ticket on each of its keys, the tickets on
+   * overlapping ranges, and the held plain writes.
+   */
   #lastOf({ keys = NONE, ranges = NONE, kind }: Scope): Set<Ticket> {
     if (this.#unlisted !== undefined) this.#list(this.#unlisted);
     this.#unlisted = undefined;
@@ -216,10 +271,11 @@ export class WriteOrder {
     return found;
   }
 
+  /** Enters a ticket in the maps, where later calls find it, and marks a waiting plain write as held. */
   #list(ticket: Ticket): void {
     const { keys = NONE, ranges = NONE, group, kind } = ticket.scope;
     for (const range of ranges) {
-      // Later calls wait for these through the new ticket.
+      // The new ticket waits for the entries within its range, so later calls need to find only the new one.
       for (const key of keysIn(this.#lastOfKey, range)) this.#lastOfKey.delete(key);
       for (const other of this.#lastOfRange.keys()) if (covers(range, other)) this.#lastOfRange.delete(other);
       this.#lastOfRange.set(range, ticket);
@@ -233,8 +289,11 @@ export class WriteOrder {
   }
 
   /**
-   * Returns the waiting plain writes that a new call follows. While others wait for an update, the writes of
-   * its function count as made at its call. They would otherwise wait for a put that waits for the function.
+   * Returns the held plain writes that a new call must wait for. Normally that is all of them.
+   *
+   * The exception is a call from the function of an update that other calls wait for. In
+   * `update('a', f); put('a', 1)`, the put is held until `f` returns. If `f` awaits `put('log', 1)`, and that
+   * write waited for the held put, they would deadlock. So it waits only for the held writes of `f` itself.
    */
   #heldBefore(): Ticket[] {
     const { enclosing } = this.functions;
@@ -302,7 +361,9 @@ export class WriteOrder {
         if (waitedMs >= timeoutMs) throw timedOut(timeoutMs);
         Object.assign(options, { timeoutMs: Math.ceil(timeoutMs - waitedMs) });
       } else if (ticket.outage !== undefined && waitedMs >= this.#defaultTimeoutMs) {
-        // Otherwise each call in the line would add a whole timeout to the wait of the next.
+        // An earlier call has found the store unreachable, and this call has already waited for a whole
+        // default timeout. It fails without trying, or each queued call would add a timeout to the wait of
+        // the next.
         const { outage: cause } = ticket;
         throw new KvError(cause.code, `an earlier write of this store failed: ${cause.message}`, { cause });
       }
@@ -330,7 +391,8 @@ export class WriteOrder {
   #endTicket(ended: Ticket): void {
     if (ended.hasEnded) return;
     ended.hasEnded = true;
-    // A call that gives up its wait must not let the next one pass those before it.
+    // A ticket can end before its predecessors, as when its call times out in the queue. It then stays in the
+    // graph until they end, or its successors would overtake them.
     if (ended.earlier?.size) return;
     const removable = [ended];
     for (const ticket of removable) {

@@ -1,4 +1,11 @@
-/** The keys on which a call takes its ticket (write_order.ts), named by `nameOf`. */
+/**
+ * A scope is the set of keys and ranges on which a call takes its ticket (write_order.ts). A call waits for
+ * the earlier calls whose scopes overlap its own. For example, a `txn` that compares `a` and puts `b` has the
+ * scope of both keys.
+ *
+ * Keys appear here as "names": strings with one character per byte (`nameOf`), which can be keys of a `Map`
+ * and sort as the bytes do.
+ */
 import type { Operation } from '../../kv/model/command.ts';
 import type { StoredRange } from '../requests/key_range.ts';
 import { nameOf } from './write_buffer.ts';
@@ -11,19 +18,25 @@ export interface NameRange {
 export interface Scope {
   readonly keys?: readonly string[];
   readonly ranges?: readonly NameRange[];
-  /** The calls of a group keep their order once they have started, so each waits only for that. */
+  /**
+   * Calls with the same group keep their order once they have started, as plain writes do in the channel. So
+   * a call waits only for the start of an earlier call of its group, not for its end.
+   */
   readonly group?: string | object | undefined;
   /**
    * - `retried`: a plain write that may need several commands, so all later calls wait for its end.
    * - `new`: its keys were just generated, so no clear has to delete them first.
-   * - `inner`: a step of an earlier call, so it does not wait for the plain writes of other keys.
+   * - `inner`: a step of a call that already has its place, so it skips the held plain writes of other keys.
    */
   readonly kind?: 'retried' | 'new' | 'inner' | undefined;
 }
 
 /** The group of the plain writes, which send one command as they start. */
 export const PLAIN = 'plain';
-/** No stored key has this character, so names that begin with it are free for other uses. */
+/**
+ * A character above the byte range, so no key's name contains it. A name that begins with it cannot collide
+ * with a real key. Collections use such names to order the calls within one transaction.
+ */
 export const NO_KEY = '\u0100';
 
 export const contains = ({ start, end }: NameRange, key: string): boolean => start <= key && key < end;
@@ -34,7 +47,7 @@ export const namesOf = ({ start, end }: StoredRange): NameRange => ({
   end: nameOf(end),
 });
 
-/** Returns what the operations may compare, read or write, in any branch. */
+/** Returns the keys and ranges that the operations may compare, read or write, in any branch. */
 export function scopeOf(operations: readonly Operation[], group?: string): Scope {
   const keys: string[] = [];
   const ranges: NameRange[] = [];
