@@ -1,7 +1,14 @@
 /**
- * Divides a changed record into the cells that are decided one by one.
+ * Divides a changed record into "cells": the parts for which verdicts.ts decides, one by one, between the
+ * schema's output and the stored value.
  *
- * Invariant: a list whose items the schema moves or removes is one cell, so no item gets another's fields.
+ * A cell holds the values at one path: the stored one, the function's, and those from four passes of the
+ * schema. If the schema multiplies `price` by 100 and an update leaves the stored 500 alone, that cell has
+ * `stored` and `input` 500, and `again` and `output` 50,000. The division starts at the whole record, and
+ * descends only into the objects and lists that the schema changes.
+ *
+ * Invariant: a list whose items the schema moves or removes stays one cell. Its positions do not correspond
+ * between input and output, so deciding field by field would give one item the fields of another.
  */
 import { originsOf } from '../item_origins.ts';
 import {
@@ -21,28 +28,35 @@ import {
 import { outputOf, type Run, tryRun } from '../schema_runs.ts';
 import { sourcesOf } from './sources.ts';
 
-/** One part of a record. The four passes ran in the order of their fields here. */
+/**
+ * One part of a record. Its values come from four passes, which ran in this order: `again`, `output`,
+ * `laterAgain`, `laterOutput`. The later two repeat the first two, to expose values from the clock or from
+ * chance. The last pass is skipped if the schema reproduces the stored record.
+ */
 export interface Cell {
   readonly path: Path;
-  /** Undefined within a new item. */
+  /** The part's path in the stored record, which differs if its item has moved. Undefined in a new item. */
   readonly storedPath: Path | undefined;
   readonly stored: unknown;
   /** What the function returned. */
   readonly input: unknown;
   /** The schema's result for the stored record. */
   readonly again: unknown;
-  /** Its result for the input. */
+  /** The schema's result for the input. */
   readonly output: unknown;
   readonly laterAgain: unknown;
   readonly laterOutput: unknown;
-  /** It lies in a list that the schema sorts, though no item has moved this time. */
+  /** The cell lies in a list that the schema sorts, although the sort has moved no item this time. */
   readonly isSorted: boolean;
 }
 
 export const isReproduced = ({ stored, again, laterAgain }: Cell): boolean =>
   isSame(stored, again) && isSame(stored, laterAgain);
 
-/** @param isBlind The schema refuses the stored record, so `again` is another result for the input. */
+/**
+ * Returns the cells that are not divided further (`leaves`), and those that are (`branches`).
+ * @param isBlind There is no usable pass over the stored record, so `again` is another pass over the input.
+ */
 export async function cellsOf(
   run: Run,
   root: Cell,
@@ -65,6 +79,7 @@ export async function cellsOf(
   return found;
 }
 
+/** Whether a cell can be divided: it is a container that the schema changes, but not in kind or length. */
 function isOpen(cell: Cell, isBlind: boolean): boolean {
   const { stored, input, again, output } = cell;
   if (isReproduced(cell) || ![input, again, output].every((one) => isAlike(stored, one))) return false;
@@ -106,14 +121,20 @@ function rotated(list: unknown): unknown {
   return containerOf(list, [...parts.slice(1), ...parts.slice(0, 1)]);
 }
 
-/** Whether `found` has all the parts on which two passes agree, which leaves out random ones and stamps. */
+/**
+ * Whether `found` equals `first` wherever `first` equals `last`. Those two are passes over the same input, so
+ * the parts in which they differ come from the clock or from chance, and are ignored.
+ */
 export function fits(found: unknown, first: unknown, last: unknown): boolean {
   if (!isAlike(first, last)) return !isSame(first, last) || isSame(found, first);
   if (!isAlike(found, first) || itemsOf(found).length !== itemsOf(first).length) return false;
   return partsOf(first).every(([name, part]) => fits(partOf(found, name), part, partOf(last, name)));
 }
 
-/** Returns the lists whose order is the schema's: rotating them in its input does not rotate its output. */
+/**
+ * Returns the lists that the schema reorders. The test rotates each list by one item: if the schema keeps the
+ * order that it is given, its output rotates too.
+ */
 async function sortedAmong(
   run: Run,
   value: unknown,
@@ -129,7 +150,8 @@ async function sortedAmong(
   const passes: unknown[] = [];
   for (const one of [value, turned, value]) passes.push(outputOf(await tryRun(run, one)));
   const kinds = [...groupsOf(long, ({ path }) => patternOf(path)).values()];
-  // A tuple cannot be rotated, which must not hide the other lists.
+  // The schema has rejected the rotated record, probably because one list is a tuple. Test the lists field by
+  // field, so that the tuple does not hide a sorted list.
   if (passes[1] === undefined && kinds.length > 1) {
     const found = await Promise.all(kinds.map((kind) => sortedAmong(run, value, kind, pathOf)));
     return new Set(found.flatMap((cells) => [...cells]));
@@ -139,7 +161,7 @@ async function sortedAmong(
       const [given, first, found, last] = [value, ...passes].map((one) => partAt(one, pathOf(cell)));
       const origins = originsOf(itemsOf(first), itemsOf(given));
       const isPermuted = !origins.includes(undefined) && origins.some((from, at) => from !== at);
-      // Each position of a tuple has its own schema, so a rotation gives other values.
+      // A tuple has a schema for each position, so rotating it yields new values. That is no sign of a sort.
       const values = new Set(itemsOf(first));
       const isTuple = itemsOf(found).some((item) => typeof item !== 'object' && !values.has(item));
       return (

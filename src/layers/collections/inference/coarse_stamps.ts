@@ -1,10 +1,15 @@
 /**
- * Tells a stamp in seconds, hours or days from a derived value that only looks like a time, such as 2 GB in
- * bytes or a due date. Two passes in a row give the same value for both.
+ * Distinguishes a "coarse stamp", a reading of the clock in seconds, hours or days, from a derived value that
+ * only looks like a time.
  *
- * A value is derived if it moves years into the past when the record's numbers shrink and its times move
- * back, which nothing that is added to the clock does. Any other is derived only if it is far from the
- * present, not rounded as a time is, and still the same a second later.
+ * `createdAt: Math.floor(Date.now() / 1000)` and `bytes: gigabytes * 1e9` both give a number near 2e9, and
+ * both give the same number in two passes in a row, so stamps.ts cannot tell them apart. But a migration may
+ * recompute `bytes`, and must not renew `createdAt`.
+ *
+ * The test is to run the schema on a record whose numbers are shrunk and whose dates are moved years back. A
+ * value that then moves years into the past is derived, because the clock plus an offset would not. Any other
+ * value may be a stamp, unless it is far from the present, is not rounded as a time would be, and is still
+ * the same a second later.
  */
 import { typeName } from '../../../client/codecs.ts';
 import { isAlike, keyOf, type Path, partOf, partsOf, patternOf, withParts } from '../record_parts.ts';
@@ -16,14 +21,18 @@ import { columnsOf, leavesIn, timeOf } from './values.ts';
 const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
 const YEAR_MS = 365.25 * DAY_MS;
-/** Covers a date without its hour, in any time zone. */
+/** A time this close to now counts as the present. Two days cover today's date in any time zone. */
 const NEAR_MS = 2 * DAY_MS;
-/** A multiple of four, so that a leap day stays one. */
+/** How far the test moves dates back. A multiple of four, so that February 29 stays a valid date. */
 const YEARS_BACK = 12;
-/** Takes any number that looks like a time out of that range. */
+/** The test divides numbers by this. `timeOf` accepts a span of a factor of 10, so no time stays one. */
 const DIVISOR = 16;
 
-/** @param round Some schemas refuse a fraction or 0, and a 1 that is rounded up does not shrink. */
+/**
+ * Returns a smaller number or an earlier date, and any other value unchanged.
+ * @param round The caller tries several roundings, because none suits all schemas: some reject a fraction or
+ *   0, and rounding up leaves a 1 as it is.
+ */
 function shrunk(value: unknown, round: (number: number) => number): unknown {
   if (typeof value === 'number') return round(value / DIVISOR);
   if (typeof value === 'bigint') return value / BigInt(DIVISOR);
@@ -40,7 +49,10 @@ function timeLike(value: unknown, like: unknown): number {
     : (Number(value) * timeOf(like)) / Number(like);
 }
 
-/** Whether a time is the start or the end of a minute in the years around now, or of any day. */
+/**
+ * Whether a time looks rounded: it is the start of a minute, or 1 ms or 1 s before that. Two or more years
+ * from now, it must be such a boundary of a day, in UTC or local time.
+ */
 function isRounded(atMs: number, nowMs: number): boolean {
   const unitMs = Math.abs(atMs - nowMs) < 2 * YEAR_MS ? MINUTE_MS : DAY_MS;
   const localMs = atMs - new Date(atMs).getTimezoneOffset() * MINUTE_MS;
@@ -58,8 +70,9 @@ export class CoarseStamps {
   }
 
   /**
-   * Whether the schema moves a time forward in a cell that may be a stamp.
-   * @param isChanged The function may have moved the time, so only one near the present counts.
+   * Whether the schema's output for a cell holds a later time than the stored one, which may be a stamp.
+   * @param isChanged The function's change may be what has moved the time. Then only a time near the present
+   *   counts as renewed.
    */
   async isRenewed(cell: Pick<Cell, 'stored' | 'output' | 'path'>, isChanged: boolean): Promise<boolean> {
     const { stored, output, path } = cell;
@@ -87,7 +100,10 @@ export class CoarseStamps {
     );
   }
 
-  /** The values of a list are compared in their order of size, because the schema may sort its items. */
+  /**
+   * Whether a field's times move years back when the record's other values shrink. Within a list, the values
+   * are sorted before they are compared, because the schema may reorder the items.
+   */
   async #isDerived(pattern: string): Promise<boolean> {
     const { root, run, stamps } = this.#given;
     const sorted = (column: readonly { value: unknown }[] = []): unknown[] =>
@@ -98,7 +114,7 @@ export class CoarseStamps {
     for (const round of [Math.ceil, Math.floor, Number]) {
       const changes = inputs.map(({ path, value }) => [path, shrunk(value, round)] as const);
       const result = await tryRun(run, withParts(root.input, changes));
-      // A field with few valid values, such as a version, stays as it is.
+      // If the schema rejects some shrunk values, such as a version number, retry with those unchanged.
       const refused = refusedIn(result);
       const allowed = changes.filter(([path]) => !refused.has(keyOf(path)));
       const output = outputOf(result) ?? (await passOver(this.#given, withParts(root.input, allowed)));

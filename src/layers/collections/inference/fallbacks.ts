@@ -1,4 +1,11 @@
-/** Finds changes in the stored form, such as a new `Date`, that the schema would replace by its fallback. */
+/**
+ * Finds the changes of an update that the schema would silently replace by a fallback, so that verdicts.ts
+ * can refuse the write.
+ *
+ * Take the field `z.string().transform((text) => new Date(text)).catch(null)`, which accepts text and stores
+ * a `Date`. The update's function sees a `Date`, and so sets another `Date`. That is no valid input, so the
+ * schema would store null, and report no error.
+ */
 import { typeName } from '../../../client/codecs.ts';
 import { groupsOf, isAlike, isSame, keyOf, type Path, partOf, partsOf } from '../record_parts.ts';
 import { uncheckedAmong } from '../schema_runs.ts';
@@ -6,6 +13,10 @@ import type { Case } from './case.ts';
 import { fieldsRead } from './fields_read.ts';
 import { sourcesOf } from './sources.ts';
 
+/**
+ * Returns the paths of such changes. A changed value is a suspect if it has the stored value's type, and is a
+ * `Date` or yields the same output as the stored value. It is confirmed if the schema accepts anything there.
+ */
 export async function changesLostToFallbacks({
   root,
   run,

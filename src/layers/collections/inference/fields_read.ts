@@ -1,4 +1,10 @@
-/** Finds the inputs of a schema: the parts of a record that it reads, as opposed to those that it derives. */
+/**
+ * Finds the fields that a schema reads from a record, as opposed to those that it derives.
+ *
+ * If a schema declares `price` and `count`, and its transform adds `total`, then all three are stored, but
+ * only the first two are inputs. Standard Schema has no way to list a schema's fields. So this file runs the
+ * schema on a `Proxy` of the record, and notes which properties the schema asks for.
+ */
 import { isPlain } from '../../../client/rich_codec.ts';
 import { hasParts, inputSchemasOf, isPreprocess } from '../declared_parts.ts';
 import { fieldOf } from '../indexes.ts';
@@ -47,7 +53,9 @@ export async function fieldsRead(schema: StandardSchema, value: unknown): Promis
           return watched(Reflect.get(target, name), [...path, String(name)]);
         },
         ownKeys(target) {
-          // A loose object copies its other fields after the named ones. A record begins with the list.
+          // A schema that lists the keys after it has asked for named fields is a loose object copying the
+          // rest, and those reads do not count. One that lists them first, like `z.record`, validates them
+          // all.
           isCopying = hasNames;
           return Reflect.ownKeys(target);
         },
@@ -59,7 +67,11 @@ export async function fieldsRead(schema: StandardSchema, value: unknown): Promis
   return read;
 }
 
-/** A preprocess may copy an object, which reads every field and hides what the next stage asks for. */
+/**
+ * Corrects `read` from the schema's definition, for the fields below a preprocess. A preprocess may copy an
+ * object. The proxy then sees every field being read, and none of the reads that the next stage makes on the
+ * copy.
+ */
 function correctBelowPreprocess(
   read: Map<string, Path>,
   schemas: readonly unknown[],

@@ -1,8 +1,23 @@
 /**
- * Serves collections that have no `stored`, and whose schema changes or refuses the records that it has
- * stored (docs/internals/decisions/0035_a_second_schema_for_stored_records.md).
+ * Keeps `update` and `migrate` from applying a schema's transform twice, in a collection without the option
+ * `stored` (docs/internals/decisions/0035_a_second_schema_for_stored_records.md). This file is the entry
+ * point of the folder.
  *
- * This folder exists for programs of 0.4.0 and 0.5.0. Mend a fault in it with a refusal, not a new ability.
+ * A collection stores its schema's output. Take this schema:
+ *
+ *     z.object({ name: z.string(), price: z.number().transform((euros) => euros * 100) })
+ *
+ * A put of `{ name: 'tea', price: 5 }` stores the price 500. An update's function gets that record, changes
+ * the name, and returns the rest as it is. Validating its result would store the price 50,000.
+ *
+ * A schema is opaque code, so this folder learns what it does by experiment. It runs the schema several times
+ * (each run is a "pass"): over the stored record, over the function's result (the "input"), and over
+ * variations of both. It divides the record into cells (cells.ts), and for each cell takes the schema's
+ * output, keeps the stored value, or refuses the write (verdicts.ts). Here it takes the new name and keeps
+ * 500.
+ *
+ * The folder exists only so that programs written for 0.4.0 and 0.5.0 keep working. Fix a bug in it by
+ * refusing the doubtful write, not by inferring more.
  */
 import { isPlain } from '../../../client/rich_codec.ts';
 import type { Ports } from '../../../foundation/ports.ts';
@@ -43,13 +58,18 @@ export class Inference {
     this.#stamps = new Stamps(ports);
   }
 
-  /** Takes back what one pass has done a second time to the parts that the function left alone. */
+  /**
+   * Corrects the result of an ordinary pass over the input, which has transformed the unchanged fields a
+   * second time. Warns once per collection that it needs the option `stored`.
+   * @param plain The outcome of that ordinary pass.
+   */
   async revise(plain: Outcome, change: Change): Promise<Outcome> {
     if (await onlyAddsOrStrips(this.#schema, plain.run, change)) return plain;
     const parts = new StoredParts(this.#schema, change.stored, change.isMigration);
     const run: Run = (value) => parts.parse(value);
     const result = await this.#inferred(plain.run, parts, change);
-    // An invalid record that one pass repairs or refuses is no sign of a transform.
+    // No warning if the schema rejects the stored record and inference has changed nothing in the outcome.
+    // That record is probably just invalid, which is no evidence that the schema transforms.
     if (change.again !== undefined || !isSame(outputOf(result), outputOf(plain.result)))
       warnings.warnOnce(
         this.#collection,
@@ -81,7 +101,8 @@ export class Inference {
       isSorted: false,
     };
     const root = isReproduced(first) ? first : { ...first, laterOutput: await pass(input) };
-    // Such a schema renames keys on every pass.
+    // The schema consumes a field of the stored record, and again one of its own output. So it renames keys
+    // on every pass, and its fields cannot be matched with the stored ones.
     if ((await consumes(run, stored, again)) && (await consumes(run, output, await pass(output))))
       return { issues: [{ message: UNDECIDED }] };
 
@@ -105,13 +126,19 @@ export class Inference {
   }
 }
 
-/** Whether the schema leaves out a field that it checks. */
+/**
+ * Whether the schema validates a field of `value` and then omits it from `output`, as a rename does. An
+ * unknown field does not count, because the schema strips it without validating it.
+ */
 async function consumes(run: Run, value: unknown, output: unknown): Promise<boolean> {
   const stripped = strippedFields(value, output);
   return (await uncheckedAmong(run, value, stripped)).length < stripped.length;
 }
 
-/** Defaults and unknown fields leave nothing to infer. */
+/**
+ * Whether the schema does no more to the stored record than add defaults and strip unknown fields. An
+ * ordinary pass is then correct, and nothing has to be inferred.
+ */
 async function onlyAddsOrStrips(
   schema: StandardSchema,
   run: Run,

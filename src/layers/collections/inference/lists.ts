@@ -1,4 +1,12 @@
-/** Finds the lists that a schema sorts or filters without doing harm to an item. */
+/**
+ * Finds the lists that a schema only "tidies": it sorts or filters them, but does not transform an item a
+ * second time.
+ *
+ * A list that the schema reorders is one cell (cells.ts), so verdicts.ts must take or keep it whole. Suppose
+ * that the stored list is `[1, 3]` and an update appends 2. If the schema only sorts, its output `[1, 2, 3]`
+ * is right. If it also multiplies each item by 100, its output has multiplied 1 and 3 a second time, and must
+ * not be taken.
+ */
 import { isPlain } from '../../../client/rich_codec.ts';
 import { originsOf } from '../item_origins.ts';
 import {
@@ -23,10 +31,14 @@ import type { Cell } from './cells.ts';
 import type { CoarseStamps } from './coarse_stamps.ts';
 import { isRespelt, leavesIn, timeOf } from './values.ts';
 
-/** Stored lists without the fields that the schema strips, and the schema's output for those. */
+/** For each stored list: the list without the fields that the schema strips, and the output for that. */
 export type BareLists = ReadonlyMap<Cell, Readonly<Record<'before' | 'after', unknown>>>;
 
-/** What the schema makes of a stripped field happens only once, and is no harm to an item. */
+/**
+ * Runs the schema on the stored record without the fields that it strips. Such a field, like the old name of
+ * a renamed one, changes its item only once. Leaving it out keeps that change from looking like a second
+ * transform.
+ */
 export async function bareListsOf(given: Case, cells: readonly Cell[]): Promise<BareLists> {
   const { root, isBlind } = given;
   const lists = isBlind ? [] : cells.filter(({ stored }) => isList(stored));
@@ -42,6 +54,11 @@ export async function bareListsOf(given: Case, cells: readonly Cell[]): Promise<
   );
 }
 
+/**
+ * Returns the lists that the schema only tidies: a further pass changes nothing, and each remaining item
+ * keeps its values, apart from their spelling (`isRespelt`) and from derived numbers. A list of strings has
+ * to meet only the first condition.
+ */
 export async function tidiedLists(
   given: Case,
   lists: readonly Cell[],
@@ -77,14 +94,16 @@ export async function tidiedLists(
       );
     const [old, items] = [itemsOf(before), itemsOf(after)];
     if (old.every((item) => typeof item === 'string')) return true;
-    // Only the outermost lists get the trial with small numbers.
+    // The schema has emptied a nested list of numbers. The test with ones below covers only the outermost
+    // lists, so a second transform cannot be ruled out here.
     if (!given.runsInParts && items.length === 0 && typeof old[0] === 'number' && !outermost.has(keyOf(path)))
       return false;
     return originsOf(items, old, true).every(
       (from, at) => from !== undefined && isTidied(old[from], items[at], [...path, at]),
     );
   }
-  // A filter may have dropped every item because its numbers were converted twice. Small numbers show that.
+  // A list that comes out empty has no item to compare. Its numbers may have been scaled a second time, and
+  // then dropped by a filter. So run the schema with every number set to 1, and see if that changes.
   const emptied = given.runsInParts ? [] : lists.filter(({ again }) => itemsOf(again).length === 0);
   const small = await passWith(given, emptied, ({ stored }) => withOnes(stored));
   const converted = new Set(

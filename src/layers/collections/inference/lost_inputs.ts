@@ -1,6 +1,12 @@
 /**
- * Finds the "lost" inputs of a schema: the fields that it reads but does not store, such as the old name of a
- * renamed field. What it once derived from them cannot be derived again.
+ * Handles "lost" inputs: fields that a schema reads but does not store, such as the old name of a renamed
+ * field. What the schema once derived from them cannot be derived again from the stored record.
+ *
+ * Suppose that a schema turns `{ price: 10, discount: 3 }` into `{ price: 10, total: 7 }`, and the discount
+ * is optional. Another pass over that record gives the total 10. So an update of an unrelated field must keep
+ * the stored 7, and an update of `price` must be refused, because the right total is unknown.
+ *
+ * To find the cells that depend on a lost input, this file runs the schema with sample values in its place.
  */
 import { originsOf } from '../item_origins.ts';
 import {
@@ -38,7 +44,11 @@ const SAMPLES = [
   ['a'],
 ];
 
-/** An optional field that is merely absent comes out again when it is given as undefined. */
+/**
+ * Returns the paths of the lost inputs: the fields that the schema asks for, that `value` lacks, and that the
+ * schema would not return. To tell them from optional fields that are merely absent, it sets each to
+ * undefined. An optional field then appears in the output, and a lost input does not.
+ */
 export async function lostInputs(run: Run, value: unknown, read: ReadonlyMap<string, Path>): Promise<Path[]> {
   const absent = [...read.values()].filter((path) => partAt(value, path) === undefined);
   if (absent.length === 0) return [];
@@ -55,7 +65,7 @@ export async function lostInputs(run: Run, value: unknown, read: ReadonlyMap<str
   return absent.filter((path) => !returned.has(patternOf(path)));
 }
 
-/** One value for each lost input that has one, by `patternOf`. */
+/** A sample value for each lost input, by `patternOf`. An input that accepts no sample has no entry. */
 type Filling = ReadonlyMap<string, unknown>;
 
 const filled = (value: unknown, lost: readonly Path[], filling: Filling): unknown =>
@@ -67,8 +77,9 @@ const filled = (value: unknown, lost: readonly Path[], filling: Filling): unknow
   );
 
 /**
- * Returns several sets of values that the schema accepts for the lost inputs.
- * @param own Values of the record, of which one fits if its field was only renamed.
+ * Returns several sets of sample values that the schema accepts for the lost inputs.
+ * @param own Stored values, which are tried as samples too. If a field was only renamed, its stored value is
+ *   a valid sample for its old name.
  */
 async function fillingsOf(
   run: Run,
@@ -79,7 +90,7 @@ async function fillingsOf(
   const fitting = new Map<string, unknown[]>();
   const examples = new Map(lost.map((path) => [patternOf(path), `${keyOf(path)}\0`]));
   for (const sample of [...SAMPLES, ...own]) {
-    // One text is enough, and hashing it may be slow.
+    // Try no further string once every input has a sample, because the schema may hash it, which is slow.
     if (typeof sample === 'string' && fitting.size === examples.size) break;
     const result = await tryRun(
       run,
@@ -101,9 +112,9 @@ async function fillingsOf(
 }
 
 /**
- * Whether the items of a stored list keep all values that a lost input can change.
- * @param again The schema's output for the list without its stripped fields.
- * @param tried Its outputs for the new list, with samples for the lost inputs.
+ * Whether another pass over a stored list preserves every value of its items that depends on a lost input.
+ * @param again The schema's output for the stored list without its stripped fields.
+ * @param tried The schema's outputs for the new list, with samples for the lost inputs.
  */
 function keepsDependentValues({ stored, output }: Cell, again: unknown, tried: readonly unknown[]): boolean {
   if (!isList(again) || tried.some((list) => itemsOf(list).length !== itemsOf(output).length)) return false;
@@ -121,8 +132,8 @@ function keepsDependentValues({ stored, output }: Cell, again: unknown, tried: r
 }
 
 /**
- * Decides the cells that depend on an input that is not stored. Such a cell stays only if the change does not
- * affect it, whichever values stand in for those inputs.
+ * Returns verdicts for the cells that depend on a lost input. Such a cell keeps its stored value if the
+ * function's change affects it under none of the samples. Otherwise the write is refused.
  */
 export async function verdictsOnLostInputs(
   given: Case,
@@ -165,7 +176,8 @@ export async function verdictsOnLostInputs(
     if (!mayDepend && trials.every((trial) => isSteady(partAt(trial.output, path)))) continue;
     const tried = trials.map((trial) => partAt(trial.output, path));
     if (isComplete && keepsDependentValues(cell, bare.get(cell)?.after, tried)) continue;
-    // The function has returned a fresh input, without what the schema derives.
+    // The function has left this cell out and returned a valid input, as for a put. So nothing stored has to
+    // be preserved here, and the schema derives the cell anew.
     if (cell.input === undefined && isValidInput) continue;
     const isIndependent = (trial: (typeof trials)[number]): boolean =>
       fits(partAt(trial.again, storedPath!), partAt(trial.output, path), partAt(trial.later, path));

@@ -1,4 +1,12 @@
-/** Finds stored objects that the function has moved to a place where they look like new input. */
+/**
+ * Detects a stored object that the update's function has moved to another field, and that the schema has
+ * therefore transformed a second time.
+ *
+ * Suppose that the schema multiplies the `price` of each item in `cart` and `saved` by 100, and the function
+ * moves the stored `{ price: 500 }` from `cart` to `saved`. Nothing is stored at the new place, so the item
+ * looks like new input, and would get the price 50,000. This file recognizes the item by its content, and
+ * inference.ts refuses the write.
+ */
 import { isPlain } from '../../../client/rich_codec.ts';
 import {
   digestOf,
@@ -17,7 +25,10 @@ interface Transformed {
   readonly value: unknown;
 }
 
-/** Lists the objects of `value` that have a plain field with another value in `output`. */
+/**
+ * Lists the objects within `value` that have a field whose value the schema has changed in `output`. A change
+ * of spelling (`isRespelt`) does not count, nor does a change deeper within the field.
+ */
 function transformedIn(value: unknown, output: unknown, path: Path = []): Transformed[] {
   if (value === output || !isAlike(value, output)) return [];
   const parts = partsOf(value).map(([name, part]) => ({ name, part, made: partOf(output, name) }));

@@ -1,15 +1,26 @@
-/** Finds the stored part that each part of a record's new value comes from. */
+/**
+ * Matches the parts of a record's new value with the stored parts that they come from, so that a stored part
+ * is recognized after the update's function has moved or edited it.
+ *
+ * A field of an object is matched by its name, but an item of a list may have moved. If the stored list is
+ * `[a, b]` and the function returns `[c, a, b]`, the items at 1 and 2 come from 0 and 1, and `c` is new. Only
+ * `c` still needs the schema's transform.
+ */
 import { typeName } from '../../../client/codecs.ts';
 import { isPlain } from '../../../client/rich_codec.ts';
 import { digestOf, fieldsOf, isContainer, isSame, listOf, type Name, positionsBy } from '../record_parts.ts';
 
-/** An edited item is compared with this many stored ones that share a field's value. */
+/**
+ * For each field of an edited item, the most stored items with the same value that are tried as its source.
+ */
 const MAX_CANDIDATES = 16;
 
 /**
- * Tells for each part of `input` the name of the stored part that it comes from, or undefined for a new item.
- * An item comes from an equal one, or from the free one with most of its fields, or from its own position.
- * Returns undefined unless both values are containers of one kind.
+ * Returns a function that maps the name or position of a part of `given` to that of its source in `old`, or
+ * to undefined for a new item. An item's source is an equal stored item, or else the unmatched stored item
+ * that shares the most field values with it, or else the unmatched one at the same position.
+ *
+ * Returns undefined unless both values are containers of the same kind.
  */
 export function sourcesOf(given: unknown, old: unknown): ((name: Name) => Name | undefined) | undefined {
   if (!isContainer(given) || typeName(given) !== typeName(old)) return undefined;
@@ -26,7 +37,8 @@ export function sourcesOf(given: unknown, old: unknown): ((name: Name) => Name |
     const alike = sources[at] === undefined ? (equals.get(digestOf(item)) ?? []) : [];
     while (alike.length > 1 && taken.has(alike.at(-1))) alike.pop();
     const from = alike.findLast((one) => isSame(item, stored[one]));
-    // An object that equals a stored one is a copy of it. A second number or text may well be new.
+    // Several equal objects may share one source, because they are almost surely copies of it. A repeated
+    // number or string may well be new input, so it needs a source of its own.
     if (from !== undefined && (!taken.has(from) || isContainer(item))) take(at, from);
   }
   const digestsOf = (item: unknown): string[] =>

@@ -1,7 +1,12 @@
 /**
- * Recognizes stamps: parts that a schema takes from the clock or from chance.
+ * Recognizes "stamps": values that a schema takes from the clock or from a random generator.
  *
- * Invariant: no answer depends on whether the clock ticks between two passes.
+ * A transform that adds `createdAt: Date.now()` or `id: randomUUID()` returns a new value on every pass. An
+ * update must keep the stored stamp, and must not mistake the difference for an effect of its own change. A
+ * stamp is recognized by running the schema on the same input in different milliseconds. coarse_stamps.ts
+ * handles the stamps that change more slowly.
+ *
+ * Invariant: no answer depends on whether the clock happens to tick between two passes.
  */
 import { typeName } from '../../../client/codecs.ts';
 import type { Ports } from '../../../foundation/ports.ts';
@@ -10,12 +15,18 @@ import { isSame, partAt, patternOf } from '../record_parts.ts';
 import type { Cell } from './cells.ts';
 import { timeOf } from './values.ts';
 
-/** A test may have stopped the clock. */
+/**
+ * The most event loop turns to wait for the clock to tick. It never does if an application's test fakes it.
+ */
 const MAX_TURNS = 20_000;
 const MAX_PASS_MS = 60_000;
 const MAX_REMEMBERED = 1_000;
 
-/** Whether the function's change, and not the clock or chance, makes the schema return another part. */
+/**
+ * Whether the schema's output for a cell differs because of the function's change, and not because of the
+ * clock or chance. If the cell differs in all four passes, it counts only if it is a time outside the
+ * interval between the two passes over the stored record, where a reading of the clock would lie.
+ */
 export function isAffected({ again, output, laterAgain, laterOutput }: Cell): boolean {
   if (isSame(output, again) || isSame(output, laterAgain)) return false;
   if (isSame(again, laterAgain) || isSame(output, laterOutput)) return true;
@@ -25,7 +36,7 @@ export function isAffected({ again, output, laterAgain, laterOutput }: Cell): bo
 
 export class Stamps {
   readonly #ports: Pick<Ports, 'clock' | 'timers'>;
-  /** Spares a migration the wait at each record. */
+  /** Caches which fields are stamps, so that a migration does not wait for the clock at every record. */
   readonly #known = new Map<string, boolean>();
   readonly #slow = new Map<string, Promise<boolean>>();
 
@@ -33,7 +44,10 @@ export class Stamps {
     this.#ports = ports;
   }
 
-  /** Returns the cells that differ in every millisecond. Two waits tell those from a second that turns. */
+  /**
+   * Returns the cells whose output differs in each of three passes, run in different milliseconds. Two passes
+   * would not do: a time in whole seconds differs between them if the second happens to roll over.
+   */
   async among(cells: readonly Cell[], pass: () => Promise<unknown>): Promise<Set<Cell>> {
     const nameOf = ({ path, output }: Cell): string =>
       `${patternOf(path)} ${typeName(output)} ${timeOf(output) > 0}`;
@@ -54,8 +68,10 @@ export class Stamps {
   }
 
   /**
-   * Whether a place may have another value a second later. That holds too if the clock stands still.
-   * @param pass Returns the values of the place.
+   * Whether a field's output changes over one second, which this waits for once per field. If the clock
+   * stands still, the answer is true, because a stamp cannot be ruled out.
+   * @param pattern The field's `patternOf`.
+   * @param pass Runs the schema, and returns the field's values.
    */
   changesWithinSecond(pattern: string, pass: () => Promise<unknown>): Promise<boolean> {
     const find = async (): Promise<boolean> => {
@@ -73,8 +89,8 @@ export class Stamps {
   }
 
   /**
-   * Returns whether the clock has advanced.
-   * Sets no timer, which would never fire under the fake timers of an application's tests.
+   * Waits for the wall clock's next millisecond, and returns false if that does not come. It polls, because a
+   * timer would never fire under the fake timers of an application's tests.
    */
   async #nextTick(): Promise<boolean> {
     const startMs = this.nowMs();

@@ -1,4 +1,10 @@
-/** What single values tell about the transform that has made them. */
+/**
+ * Heuristics on single values, with which this folder guesses what a schema has done to a field.
+ *
+ * For example, if a pass turns `' Tea'` into `'tea'`, the schema has only normalized the value (`isRespelt`).
+ * If it turns 5 into 0, it may have rounded a second time (`isErased`). And 1,700,000,000 may be a reading of
+ * the clock in seconds (`timeOf`).
+ */
 import { typeName } from '../../../client/codecs.ts';
 import {
   groupsOf,
@@ -11,19 +17,25 @@ import {
   patternOf,
 } from '../record_parts.ts';
 
-/** The years 2001 to 2286. */
+/** The Unix times, in seconds, that count as a reading of the clock: the years 2001 to 2286. */
 const FIRST_SECOND = 1e9;
 const LAST_SECOND = 1e10;
 
-/** Whether a transform has left nothing of a value, as a fallback or a second rounding does. */
+/**
+ * Whether a pass has turned a truthy value into 0, '', false, null or undefined, as a fallback or a second
+ * rounding does.
+ */
 export const isErased = (before: unknown, after: unknown): boolean =>
   Boolean(before) && !after && (after === null || after === undefined || typeof after === typeof before);
 
-/** A value of the same type that trimming or a lower bound leaves alone, and a change of unit does not. */
+/**
+ * Returns 1 or '1', in the type of `like`, as a probe for why a value was erased. A harmless transform such
+ * as trimming or a lower bound leaves the probe unchanged, and a change of unit does not.
+ */
 export const unitOf = (like: unknown): unknown =>
   typeof like === 'number' ? 1 : typeof like === 'string' ? '1' : like;
 
-/** Returns the milliseconds of a value that may be a reading of the clock, and NaN for any other. */
+/** Returns the Unix time in milliseconds if the value looks like a time, and NaN otherwise. */
 export function timeOf(value: unknown): number {
   if (typeName(value) === 'Date') return Number(value);
   const number = ['string', 'number', 'bigint'].includes(typeof value) ? Number(value) : Number.NaN;
@@ -35,7 +47,7 @@ export function timeOf(value: unknown): number {
 export const textOf = (value: unknown): unknown =>
   typeName(value) === 'Date' ? (value as Date).toJSON() : typeof value === 'object' ? value : String(value);
 
-/** Whether a value says the same as before, in another letter case or type. */
+/** Whether two values mean the same, and differ at most in letter case, outer spaces or type ('5' and 5). */
 export function isRespelt(before: unknown, after: unknown): boolean {
   if (typeof before !== 'string') return isSame(before, after);
   if (typeName(after) === 'Date') return Date.parse(before) === Number(after);
@@ -49,12 +61,13 @@ export const leavesIn = (value: unknown, path: Path = []): { path: Path; value: 
     ? partsOf(value).flatMap(([name, part]) => leavesIn(part, [...path, name]))
     : [{ path, value }];
 
-/** Groups the leaves of a value by their `patternOf`. */
+/** Groups the leaves of a value by `patternOf`, so that the `price` of all items of a list is one column. */
 export const columnsOf = (value: unknown) => groupsOf(leavesIn(value), ({ path }) => patternOf(path));
 
 /**
- * Compares the outputs of two passes, between which the clock may have ticked.
- * @param later Repeats the pass of `b` after that of `a`. An amount that looks like a time is the same there.
+ * Whether the outputs of two passes are equal, except for times that differ because the clock has advanced.
+ * @param later The output of the same pass as `b`, repeated after `a`. A time from the clock differs between
+ *   `b` and `later`. An amount that only looks like a time does not, so it must be equal in `a` too.
  */
 export function isSameButForTimes(a: unknown, b: unknown, later: unknown): boolean {
   if (!isAlike(a, b)) return isSame(a, b) || (timeOf(a) > 0 && timeOf(b) > 0 && !isSame(b, later));

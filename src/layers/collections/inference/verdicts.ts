@@ -1,9 +1,16 @@
 /**
- * Decides for each cell of a changed record: take the schema's output, keep the stored value, or refuse.
+ * Decides for each cell (cells.ts) of a changed record whether to take the schema's output, keep the stored
+ * value, or refuse the write.
  *
- * A cell is "disturbed" if the schema changes it in the stored record. It "settles" if the schema returns it
- * unchanged when the disturbed cells are fed back. A part that was transformed twice does not settle, nor
- * does anything derived from it.
+ * Only "disturbed" cells need a decision: those that the schema changes when it runs on the stored record.
+ * The main test for them is to feed the schema's output for those cells back in as input. A cell "settles" if
+ * it then comes out the same. Trimmed text settles. A price that is multiplied by 100 on every pass does not,
+ * nor does a total that is derived from that price.
+ *
+ * Suppose that one transform of the whole record multiplies `price` by 100, and derives `total` from that and
+ * `count`. If an update changes neither field, `price` and `total` keep their stored values. If it changes
+ * `count`, the stored total is stale, and the schema's new total comes from a price that was multiplied
+ * twice. That total does not settle, so the write is refused.
  */
 import { passesUnchanged } from '../declared_parts.ts';
 import { agrees, isList, isSame, itemsOf, keyOf, type Path, partAt, withoutFields } from '../record_parts.ts';
@@ -36,7 +43,9 @@ export async function verdictsOn(given: Case): Promise<{ kept: Cell[]; refused: 
 
   const kept = disturbed.filter((cell) => verdicts.get(cell) === 'keep');
   const redone = kept.filter((cell) => read.has(keyOf(cell.path)));
-  // Feeding these back changes nothing, so what is derived from them seems to settle.
+  // The feedback test misses some second transforms: a fallback, a value erased to 0 or a tidied list comes
+  // out the same on every further pass. A value derived from such a cell then settles although it may be
+  // wrong.
   const hasHiddenErrors = redone.some(
     (cell) =>
       facts.settles(cell) &&
@@ -71,12 +80,14 @@ async function factsAbout(
   const stripped = new Set(dropped.map(({ path }) => keyOf(path)));
   const named = alone.filter((cell) => isRead(cell) && !isConverted(cell) && !stripped.has(keyOf(cell.path)));
   const ignored = new Set(await uncheckedAmong(run, root.input, named));
-  // A transform further out overwrites such a cell, and its fallback plays no part.
+  // If the field's own schema accepts the stored value unchanged, its fallback did not cause the change. A
+  // transform of an enclosing object has overwritten the cell.
   const overwritten = new Set<Cell>();
   for (const cell of ignored)
     if (await passesUnchanged(given.schema, cell.path, cell.stored)) overwritten.add(cell);
   const feeding = alone.filter((cell) => ignored.has(cell) || (hasSameType(cell) && !isConverted(cell)));
-  // Only a valid input gets past a fallback, and most are text.
+  // A cell with a fallback is fed its stored value as text, because only a valid input avoids the fallback,
+  // and most such fields parse text.
   const feedOf = (cell: Cell): unknown => (ignored.has(cell) ? textOf(cell.stored) : cell.output);
   const fed = await passWith(given, feeding, feedOf);
   const unaided = dropped.length > 0 ? await passOver(given, withoutFields(root.input, dropped)) : undefined;
@@ -90,7 +101,9 @@ async function factsAbout(
   );
   const isWholeList = (cell: Cell): boolean =>
     isRead(cell) && !ignored.has(cell) && [cell.stored, cell.input, cell.output].every(isList);
-  // What is derived has seen the lists as the schema tidies them, so all of these change together, or none.
+  // Whether lists that the function left alone are stored as the schema sorts or filters them. The schema
+  // derives values from the tidied lists, so the lists and the derived values must change together or not at
+  // all.
   const tidies =
     given.isMigration ||
     cells.some((cell) => isWholeList(cell) && !isUntouched(cell)) ||
@@ -102,26 +115,35 @@ async function factsAbout(
   const coarse = new CoarseStamps(given);
   const followsLists = tidies && cells.some(isWholeList);
   return {
-    /** A cell that the schema does not read is derived, or a stamp. */
+    /** Whether the schema reads the cell as input. If not, the cell is derived, or a stamp (stamps.ts). */
     isRead,
     isConverted,
-    /** The function has given an input that the schema drops. */
+    /** The function has added a field that the schema reads but does not store, such as a password. */
     hasNewInputs,
+    /** Comparing passes cannot show which cells the function's change affects. */
     isChangeHidden,
-    /** A cell may have to change although the function does not seem to affect it. */
+    /** A cell may need a new value even if the function's change does not seem to affect it. */
     mayRenew,
     isWholeList,
     tidies,
     followsLists,
     coarse,
-    /** The cell follows from a field that the schema drops, whose effect the stored value would lose. */
+    /**
+     * Whether the cell's output depends on an input field that the schema drops. Keeping the stored value
+     * would lose the effect of that field.
+     */
     consumes: ({ path, output }: Cell): boolean =>
       unaided !== undefined && !agrees(partAt(unaided, path), output, partAt(last, path)),
     isFed: fed !== undefined,
     settles: (cell: Cell): boolean =>
       fed !== undefined && fits(partAt(fed, cell.path), cell.output, partAt(last, cell.path)),
+    /**
+     * The cells that a second transform has reduced to nothing, as when 5 is divided by 1,000 and rounded.
+     */
     erased: new Set(emptied.filter((cell) => !isSame(partAt(units, cell.path), unitOf(cell.stored)))),
-    /** The schema reads these cells, but accepts anything there: it has a fallback. */
+    /**
+     * The cells that the schema reads but never rejects, which indicates a fallback such as zod's `catch`.
+     */
     ignored,
     overwritten,
     stamps: await given.stamps.among(mayRenew || followsLists ? alone.filter(hasSameType) : [], () =>
@@ -135,12 +157,14 @@ async function verdictOn(cell: Cell, given: Case, facts: Facts): Promise<Verdict
   const { stored, output } = cell;
   if (facts.isWholeList(cell)) return verdictOnList(cell, given, facts);
   if (!isUntouched(cell) || isSame(output, stored)) return 'take';
-  // An unknown field, which `update` puts back afterwards, or an input that is converted for the first time.
+  // The schema strips this cell. It is either an unknown field, which `update` restores afterwards, or an
+  // input that the schema consumes for the first time, such as the old name of a renamed field.
   if (output === undefined && !facts.ignored.has(cell)) return 'take';
   if (isAffected(cell) || facts.consumes(cell)) return facts.settles(cell) ? 'take' : 'refuse';
   const follows = facts.followsLists && !facts.isRead(cell);
   if (!(facts.mayRenew || follows) || facts.erased.has(cell)) return 'keep';
-  // A random id must stay, but the salted hash of a new password must not.
+  // A stamp keeps its stored value, so that a random id stays. But the salted hash of a password looks just
+  // as random, and must not stay if the function has given a new password. So that case is refused.
   if (facts.stamps.has(cell))
     return facts.hasNewInputs && !facts.isRead(cell) && !(timeOf(output) > 0) ? 'refuse' : 'keep';
   if (!facts.mayRenew && (await facts.coarse.isRenewed(cell, false))) return 'keep';
@@ -159,9 +183,10 @@ function verdictOnList(cell: Cell, { isMigration }: Case, facts: Facts): Verdict
   if (facts.lists.has(cell)) return 'take';
   const [old, items] = [itemsOf(cell.stored), itemsOf(cell.output)];
   if (!isAlone || old.length !== items.length) return 'refuse';
-  // A second reversal would undo the first.
+  // The schema reverses the list on every pass, so taking its output would undo the stored reversal.
   if (isSame(old.toReversed(), items) && !facts.settles(cell)) return 'keep';
-  // Numbers show that they are sorted already, even if they were converted twice.
+  // A migration must not leave unsorted a list that the schema sorts. If the stored numbers rise and fall as
+  // those of the output do, they are in order already, even if the output has scaled them a second time.
   const stepAt = (all: unknown[], at: number): number => Math.sign(Number(all[at + 1]) - Number(all[at]));
   return !isMigration || old.slice(1).every((_, at) => stepAt(old, at) === stepAt(items, at))
     ? 'keep'

@@ -1,10 +1,17 @@
 /**
- * Runs a zod 4 schema part by part, so that the parts of a stored record pass without a second transform.
+ * Runs a zod 4 schema field by field, so that the unchanged parts of a stored record are "spared": they pass
+ * through as they are, without a second validation or transform.
  *
- * A stored part is the schema's output, which may be no valid input. Standard Schema gives no output once a
- * part fails, so only this lets the other fields be transformed, derived and checked against the real values.
+ * Take the field `tags: z.string().transform((text) => text.split(','))`. It stores an array, which is no
+ * valid input. An ordinary pass therefore fails when an update leaves `tags` alone, and a failed pass gives
+ * no output at all. This file walks zod's definition instead. It lets the unchanged array through, parses the
+ * changed fields, and then runs the checks and transforms of the enclosing object on the real values. Schemas
+ * of other libraries run whole.
  *
- * Invariant: a part is spared only from what the schema does to that part of the stored record too.
+ * A first run, over the stored record itself, learns what the schema does to each stored part: which issues
+ * it reports, or that it changes the value. Later runs spare an unchanged part from exactly those effects.
+ *
+ * Invariant: a part is spared only from what the schema also does to that part of the stored record.
  */
 import { typeName } from '../../../client/codecs.ts';
 import { isPlain } from '../../../client/rich_codec.ts';
@@ -24,7 +31,7 @@ import type { SchemaIssue, StandardSchema } from '../types.ts';
 import { sourcesOf } from './sources.ts';
 import { isErased, unitOf } from './values.ts';
 
-/** What zod 4 documents of its schemas for the authors of libraries. */
+/** The internals of a zod 4 schema that zod documents for the authors of libraries. */
 interface Zod extends StandardSchema {
   readonly def: {
     readonly type: string;
@@ -40,7 +47,7 @@ interface Zod extends StandardSchema {
   optional(): Zod;
   transform(convert: (value: unknown) => unknown): Zod;
 }
-/** The schema that checks a place, the place's new and stored value, and its path in the stored record. */
+/** One position in a record: its schema, its new and its stored value, and its path in the stored record. */
 type Place = readonly [schema: Zod, input: unknown, stored: unknown, path: string];
 
 const CHANGED = 'changed';
@@ -53,8 +60,9 @@ const cached = (cache: WeakMap<Zod, Zod>, schema: Zod, make: () => Zod): Zod =>
   cache.get(schema) ?? cache.set(schema, make()).get(schema)!;
 
 /**
- * Returns a schema that does its own checks and transform, and lets its parts pass.
- * @param root Has the methods that a part from zod/mini lacks.
+ * Returns the "shell" of a schema: a copy that keeps its own checks and transform, but accepts any value for
+ * its fields or items, which the caller has parsed already.
+ * @param root The record's schema. It supplies `transform`, which a nested schema from zod/mini lacks.
  */
 function shellOf(schema: Zod, root: Zod): Zod {
   return cached(shells, schema, () => {
@@ -62,7 +70,7 @@ function shellOf(schema: Zod, root: Zod): Zod {
     const open = root.transform((value) => value).def.out!.optional();
     const shape = def.shape && Object.fromEntries(Object.keys(def.shape).map((name) => [name, open]));
     const catchall = def.catchall && (def.catchall.def.type === 'never' ? def.catchall : open);
-    // A union has no shell of its own kind, so its checks move to one that takes anything.
+    // A union has no fields to open up, so its shell is a schema that accepts anything, plus its checks.
     if (def.options) return open.clone({ ...open.def, checks: fieldOf(def, 'checks') });
     const first = def.in?.def.type === 'transform' ? { in: open, out: open } : { in: open };
     return schema.clone({
@@ -77,19 +85,21 @@ function shellOf(schema: Zod, root: Zod): Zod {
   });
 }
 
-/** Returns the schema whose issues a fallback replaces, also below `optional` and its like. */
+/** Returns the schema that a `catch` wraps, if any. It looks through wrappers such as `optional`. */
 const caughtBy = ({ def }: Zod): Zod | undefined =>
   def.type === 'catch' ? def.innerType : def.innerType && caughtBy(def.innerType);
 
 /**
- * Whether a part that a schema refuses as input has the type that the schema's transform returns.
- * @param isCaught A null from the transform is then one more fallback, and shows no type.
+ * Whether a stored part that the schema rejects as input may be the schema's own output: it has the type that
+ * the schema's transform returns.
+ * @param isCaught The schema lies within a `catch`. A null from the transform then counts as a fallback,
+ *   which says nothing about the type.
  */
 async function isOutput({ def }: Zod, part: unknown, isCaught = false): Promise<boolean> {
   if (def.innerType) return isOutput(def.innerType, part, isCaught);
   if (def.out === undefined || part === undefined) return false;
   if (def.out.def.type !== 'transform') return (await validate(def.out, part)).issues === undefined;
-  // A transform that cannot handle the part says nothing against it.
+  // If the transform throws or fails on the part, its type is unknown, and the part may be its output.
   const result = await validate(def.out, part).catch(() => undefined);
   const made = result && outputOf(result);
   return made === undefined || (isCaught && made === null) || typeName(made) === typeName(part);
@@ -98,27 +108,33 @@ async function isOutput({ def }: Zod, part: unknown, isCaught = false): Promise<
 export const runsInParts = (schema: StandardSchema): boolean =>
   schema['~standard'].vendor === 'zod' && 'def' in schema && 'transform' in schema;
 
-/** One stored record under a schema. */
+/** Runs a schema on new values of one record, and spares the parts that still equal the stored ones. */
 export class StoredParts {
-  /** The function has changed something within a stored part that could only be spared as a whole. */
+  /**
+   * True if the function has changed something inside a stored object or list that was spared as a whole. The
+   * run over the stored record is then no baseline for that part (`Case.isBlind`).
+   */
   hasBlindSpot = false;
-  /** The paths of the fields that have been converted for the first time. */
+  /** The paths of the stored values that a migration converts for the first time, and so does not spare. */
   readonly converted = new Set<string>();
   readonly #schema: StandardSchema;
   readonly #stored: unknown;
   readonly #isMigration: boolean;
-  /** What the schema does to each place of the stored record, and need not do again. */
+  /** The effects that are spared, each as a path followed by an issue or by `CHANGED`. */
   readonly #excused = new Set<string>();
   readonly #sparedWhole = new Set<string>();
 
-  /** @param isMigration Spares only the parts that the schema can have returned. */
+  /**
+   * @param isMigration If true, only parts that may be the schema's own output are spared. Any other part is
+   *   in an older form, which the migration must convert or reject.
+   */
   constructor(schema: StandardSchema, stored: unknown, isMigration: boolean) {
     this.#schema = schema;
     this.#stored = stored;
     this.#isMigration = isMigration;
   }
 
-  /** Returns the schema's result for the stored record itself. REQUIRES: called once, before `parse`. */
+  /** Runs the schema on the stored record, to learn what to spare. REQUIRES: called once, before `parse`. */
   parseStored(): Promise<Result> {
     return this.#run(this.#stored, true);
   }
@@ -134,7 +150,11 @@ export class StoredParts {
       : validate(schema, input);
   }
 
-  /** @param parse Replaces the schema's own result. */
+  /**
+   * Parses one place, and returns its input instead if the place is unchanged and its effects are spared.
+   * @param learns True in the run over the stored record, which records the effects to spare.
+   * @param parse A result to use instead of running the place's schema. Given for a missing field.
+   */
   async #parse(place: Place, learns: boolean, parse?: Promise<Result>): Promise<Result> {
     const [schema, input, stored, path] = place;
     const result = await (parse ?? this.#inParts(place, learns));
@@ -156,7 +176,11 @@ export class StoredParts {
     return { value: input };
   }
 
-  /** A transform counts as applied, unless it changes the type, or a second pass would change nothing. */
+  /**
+   * For a migration: whether a stored part is already the schema's output, and so must be spared. If the
+   * schema changes the part, it is assumed to be, with two exceptions that are safe to convert: the transform
+   * changes the part's type, or repeating the transform changes nothing more, as with trimming.
+   */
   async #isConverted(schema: Zod, part: unknown, result: Result): Promise<boolean> {
     if (result.issues)
       return !(isContainer(part) && typeName(part) === containerTypeOf(schema)) && isOutput(schema, part);
@@ -175,11 +199,12 @@ export class StoredParts {
       isContainer(input) && typeName(input) === typeName(stored) && (await this.#inner(place, learns));
     if (!inner) return validate(schema, input);
     if (inner.issues) return inner;
-    // A transform may throw on a spared part. The plain run then reports that part, or throws again.
+    // The shell's transform may throw on a spared part, whose type it does not expect. An ordinary pass then
+    // reports that part as an issue, or throws the error again.
     return validate(shellOf(schema, this.#schema as Zod), inner.value).catch(() => validate(schema, input));
   }
 
-  /** Parses what lies within a schema. Returns undefined for a kind of schema that has to run whole. */
+  /** Parses a schema's fields, items or wrapped schema. Undefined if this kind of schema must run whole. */
   async #inner([schema, input, ...source]: Place, learns: boolean): Promise<Result | undefined> {
     const { def } = schema;
     if (def.in?.def.type === 'transform') {
@@ -225,7 +250,7 @@ export class StoredParts {
   }
 }
 
-/** The type of value whose parts a schema checks. */
+/** Returns the `typeName` of the container that a schema takes as input, or undefined if it takes none. */
 function containerTypeOf({ def }: Zod): string | undefined {
   const inner = def.innerType ?? (def.in?.def.type === 'transform' ? def.out : def.in);
   if (inner) return containerTypeOf(inner);
@@ -233,7 +258,10 @@ function containerTypeOf({ def }: Zod): string | undefined {
   return def.element ? 'Array' : def.shape || def.valueType ? 'Object' : undefined;
 }
 
-/** Returns the option of a union that decides about a value, which is the one whose result it passes on. */
+/**
+ * Returns the option that a union uses for a value: the first whose issues, or lack of issues, match those of
+ * the union.
+ */
 async function optionOf(union: Zod, value: unknown): Promise<Zod | undefined> {
   const complaints = complaintsOf(await validate(union, value));
   for (const option of union.def.options!) {
