@@ -4,7 +4,7 @@
  *
  * Invariants:
  * - No route writes back a payload or a schedule that it has read through this channel.
- * - A long series of reads leaves turns to other work.
+ * - A long series of reads leaves event loop turns to other work.
  */
 import { wrapChannel } from '../client/channel_wrappers.ts';
 import { plainView, WRAPPER_START } from '../client/plain_view.ts';

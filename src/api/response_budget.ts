@@ -21,13 +21,13 @@
  * - Addresses are served round-robin, each in FIFO order. A read that waits for unread output never blocks
  *   one that fits.
  * - One read that has outgrown its memory goes first until it ends. Otherwise large reads from many addresses
- *   would take turns at growing, and start again for ever.
+ *   would grow alternately, and start again for ever.
  * - A read that has waited half of its time goes behind the others. Otherwise a long queue would admit only
  *   reads that have too little time left, and none would succeed.
- * - Reads and watches take turns. Watches wait without a deadline, so reads would time out behind them.
- * - A connection stalled for `STUCK_MS` is closed if other reads are waiting for its memory. One
- *   whose bytes leave the kernel's buffer is not stalled. Watchers are judged while they wait, or each
- *   stalled one would first have to block the budget for that long.
+ * - Reads and watches alternate. Watches wait without a deadline, so reads would time out behind them.
+ * - A connection stuck for `STUCK_MS` is closed if other reads are waiting for its memory. One
+ *   whose bytes leave the kernel's buffer is not stuck. Watchers are judged while they wait, or each
+ *   stuck one would first have to block the budget for that long.
  */
 
 import { addressLimitKey } from '../foundation/address.ts';
@@ -142,8 +142,8 @@ export class ResponseBudget {
   }
 
   /**
-   * Registers a connection, which must call `close` when it ends. If the client stalls, the budget calls
-   * `closeStuck` to close the stalled streams or the whole connection.
+   * Registers a connection, which must call `close` when it ends. If the client is stuck, the budget calls
+   * `closeStuck` to close the stuck streams or the whole connection.
    */
   connect(
     remoteAddress: string | undefined,
@@ -333,7 +333,7 @@ export class ResponseBudget {
     });
   }
 
-  /** Closes stalled connections that hold memory other reads are waiting for. */
+  /** Closes stuck connections that hold memory other reads are waiting for. */
   #closeStuckClients(): void {
     const now = this.nowMs();
     const unsent = lazy(unsentBytesByPorts);
@@ -440,7 +440,7 @@ export class ConnectionBudget implements ResponseMemory {
     return this.#outputBytes > MIN_ALLOWANCE_BYTES && this.isOverdrawn ? noMemoryError() : undefined;
   }
 
-  /** Hundreds of long responses would otherwise advance page by page in turn, and all end late. */
+  /** Hundreds of long responses would otherwise advance round-robin, page by page, and all end late. */
   forPages(): ResponseMemory {
     let last: Reservation | undefined;
     return new PageMemory(this, () => {

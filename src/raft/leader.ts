@@ -317,7 +317,7 @@ function withReplacedVoter(
 
 /**
  * A learner is caught up if all entries have been sent to it, or it has acknowledged nearly all. A lagging
- * new voter would stall commits (thesis 4.2.1).
+ * new voter would hold up commits (thesis 4.2.1).
  */
 function isCaughtUp(state: RaftState, progress: Progress): boolean {
   if (progress.state !== REPLICATE || !progress.recentlyActive) return false;

@@ -5,7 +5,7 @@
  * The kernel enforces the limits of all parent groups too, where ECS, systemd and Slurm set them.
  *
  * - `memory.high` (version 2) is a limit. Above it the kernel throttles every allocation until it has
- *   reclaimed the excess, which it cannot do for a process's own memory without swap.
+ *   freed the excess, which it cannot do for a process's own memory without swap.
  * - `memory.soft_limit_in_bytes` (version 1) is none. It only says whose pages go first when the machine is
  *   short of memory.
  *

@@ -4,7 +4,8 @@
  * Invariants:
  * - Stores without `storage.memoryBytes` share one budget: what one holds, the others cannot cache.
  * - Their buffers together get a lone store's part, and what the block caches leave. Near that limit they
- *   shed in turn: one flushes, and frees its memtables, log cache and version cache. Above it, writes wait.
+ *   shed one by one: a store flushes, and frees its memtables, log cache and version cache. Above it, writes
+ *   wait.
  * - A store with that setting and `storage.blockCacheBytes` depends on neither the machine nor another store,
  *   as the simulator requires.
  */
@@ -42,7 +43,7 @@ export function processMemory(): ProcessMemory {
     // Not process.availableMemory(): in a control group it counts the page cache as used.
     // Uses the peak RSS, because reading the current one fails when no file descriptor is free.
     availableBytes() {
-      // On macOS and the BSDs, `freemem` omits memory that the system can reclaim, so it is always small.
+      // On macOS and the BSDs, `freemem` omits memory that the system can free, so it is always small.
       const freeBytes = ['linux', 'win32'].includes(process.platform) ? freemem() : Number.POSITIVE_INFINITY;
       return Math.min(freeBytes, this.limitBytes - process.resourceUsage().maxRSS * 1024);
     },

@@ -163,7 +163,7 @@ export interface Tree {
   flush(run: Run, applied: AppliedState): Promise<void>;
   /** The size of memtable that suits the tree, if it has a wish. It never shrinks while the tree is open. */
   readonly flushBytes?: number;
-  /** Write backpressure from background work: 0 means none, 1 means writes must stall. */
+  /** Write backpressure from background work: 0 means none, 1 means writes must stop. */
   readonly pressure?: number;
   /** Makes all flushed data durable and advances `durable`. A no-op if every flush is already durable. */
   checkpoint(): Promise<void>;

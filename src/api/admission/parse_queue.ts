@@ -1,6 +1,6 @@
 /**
  * Parses large requests one at a time, whichever API they came through. One parse can take half a second, so
- * several in a row would stall the node.
+ * several in a row would pause the node.
  *
  * Invariants:
  * - At most one request is parsed in a turn of the event loop. After a long step the loop runs freely.

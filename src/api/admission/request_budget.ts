@@ -189,7 +189,7 @@ export class RequestBudget {
     // An upload that has stopped, and finds no room to step aside, may keep its place for many minutes.
     const isBlocked =
       !hasArrivals && [...this.#uploads].some((one) => !one.isWaiting && one.isArriving && one.checks > 1);
-    // One at a time, so that a short stall does not let the whole queue in.
+    // One at a time, so that a briefly stuck upload does not let the whole queue in.
     waiting.find(({ source }) => isBlocked || source?.holdsUp !== undefined)?.stopWaiting();
   }
 

@@ -40,7 +40,7 @@ const REQUEST_TIMEOUT_MS = 60_000;
 const KEEP_ALIVE_MS = 60_000;
 const QUEUE_BYTES = 1024 * 1024;
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
-/** With a client certificate, more layers await the close of a socket than Node.js expects by default. */
+/** With a client certificate, a socket has more `close` listeners than Node.js expects by default. */
 const MAX_SOCKET_LISTENERS = 20;
 const CLOSE = { connection: 'close' };
 const NO_BODY = Buffer.alloc(0);

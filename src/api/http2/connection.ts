@@ -220,7 +220,7 @@ export class Http2Connection implements StreamHost {
   }
 
   /**
-   * Handles a stalled client. Closes the connection if the socket is blocked, and otherwise resets the
+   * Handles a stuck client. Closes the connection if the socket is blocked, and otherwise resets the
    * streams blocked by flow control.
    */
   closeStuck(reason: string): void {

@@ -54,7 +54,7 @@ export interface StreamHost {
 }
 
 const STREAM_QUEUE_BYTES = 1024 * 1024;
-/** Just enough for a request to turn out large, because one that waits for its turn holds this much. */
+/** Just enough for a request to turn out large, because one that waits for admission holds this much. */
 export const FIRST_STREAM_WINDOW = SMALL_REQUEST_BYTES + 2 * MAX_FRAME_BYTES;
 const STREAM_WINDOW = 1024 * 1024;
 
@@ -79,7 +79,7 @@ export class Http2Stream implements RequestSource {
   contentLength = -1;
   headBytes = 0;
   receivedBytes = 0;
-  /** How long the request has waited for its turn. */
+  /** How long the request has waited for admission. */
   waitedMs = 0;
   /** Response bytes queued by flow control. */
   queuedBytes = 0;

@@ -3,7 +3,7 @@
  *
  * Invariants: requests start in arrival order. Reading pauses at `maxRequestsPerConnection` running requests,
  * at `maxQueuedBytesPerConnection` of unread output, at the response budget, or while a request waits for
- * its turn. Gets that complete far over the output limit fail with OVERLOADED. Each event loop turn's
+ * admission. Gets that complete far over the output limit fail with OVERLOADED. Each event loop turn's
  * responses share one write, and values are copied once. Every request gets exactly one response, or the
  * connection closes.
  */
@@ -189,7 +189,7 @@ export class ListenerConnection implements StreamOutput {
     } else if (this.liveness.isIdlePingDue(nowMs, idleMs)) this.ping();
   }
 
-  /** Called when a large request has waited for its turn. */
+  /** Called when a large request is admitted after a wait. */
   resumeReading(): void {
     this.endTurn();
   }

@@ -20,7 +20,7 @@ import type { ConnectionStream } from './tcp_connection.ts';
 
 /**
  * Credit is replenished once this fraction of the window is consumed. A node sends while any credit remains,
- * so delaying the grant never stalls it.
+ * so delaying the grant never blocks it.
  */
 const GRANT_FRACTION = 1 / 4;
 const FIRST_PAUSE_MS = 25;

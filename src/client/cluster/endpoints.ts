@@ -150,7 +150,7 @@ export class Endpoints {
   }
 
   /**
-   * Picks the leader's connection if it is preferred and known. Otherwise the fittest nodes take turns.
+   * Picks the leader's connection if it is preferred and known. Otherwise round-robin among the fittest.
    * @param avoid Where the last attempt failed.
    */
   pick(preferLeader: boolean, avoid: TcpConnection | undefined): TcpConnection | undefined {

@@ -77,7 +77,10 @@ export class ReadNodes {
     }
   }
 
-  /** Picks the fit node with the fewest calls in flight, so that a slow node gets fewer. Ties take turns. */
+  /**
+   * Picks the fit node with the fewest calls in flight, so that a slow node gets fewer. Ties are broken
+   * round-robin.
+   */
   leastBusy(isWanted: (connection: TcpConnection) => boolean): TcpConnection | undefined {
     const nodes = this.#nodes;
     const first = this.#next;

@@ -59,7 +59,8 @@ export class Writes {
   ): Promise<unknown> {
     const check = this.#checkOf(id, options);
     const output = this.#output(value);
-    // The call reports a refusal in its ticket, unless it has failed before.
+    // The schema's error is thrown below, once the call's ticket starts. If the call fails before that, the
+    // error must not become an unhandled rejection.
     if (output instanceof Promise) output.catch(() => undefined);
     return this.#inOrder(joined, id, options, async (left, ticket) => {
       const stored = output instanceof Promise ? await this.#awaitSchema(ticket, output) : output;

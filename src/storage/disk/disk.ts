@@ -1,5 +1,5 @@
 /**
- * The file system interface of the storage layer. node_disk.ts uses the real file system. memory_disk.ts
+ * The file system interface of the storage code. node_disk.ts uses the real file system. memory_disk.ts
  * injects failures and models the loss of unsynced data and unsynced directory changes (create, rename, link,
  * remove).
  *

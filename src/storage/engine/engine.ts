@@ -82,7 +82,7 @@ export class StorageEngine implements Engine {
     throw error;
   };
   onDamage: (error: Error) => void = () => undefined;
-  /** Called for every `THROTTLE_UPDATE_BYTES`, in the middle of an entry. A promise stalls later entries. */
+  /** Called for every `THROTTLE_UPDATE_BYTES`, in the middle of an entry. A promise delays later entries. */
   onWritten: () => Promise<void> | undefined = () => undefined;
   /** Set by simulations, so that reads of a few keys span flushes, merges and installs. */
   readPace: ((range: KeyRange) => ReadPace) | undefined;

@@ -132,7 +132,7 @@ export interface EngineStats {
 export interface Engine extends KvEngine {
   /** Counts how much of the stored data is old versions. */
   readonly history: HistoryCounts;
-  /** Slows or stalls writes when disk space is low. */
+  /** Throttles or stops writes when disk space is low. */
   readonly spaceGate: SpaceGate;
   /** True while tree reads are synchronous. An entry applied in this turn then needs no `load`. */
   readonly synchronous: boolean;
@@ -142,7 +142,7 @@ export interface Engine extends KvEngine {
    */
   readonly durable: AppliedState | undefined;
   /**
-   * True while writes should stall, because flushes lag far behind or the write throttle imposes a short
+   * True while writes should wait, because flushes lag far behind or the write throttle imposes a short
    * delay.
    */
   readonly behind: boolean;

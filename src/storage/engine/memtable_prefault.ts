@@ -1,6 +1,6 @@
 /**
  * Has another thread map a new memtable's pages while writes are fast. The first write to each page would
- * otherwise stall the writer in a page fault. The benchmark case that it serves is `embedded put os`.
+ * otherwise block the writer in a page fault. The benchmark case that it serves is `embedded put os`.
  *
  * Invariants: a memtable is prefaulted at most once, and a slow writer's memory grows only with its data.
  */

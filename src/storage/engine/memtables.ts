@@ -364,7 +364,7 @@ export class FlushQueue {
     this.#retry = new InterruptibleSleep(options.timers);
   }
 
-  /** True while writes must stall because too many memtables await a flush. */
+  /** True while writes must stop because too many memtables await a flush. */
   get behind(): boolean {
     return this.#behind;
   }

@@ -1,6 +1,6 @@
 /**
  * Slows writes gradually when flushes and compaction fall behind, so that writers see many short delays
- * instead of one long stall.
+ * instead of one long stop.
  *
  * This is a token bucket over bytes, similar to RocksDB's delayed writes. Without pressure there is no limit.
  * As pressure rises, the rate falls from above the measured flush rate to a small fraction of it, until
@@ -88,9 +88,9 @@ export function memtablePressure(waiting: number, fill: number, maxFrozen: numbe
 }
 
 /**
- * Passes disk space pressure to the engine: how much to slow writes, and how long to stall them.
+ * Passes disk space pressure to the engine: how much to slow writes, and how long to stop them.
  *
- * Invariant: a stall ends when the promise of the most recent `hold` resolves.
+ * Invariant: a write stop ends when the promise of the most recent `hold` resolves.
  */
 export class SpaceGate {
   /**
@@ -104,18 +104,18 @@ export class SpaceGate {
   isPinned = false;
   #held: Promise<void> | undefined;
 
-  /** True if there is enough free space to defer reclaiming it. */
+  /** True if there is enough free space to defer dropping garbage. */
   get hasAmpleSpace(): boolean {
     return !this.isShort && this.pressure === 0;
   }
 
-  /** Resolves when the current write stall ends. Undefined if writes are not stalled. */
+  /** Resolves when the current write stop ends. Undefined if writes are not stopped. */
   get held(): Promise<void> | undefined {
     return this.#held;
   }
 
   /**
-   * Stalls writes until `until` resolves.
+   * Stops writes until `until` resolves.
    * REQUIRES: `until` never rejects.
    */
   hold(until: Promise<void>): void {

@@ -60,14 +60,14 @@ const GROWTH_HEADROOM = 4;
 const COMPRESSED_RATIO = 1.25;
 /** Separating values repeats their keys, so a merge does it only with this many times its output free. */
 const SEPARATION_HEADROOM = 3;
-/** Level 0 run counts, as multiples of `l0Trigger`, at which writes are throttled and at which they stall. */
+/** Level 0 run counts, as multiples of `l0Trigger`, at which writes are throttled and at which they stop. */
 const L0_SLOWDOWN_FACTOR = 2;
 const L0_STOP_FACTOR = 5;
-/** The throttle and stall thresholds for pending compaction bytes, as multiples of `levelBaseBytes`. */
+/** The throttle and stop thresholds for pending compaction bytes, as multiples of `levelBaseBytes`. */
 const BACKLOG_SLOWDOWN_FACTOR = 64;
 const BACKLOG_STOP_FACTOR = 256;
 /**
- * Maximum write pressure while damage blocks compaction. Writes must not stall, because repair needs them.
+ * Maximum write pressure while damage blocks compaction. Writes must not stop, because repair needs them.
  */
 const BLOCKED_PRESSURE = 0.75;
 /** Merges are overdue with this share of garbage. A smaller tree counts as one full table. */
@@ -214,7 +214,7 @@ export class Compactor implements TreeSpace {
   }
 
   /**
-   * Write backpressure from the compaction backlog: 0 up to `L0_SLOWDOWN_FACTOR`, 1 when writes must stall.
+   * Write backpressure from the compaction backlog: 0 up to `L0_SLOWDOWN_FACTOR`, 1 when writes must stop.
    */
   get pressure(): number {
     return this.#pressure;

@@ -126,7 +126,7 @@ export const LEASE_ROUTES: readonly Route[] = [
   }),
 ];
 
-/** Returns the lowest ids above `after`, in order. Sorting a million of them would stall the node. */
+/** Returns the lowest ids above `after`, in order. Sorting a million of them would pause the node. */
 function lowest(ids: readonly bigint[], size: number, after: bigint | undefined): bigint[] {
   const kept: bigint[] = [];
   for (const id of ids) {

@@ -1,5 +1,5 @@
 /**
- * Bounds the heap and the turns that routes fill with what they make of users' values.
+ * Bounds the heap and the event loop time that routes spend on processing users' values.
  *
  * Invariants:
  * - The requests of one user hold at most a quarter of the heap, and those of all users half as much again,

@@ -417,7 +417,7 @@ class Picker {
     return merge !== undefined && this.#isUndamaged(merge.inputs.flat()) ? merge : undefined;
   }
 
-  /** Estimates how many bytes a merge would reclaim. */
+  /** Estimates how many bytes a merge would free. */
   #droppableBytes(merge: Merge, level: number): number {
     const lower = merge.level > level ? (merge.inputs.at(-1) ?? []) : [];
     const records = lower.reduce((sum, { info }) => sum + info.recordCount, 0);

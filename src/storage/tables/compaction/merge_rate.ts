@@ -89,7 +89,7 @@ export class RateLimiter {
 }
 
 /**
- * Returns the compaction rate for an urgency from 0 (no backlog) to 1 (writes stall). The rate starts low to
+ * Returns the compaction rate for an urgency from 0 (no backlog) to 1 (writes stop). The rate starts low to
  * leave disk and CPU to foreground work, and rises to keep the backlog bounded. From 0.5 on it is unlimited.
  */
 export function compactionRate(urgency: number, idleBytesPerSecond: number): number {

@@ -126,14 +126,14 @@ export interface ReaderSlot {
   readonly scratch: number;
 }
 
-/** The writer's side: allocation, publication, reclamation. */
+/** The writer's side: allocation, publication, and freeing retired memory. */
 export class TableMemory extends TableViews {
   readonly #units = new ExtentAllocator();
   readonly maximumBytes: number;
   /** Frees some memory for an allocation that must not fail. Returns false if nothing is left to free. */
   onOutOfMemory: () => boolean = () => false;
   readonly #epochs: RetiredMemory;
-  /** (first unit, count, epoch stamp) triples that await reclamation, oldest first. */
+  /** (first unit, count, epoch stamp) triples of retired memory, oldest first. */
   #retired: number[] = [];
   #retiredUnits = 0;
   readonly #readers: (ReaderSlot | undefined)[] = [];
