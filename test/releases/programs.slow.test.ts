@@ -30,7 +30,7 @@ const COMMANDS: Readonly<
   '0.1.0': [
     ['put colour blue --timeout 5000', 0, /^OK revision \d+\n$/],
     ['put session/42 alice --ttl 30000', 0, /^OK revision \d+\n$/],
-    // Unlike 0.1.0, `get` prints no trailing newline (see docs/operations/upgrading.md).
+    // Unlike 0.1.0, `get` prints no trailing newline (see docs/operations/upgrading_older.md).
     ['get colour --level eventual', 0, /^blue$/],
     [
       'get colour --json',
