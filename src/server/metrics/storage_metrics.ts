@@ -20,7 +20,7 @@ const TREE_METRICS: readonly (readonly [name: string, kind: Kind, help: string])
   ['compactions', 'counter', 'Completed compactions.'],
   ['tables_moved', 'counter', 'Tables moved to the next level without being rewritten.'],
   ['pending_compaction_bytes', 'gauge', 'Bytes that wait for compaction.'],
-  ['pressure', 'gauge', 'Compaction pressure: writes are throttled above 0 and stall at 1.'],
+  ['pressure', 'gauge', 'Compaction pressure: writes are throttled above 0 and stop at 1.'],
   ['damaged_tables', 'gauge', 'Tables in which corruption was detected.'],
   ['value_tables', 'gauge', 'Value tables, which hold large values apart from their keys.'],
   ['value_bytes', 'gauge', 'Bytes of value tables.'],
