@@ -120,6 +120,21 @@ everywhere('commits each of 100 slow updates of one key, with three runs at most
   assert.equal([await real.get('n'), Math.max(...runs) <= 3], [100, true]);
 });
 
+everywhere('commits each of a long line of transactions on its second and last attempt', async (real) => {
+  const clock = new IdleClock(real);
+  const add = () =>
+    clock.store.transaction(
+      async (tx) => {
+        const n = Number((await tx.get('n')) ?? 0);
+        await clock.sleep(50);
+        tx.put('n', n + 1);
+      },
+      { maxAttempts: 2 },
+    );
+  await clock.run(Promise.all(Array.from({ length: 40 }, add)));
+  assert.is(await real.get('n'), 40);
+});
+
 for (const maxAttempts of [2, 64])
   everywhere(
     `commits a slow transaction beside steady writes within ${maxAttempts} attempts`,

@@ -8,8 +8,8 @@
  * - After a conflict, the next attempt locks the keys that the last one has read and written (key_locks.ts).
  *   The store's other transactions wait for that lock before they commit, but a call that has waited too long
  *   (is "hurried", function_waits.ts) passes the lock, which means that it ignores it.
- * - A call whose own function has lost a conflict passes no lock. It waits for its own lock however long that
- *   takes.
+ * - A call whose own function has lost a conflict, or has one attempt left, passes no lock. It waits for its
+ *   own lock however long that takes.
  * - If that call loses even under a lock, or has one attempt left, it also takes a "guard": a lock in a
  *   second table, which hurried calls do not pass.
  *
@@ -126,8 +126,9 @@ export async function runAttempts<T>(
     if (attempts >= maxAttempts) throw await conflict(attempt, attempts);
     call.nestedWrites = attempt.hasCollections ? [] : undefined;
     lockMs ??= LOCK_MS + LOCK_FACTOR * (clock.monotonicMs() - startMs);
-    if (call.hasFunction && !gaveWay) mayPass = false;
-    guarded = !mayPass && (lock !== undefined || attempts + 1 >= maxAttempts) ? footprint : undefined;
+    const isLast = attempts + 1 >= maxAttempts;
+    if (call.hasFunction && (!gaveWay || isLast)) mayPass = false;
+    guarded = !mayPass && (lock !== undefined || isLast) ? footprint : undefined;
     // The attempt has lost despite its lock, which holds back neither other processes nor plain writes. Only
     // a random backoff helps against those.
     if (lock !== undefined && ++losses > (core.isRemote ? 0 : PROMPT_ATTEMPTS)) {
