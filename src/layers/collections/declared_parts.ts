@@ -85,6 +85,14 @@ export const inputSchemasOf = (schemas: readonly unknown[]): Declared[] =>
 /** Whether a function gets the value before any schema checks its parts, as with `z.preprocess`. */
 export const isPreprocess = ({ stages }: Declared): boolean => stages.findIndex(checksParts) > 0;
 
+/** Whether a pipe has a function without parameters, such as `() => null`, which erases on purpose. */
+export const ignoresInput = ({ stages }: Declared): boolean =>
+  stages.some((stage) => {
+    const zod = propertyOf(propertyOf(stage, '_zod'), 'def');
+    const convert = propertyOf(zod, 'transform') ?? propertyOf(stage, 'operation');
+    return typeof convert === 'function' && convert.length === 0;
+  });
+
 /** Returns the output of one schema or one step of Valibot's pipe, and undefined if it refuses the value. */
 export async function outputOfStage(stage: unknown, value: unknown): Promise<unknown> {
   const operation = propertyOf(stage, 'operation');

@@ -5,7 +5,14 @@
  * A value is lost if the schema changes it, and gives the same result for an invalid value in its place.
  */
 import { isPlain } from '../../client/rich_codec.ts';
-import { type Declared, declaredAt, isPreprocess, outputOfStage, passesUnchanged } from './declared_parts.ts';
+import {
+  type Declared,
+  declaredAt,
+  ignoresInput,
+  isPreprocess,
+  outputOfStage,
+  passesUnchanged,
+} from './declared_parts.ts';
 import { readsOf } from './field_reads.ts';
 import { isRespelt, textOf } from './inference/values.ts';
 import { originsOf } from './item_origins.ts';
@@ -42,9 +49,12 @@ type Caught = Pick<Changed, 'path' | 'before'>;
 
 const REPLACED = "would be replaced by the schema's fallback: let the function return a valid value for it";
 
+/** Blank text holds nothing to lose, and many schemas turn it into null on purpose. */
+const isBlank = (value: unknown): boolean =>
+  value === undefined || (typeof value === 'string' && value.trim() === '');
+
 function changesIn(before: unknown, after: unknown, path: Path = [], outputPath: Path = []): Changed[] {
-  // Empty text holds nothing to lose, and many schemas turn it into null on purpose.
-  if (before === undefined || before === '' || isRespelt(before, after)) return [];
+  if (isBlank(before) || isRespelt(before, after)) return [];
   const own = { path, outputPath, before, after };
   if (!isAlike(before, after)) return [own];
   const origins = isList(before) ? originsOf(itemsOf(after), itemsOf(before)) : undefined;
@@ -83,6 +93,7 @@ async function suspectsAmong(schema: StandardSchema, input: unknown, changes: Ch
       const { path, before, after } = change;
       const declared = declaredAt(schema, path);
       const isErased = declared.length > 0 && (after === null || after === undefined);
+      if (isErased && declared.some(ignoresInput)) continue;
       if (!isErased && !declared.some(({ hasFallback }) => hasFallback)) continue;
       if (await passesUnchanged(schema, path, before)) continue;
       if (isErased || !(await isConverted(declared, change))) suspects.push(change);
@@ -100,7 +111,7 @@ async function suspectsAmong(schema: StandardSchema, input: unknown, changes: Ch
 
 /** Finds the values of a dropped item that get a fallback, for which a filter may have dropped it. */
 async function caughtWithin(schema: StandardSchema, before: unknown, path: Path): Promise<Caught[]> {
-  const declared = before === undefined || before === '' ? [] : declaredAt(schema, path);
+  const declared = isBlank(before) ? [] : declaredAt(schema, path);
   for (const one of declared.filter(({ hasFallback }) => hasFallback)) {
     const after = await outputOfStage(one.schema, before);
     if (!isRespelt(before, after) && isSame(after, await outputOfStage(one.schema, INVALID)))

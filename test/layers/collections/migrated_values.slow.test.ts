@@ -209,4 +209,25 @@ test('migrate converts a valid value whose result equals the fallback', async ()
   await lost.refuses(lost.migrated(), 'fallback');
 });
 
+test('migrate erases a field whose schema ignores its value, and blank text', async () => {
+  const blankToNull = (text: unknown) => (String(text).trim() === '' ? null : text);
+  const cases = [
+    ['secret', z.object({ card: z.unknown().transform(() => null) })],
+    [
+      'secret',
+      v.object({
+        card: v.pipe(
+          v.any(),
+          v.transform(() => null),
+        ),
+      }),
+    ],
+    [' \t', z.object({ card: z.preprocess(blankToNull, z.string().nullable()) })],
+  ] as const;
+  for (const [card, schema] of cases) {
+    await using rows = await holding({ card }, { schema, stored: schema });
+    assert.equal(await rows.migrated(), { card: null });
+  }
+});
+
 test.run();
