@@ -32,6 +32,16 @@ export function isRounded(text: string): boolean {
   return exact !== undefined && exact !== canonical(written);
 }
 
+/**
+ * Like `isRounded`, for a place that holds a double. It accepts a fraction as C prints a double with
+ * `%.17g`, because 0.10000000000000001 then means exactly the double 0.1.
+ */
+export function isRoundedAsDouble(text: string): boolean {
+  if (!isRounded(text)) return false;
+  const value = Number(text);
+  return Number.isInteger(value) || canonical(text) !== canonical(value.toPrecision(17));
+}
+
 export const roundedNumberError = (text: string, remedy: string): KvError =>
   invalidArgument(`the number ${shortened(text, 100)} would be rounded to ${Number(text)}: ${remedy}`);
 
@@ -61,8 +71,9 @@ function endOfString(json: string, opening: number): number {
   return json.length;
 }
 
-/** Returns the source of the first rounded number. */
-export const roundedNumberIn = (json: string): string | undefined => findNumber(json, 0, isRounded)?.[1];
+/** Returns the source of the first number that is rounded as a double. */
+export const roundedNumberIn = (json: string): string | undefined =>
+  findNumber(json, 0, isRoundedAsDouble)?.[1];
 
 /** Turns the numbers for which `matches` holds into strings. Text that is no JSON does not become JSON. */
 export function quoteNumbers(json: string, matches: (number: string) => boolean): string {

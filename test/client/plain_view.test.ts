@@ -1,7 +1,9 @@
 /** Tests which types an edit of a rich value's plain JSON keeps. */
+
 import { deepStrictEqual } from 'node:assert';
 import * as assert from 'uvu/assert';
 import { edited, plainStart } from '../../src/client/plain_view.ts';
+import { parseTuple } from '../../src/client/requests/tuple_syntax.ts';
 import { richCodec } from '../../src/index.ts';
 import { rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
@@ -61,6 +63,17 @@ test('refuses an edit when it would round a number', async () => {
     'INVALID_ARGUMENT',
   );
   assert.match(message, 'would be rounded');
+});
+
+test('takes a fraction that spells its double with 17 digits, and no other long one', async () => {
+  const stored = codec.encode({ at: A, n: 1 });
+  const withNumber = (n: string) => edited(stored, Buffer.from(`{"at":"2026-05-01","n":${n}}`));
+  for (const n of ['0.10000000000000001', '52.520007999999997', '-1.0000000000000001e-05']) {
+    await withNumber(n);
+    assert.equal(parseTuple(`["geo", ${n}]`), ['geo', Number(n)]);
+  }
+  for (const n of ['0.10000000000000002001', '52.520007999999998', '36028797018963968', '1e-400'])
+    await rejects(() => withNumber(n), 'INVALID_ARGUMENT');
 });
 
 test('previews a value without its wrapper', () => {

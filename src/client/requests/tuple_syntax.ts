@@ -8,7 +8,7 @@
  */
 
 import { invalidArgument } from '../../foundation/errors.ts';
-import { isRounded, roundedNumberError } from '../../foundation/json_numbers.ts';
+import { isRoundedAsDouble, roundedNumberError } from '../../foundation/json_numbers.ts';
 import type { KeyPart, Tuple } from './tuples.ts';
 import { bytesOfHex } from './tuples.ts';
 
@@ -28,7 +28,7 @@ export const isTupleText = (text: string): boolean => TUPLE.test(text);
 
 const partsOf = (input: string): string[] => input.match(new RegExp(PART, 'g')) ?? [];
 /** A rounded id would name another record's key. An integer of 22 digits is printed with an exponent. */
-const losesDigits = (text: string): boolean => isRounded(text) || /^-?\d{22,}$/.test(text);
+const losesDigits = (text: string): boolean => isRoundedAsDouble(text) || /^-?\d{22,}$/.test(text);
 
 /** Returns undefined unless the text is a tuple of at least one part that can be a key. */
 export function tupleIfAny(input: string): Tuple | undefined {
