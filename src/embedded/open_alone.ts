@@ -43,14 +43,15 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   if (time !== undefined)
     store.advanceTime = async (ms) => {
       internalsOf(store).core.checkOpen();
-      const startMs = node.storeTimeMs;
-      // The store clock may lead the wall clock by a millisecond. One step then advances it too little.
+      const endMs = node.storeTimeMs + ms;
+      // The store clock may lead the wall clock: by a millisecond, or by years if a test has faked `Date`.
+      // The first step then advances it too little, and the second covers the whole gap.
       let leftMs = ms;
       do {
         time.advance(leftMs);
         await keepProcessAlive(() => node.followClock());
-        leftMs = startMs + ms - node.storeTimeMs;
-      } while (leftMs > 0);
+        leftMs = Math.max(1, endMs - time.clock.wallMs());
+      } while (node.storeTimeMs < endMs);
     };
   return store;
 }

@@ -70,4 +70,19 @@ test('refuses to advance a store on disk, a closed one, or by anything but a dur
   await rejects(store.advanceTime(1), 'CLOSED');
 });
 
+test('advances in one step when the wall clock lies years behind the store clock', async () => {
+  await using store = await open({ memory: true });
+  await store.put('key', '', { ttlMs: 5_000 });
+  const { now } = Date;
+  let reads = 0;
+  Date.now = () => (++reads > 1_000 ? now() : now() - 1e11);
+  try {
+    await store.advanceTime(5_000);
+    assert.ok(reads < 1_000, `the clock was read ${reads} times`);
+    assert.is(await store.get('key'), undefined);
+  } finally {
+    Date.now = now;
+  }
+});
+
 test.run();
