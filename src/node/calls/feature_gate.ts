@@ -31,7 +31,7 @@ import { BoundedWarnings, weighty } from '../../foundation/observability/logger.
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
-import type { PeerRpc } from '../peers/peer_rpc.ts';
+import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
 import type { Uses } from '../replication/replicator.ts';
 import {
   FEATURES,
@@ -325,8 +325,9 @@ export class FeatureGate {
     const { leader } = raft;
     if (leader === raft.id) return this.#raise(level, firstUse);
     const query = encodeJson({ upgrade: { raise: level, firstUse } });
-    const answer = raiseResponseSchema().parse(
-      decodeJson(await rpc.call(leader, PEER_STATUS, query, requestTimeoutMs)),
+    const answer = parsePeerJson(
+      raiseResponseSchema(),
+      await rpc.call(leader, PEER_STATUS, query, requestTimeoutMs),
     );
     if (answer.upgrade === undefined) {
       checkMemberLevels(await this.#releases.queryAll(), level, firstUse, true);
@@ -564,7 +565,7 @@ class MemberReleases {
   /** @throws KvError UNAVAILABLE, TIMEOUT, PROTOCOL */
   async query(peer: NodeId): Promise<ReleaseInfo> {
     const body = await this.#options.rpc.call(peer, PEER_STATUS, encodeJson({ upgrade: {} }), TIMEOUT_MS);
-    const { version = '0.1.0', upgrade } = responseSchema().parse(decodeJson(body));
+    const { version = '0.1.0', upgrade } = parsePeerJson(responseSchema(), body);
     const releaseInfo = upgrade ?? { release: version, level: 0, firstLevel: 0 };
     this.#lastKnown.set(peer, releaseInfo);
     this.#options.onReport(peer, releaseInfo);
