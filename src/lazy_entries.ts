@@ -1,6 +1,9 @@
 /**
  * Lazy wrappers for the package's main functions. Each imports its implementation on first use, so a program
  * loads only those that it calls.
+ *
+ * Invariant: a function's last overload takes its plain options type. `Parameters<typeof f>` reads that
+ * overload, so a wider one there would break the programs that wrap the function.
  */
 import type { connect as connectToCluster } from './client/connect.ts';
 import type { open as openEmbedded } from './embedded/open.ts';
@@ -24,9 +27,13 @@ export const open = (async (...args: Parameters<typeof openEmbedded>) =>
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address in use, cluster
  * unreachable)
  */
+export function startServer(
+  options: ServerOptions<string | readonly string[], number | string>,
+): Promise<Server & AsyncDisposable>;
+export function startServer(options: ServerOptions): Promise<Server & AsyncDisposable>;
 export async function startServer(
   ...args: [options: ServerOptions<string | readonly string[], number | string>]
-): Promise<Server> {
+): Promise<Server & AsyncDisposable> {
   return (await import('./server/start_server.ts')).startServer(...args);
 }
 
@@ -35,6 +42,8 @@ export async function startServer(
  * once it has a leader.
  * @throws KvError INVALID_ARGUMENT, CONFIG_INVALID, UNSUPPORTED (fake timers)
  */
+export function startTestCluster(options?: TestClusterOptions<number | string>): Promise<TestCluster>;
+export function startTestCluster(options?: TestClusterOptions): Promise<TestCluster>;
 export async function startTestCluster(options?: TestClusterOptions<number | string>): Promise<TestCluster> {
   return (await import('./server/testing/test_cluster.ts')).startTestCluster(options);
 }

@@ -62,6 +62,8 @@ export function open<V>(
 export function open(options: OpenOptions<number | string> & TextKeys): Promise<EmbeddedStore<string>>;
 export function open(options: OpenOptions<number | string> & TupleKeys): Promise<EmbeddedStore<Tuple>>;
 export function open(options: OpenOptions<number | string>): Promise<EmbeddedStore>;
+// The last overload is the one that `Parameters<typeof open>` reads (lazy_entries.ts).
+export function open(options: OpenOptions): Promise<EmbeddedStore>;
 export async function open(input: AnyOptions, extra?: unknown): Promise<AnyStore> {
   const known = input?.join === undefined ? OPEN_OPTIONS : REPLICA_OPTIONS;
   const settings = settingsOf(known.check(input, input?.strict, extra));

@@ -168,7 +168,7 @@ function checkedOptions(given: GivenOptions, extra: unknown): CheckedOptions {
   };
 }
 
-export interface Server extends AsyncDisposable {
+export interface Server {
   readonly nodeId: number;
   readonly clusterId: string;
   readonly clientAddress: string;
@@ -196,7 +196,7 @@ export interface Server extends AsyncDisposable {
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address taken, cluster to join not
  * reachable)
  */
-export async function startServer(given: GivenOptions, extra?: never): Promise<Server> {
+export async function startServer(given: GivenOptions, extra?: never): Promise<Server & AsyncDisposable> {
   const options = checkedOptions(given, extra);
   const { server } = await startServerOn({ ports: realPorts(), disk: new NodeDisk() }, options);
   warnIfReadable(resolve(options.path), options.logger);
@@ -204,7 +204,7 @@ export async function startServer(given: GivenOptions, extra?: never): Promise<S
 }
 
 export interface RunningServer {
-  readonly server: Server;
+  readonly server: Server & AsyncDisposable;
   readonly node: KvorumNode;
   /** Stops the server without handing over leadership or finishing pending calls. */
   kill(): Promise<void>;
@@ -396,7 +396,7 @@ async function startNodeAndListeners(
     node.halt();
     return close();
   };
-  const server: Server = {
+  const server: Server & AsyncDisposable = {
     nodeId: node.identity.nodeId,
     clusterId: node.identity.clusterId,
     clientAddress: addresses.client,

@@ -2,6 +2,10 @@
 import { connect as dial } from 'node:net';
 import {
   type NotReached,
+  type OpenOptions,
+  type open,
+  type Server,
+  type ServerOptions,
   type PeerListener,
   type PeerTransport,
   type ReclaimOptions,
@@ -30,6 +34,15 @@ import {
 import { z } from 'zod';
 
 declare const store: Store;
+
+// Wrappers take their types from the functions, and tests make servers of their own.
+export const opening = (options: Parameters<typeof open>[0]): OpenOptions => options;
+export const starting = (options: Parameters<typeof startServer>[0]): ServerOptions => options;
+export const testing = (options: Parameters<typeof startTestCluster>[0]): TestClusterOptions => options ?? {};
+export const serverOf = ({ nodeId, clusterId, service, ended, whenLed, stop }: Server): Server => ({
+  ...{ nodeId, clusterId, service, store, ended, whenLed, stop },
+  ...{ clientAddress: '', peerAddress: '', etcdAddress: undefined },
+});
 
 export const steps: Record<ReclaimProgress['step'], number> = {
   ...{ waiting: 0, files: 0, tables: 0, log: 0 },
