@@ -3,6 +3,7 @@
  * must be small or start quickly.
  */
 
+export type { ReadRouting } from './client/cluster/read_router.ts';
 export { jsonCodec, stringCodec } from './client/codecs.ts';
 export { connect } from './client/connect.ts';
 export type { ConnectOptions, NatsConnectOptions } from './client/connect_with.ts';
@@ -12,6 +13,18 @@ export type { GrantKeys, RoleGrant, RoleInfo, StoreAuth } from './client/types/a
 export type * from './client/types/lease_types.ts';
 export type * from './client/types/maintenance_types.ts';
 export type * from './client/types/store_types.ts';
-export { type ErrorCode, KvError, type ValueIssue } from './foundation/errors.ts';
+export { type ErrorCode, KvError, type KvErrorOptions, type ValueIssue } from './foundation/errors.ts';
+export type { NatsOptions } from './foundation/nats/nats_options.ts';
+export type {
+  Attributes,
+  Span,
+  SpanKind,
+  SpanOptions,
+  TraceContext,
+  Tracer,
+} from './foundation/observability/tracing/tracer.ts';
+export type { PermissionKind } from './kv/model/auth_types.ts';
+export type { AlarmType } from './kv/model/command.ts';
 export type { TlsOptions } from './security/tls/tls_options.ts';
 export type { AdminAction } from './wire/commands/actions.ts';
+export type { AuthStatus, ReadLevel, UserInfo } from './wire/messages/messages.ts';

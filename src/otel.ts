@@ -9,7 +9,14 @@ import type { Tracer } from './foundation/observability/tracing/tracer.ts';
 import { realPorts } from './foundation/real_ports.ts';
 
 export type { OtelTracerOptions as TracingOptions } from './foundation/observability/tracing/otel_tracer.ts';
-export type { Span, SpanOptions, TraceContext, Tracer } from './foundation/observability/tracing/tracer.ts';
+export type {
+  Attributes,
+  Span,
+  SpanKind,
+  SpanOptions,
+  TraceContext,
+  Tracer,
+} from './foundation/observability/tracing/tracer.ts';
 
 const OPTIONS = new KnownOptions<OtelTracerOptions>('tracing', { tracerProvider: ANY, keys: ANY }, []);
 

@@ -9,3 +9,4 @@ export {
 export type { TransportFactory } from '../transports/conformance_lab.ts';
 export { type InMemoryNetwork, memoryNetwork } from '../transports/memory_streams.ts';
 export type { PeerListener, PeerTransport } from '../transports/peer_transport.ts';
+export type { NatsOptions } from './foundation/nats/nats_options.ts';

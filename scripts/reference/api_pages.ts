@@ -17,8 +17,7 @@ const TAGS: Readonly<Record<string, string>> = {
   param: 'Parameter',
 };
 /** The files whose types are shown wherever a declaration names them, although they are not exported. */
-const PUBLIC_TYPES =
-  /client[\\/]types[\\/](?!channel|seen_revisions)|replica_options|key_range|key_types|adapter_view/;
+const PUBLIC_TYPES = /client[\\/]types[\\/](?!channel|seen_revisions)/;
 
 interface Placed extends Declaration {
   readonly page: ApiPage;
@@ -30,7 +29,7 @@ const isValue = ({ code }: Documented): boolean => code.startsWith('export decla
 const idOf = ({ file, declaredName }: Declaration): string => `${file}#${declaredName}`;
 const byName = (a: Documented, b: Documented): number => (a.name < b.name ? -1 : 1);
 const storeType = (): Declaration => resolve(sourceFile('client/types/store_types'), 'Store')!;
-const exportedBy = (entry: string): Declaration[] => exportsOf(sourceFile(ENTRY_POINTS[entry]!));
+export const exportedBy = (entry: string): Declaration[] => exportsOf(sourceFile(ENTRY_POINTS[entry]!));
 
 export function storeMembers(): Documented[] {
   return documentedIn(storeType().code.split('\n').slice(1, -1).join('\n').replace(/^ {4}/gm, ''), MEMBER);
@@ -45,6 +44,14 @@ function namedIn(code: string, file: string): Declaration[] {
   return [...new Set(withoutComments.match(/\b[A-Z][a-z]\w+/g))].flatMap((name) => resolve(file, name) ?? []);
 }
 
+/** Returns the types that the exports of these entry points name, and that none of them exports. */
+export function unexportedTypes(entries: readonly string[]): Declaration[] {
+  const exported = new Map(entries.flatMap(exportedBy).map((one) => [idOf(one), one]));
+  const named = [...exported.values()].flatMap(({ code, file }) => namedIn(code, file));
+  const distinct = new Map(named.map((one) => [idOf(one), one]));
+  return [...distinct.values()].filter((one) => !exported.has(idOf(one)));
+}
+
 /** Adds the types that the declarations name, if they lie in the same file or among the public types. */
 function withNamedTypes(exported: readonly Declaration[]): Declaration[] {
   const all = new Map(exported.map((one) => [idOf(one), one]));
@@ -55,7 +62,7 @@ function withNamedTypes(exported: readonly Declaration[]): Declaration[] {
   return [...all.values()];
 }
 
-/** Gives each declaration the first page of its first entry point that takes its file. */
+/** Gives each declaration the first page of its first entry point that takes its file or its name. */
 function placeAll(): Map<string, Placed> {
   const placed = new Map<string, Placed>();
   for (const entry of Object.keys(ENTRY_POINTS)) {
@@ -65,7 +72,9 @@ function placeAll(): Map<string, Placed> {
       const isMain =
         pages.includes(MAIN_PAGE) &&
         (one.name === 'Store' || /^export declare (function|const)/.test(one.code));
-      const byFile = pages.find(({ files }) => files?.test(one.file.replaceAll('\\', '/')));
+      const byFile = pages.find(
+        ({ files, names }) => names?.includes(one.name) || files?.test(one.file.replaceAll('\\', '/')),
+      );
       const page = isMain && !byFile?.holdsFunctions ? MAIN_PAGE : (byFile ?? pages.at(-1)!);
       // Two files may declare the same private type.
       const twin = [...placed.values()].find((other) => other.name === one.name && other.code === one.code);

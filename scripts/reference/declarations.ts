@@ -23,7 +23,7 @@ export interface Declaration extends Documented {
 }
 
 const STATEMENT = /^(?:export )?(?:declare )?(?:interface|type|class|function|const) (\w+)/;
-const LISTED_NAMES = /^(import|export) (?:type )?\{(.*)\} from '(\..*)';$/gm;
+const LISTED_NAMES = /^(import|export) (?:type )?\{(.*)\}(?: from '(\..*)')?;$/gm;
 const ALL_NAMES = /^export (?:type )?\* from '(\..*)';$/gm;
 const COMMENT = String.raw`/\*\*((?:(?!\*/)[\s\S])*)\*/\n`;
 const FURTHER_LINE = String.raw`\n(?:/\*\*(?:(?!\*/)[\s\S])*\*/\n)?[ {})\]>].*`;
@@ -48,14 +48,14 @@ export function documentedIn(text: string, start: RegExp): Documented[] {
 const fileOf = (from: string, specifier: string): string =>
   join(dirname(from), specifier.replace(/\.ts$/, '.d.ts'));
 
-/** The names in a file's `import { ... }` or `export { ... }` statements. */
+/** The names in a file's `import { ... }` or `export { ... }` statements, with or without `from`. */
 function listedIn(file: string, keyword: string): { name: string; original: string; file: string }[] {
   return [...readFileSync(file, 'utf8').matchAll(LISTED_NAMES)]
     .filter((match) => match[1] === keyword)
-    .flatMap(([, , names = '', from = '']) =>
+    .flatMap(([, , names = '', from]) =>
       names.split(',').flatMap((entry) => {
         const [, original, name = original] = /(\w+)(?: as (\w+))?\s*$/.exec(entry) ?? [];
-        return original && name ? [{ name, original, file: fileOf(file, from) }] : [];
+        return original && name ? [{ name, original, file: from ? fileOf(file, from) : file }] : [];
       }),
     );
 }
@@ -68,12 +68,14 @@ function withoutHeader(file: string): string {
   return text.startsWith(header) ? text.slice(header.length) : text;
 }
 
-function declaredIn(file: string): Declaration[] {
-  return documentedIn(withoutHeader(file), STATEMENT).map((one) => ({
-    ...one,
-    file,
-    declaredName: one.name,
-  }));
+const declaredByFile = new Map<string, readonly Declaration[]>();
+
+function declaredIn(file: string): readonly Declaration[] {
+  const declared =
+    declaredByFile.get(file) ??
+    documentedIn(withoutHeader(file), STATEMENT).map((one) => ({ ...one, file, declaredName: one.name }));
+  declaredByFile.set(file, declared);
+  return declared;
 }
 
 /** Finds what a name means in a file. A constant of type `typeof f` gets the signatures of `f`. */
@@ -83,7 +85,9 @@ export function resolve(file: string, name: string): Declaration | undefined {
     const alias = /const \w+: typeof (\w+);$/.exec(own.code)?.[1];
     return (alias && resolve(file, alias)) || own;
   }
-  const listed = [...listedIn(file, 'import'), ...listedIn(file, 'export')].find((one) => one.name === name);
+  const listed = [...listedIn(file, 'import'), ...listedIn(file, 'export')].find(
+    (one) => one.name === name && one.file !== file,
+  );
   return listed && resolve(listed.file, listed.original);
 }
 

@@ -26,6 +26,8 @@ export interface ApiPage {
   readonly entries: readonly string[];
   /** The files whose types it takes from `kvorum`. An entry point's last page takes all the rest. */
   readonly files?: RegExp;
+  /** Further types that it takes, from files that serve several pages. */
+  readonly names?: readonly string[];
   /** It also takes the functions of those files, which otherwise stand on the main page. */
   readonly holdsFunctions?: boolean;
 }
@@ -62,24 +64,30 @@ const guide = (subject: string, page: string): string =>
 
 export const API_PAGES: readonly ApiPage[] = [
   MAIN_PAGE,
-  typesPage(
-    'data',
-    'Types of reads, writes and watches',
-    'These are the keys, options and results of the calls of a store.',
-    /\/client\/types\/(store|call)_types|\/foundation\/key_types/,
-  ),
+  {
+    ...typesPage(
+      'data',
+      'Types of reads, writes and watches',
+      'These are the keys, options and results of the calls of a store.',
+      /\/client\/types\/(store|call)_types|\/foundation\/key_types/,
+    ),
+    names: ['ReadLevel'],
+  },
   typesPage(
     'leases',
     'Types of leases, locks and elections',
     'These are the types of `store.leases`, `store.lock` and `store.election`.',
     /\/client\/types\/lease_types/,
   ),
-  typesPage(
-    'administration',
-    'Types of users and maintenance',
-    'These are the types of `store.auth` and `store.maintenance`.',
-    /\/client\/types\/(auth|maintenance)_types|\/wire\/commands\/actions/,
-  ),
+  {
+    ...typesPage(
+      'administration',
+      'Types of users and maintenance',
+      'These are the types of `store.auth` and `store.maintenance`.',
+      /\/client\/types\/(auth|maintenance)_types|\/wire\/commands\/actions/,
+    ),
+    names: ['AlarmType', 'AuthStatus', 'PermissionKind', 'UserInfo'],
+  },
   {
     ...entryPage(
       'readers',
@@ -96,6 +104,14 @@ export const API_PAGES: readonly ApiPage[] = [
     ),
     entries: ['kvorum', 'kvorum/transports'],
     files: /\/transports\/peer_transport/,
+  },
+  {
+    ...entryPage(
+      'otel',
+      `\`kvorum\` exports \`Tracer\` and its types too.\n${guide('tracing', 'operations/tracing')}`,
+    ),
+    entries: ['kvorum', 'kvorum/otel'],
+    files: /\/observability\/tracing\//,
   },
   typesPage(
     'test_cluster',
@@ -119,7 +135,6 @@ export const API_PAGES: readonly ApiPage[] = [
     introduction: `Each entry point exports one adapter, which takes a store or the promise of one.\n${guide('adapters', 'guide/adapters')}`,
     entries: ['level', 'keyv', 'unstorage', 'session', 'express-rate-limit'].map((name) => `kvorum/${name}`),
   },
-  entryPage('otel', guide('tracing', 'operations/tracing')),
   entryPage(
     'sim',
     `Begin with [\`World\`](#world).\n${guide('testing your application', 'guide/testing_your_app')}`,

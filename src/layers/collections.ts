@@ -86,6 +86,8 @@ export type {
   RecordPutOptions,
   RecordScanOptions,
   RecordWatchOptions,
+  SchemaIssue,
+  SchemaResult,
   StandardSchema,
 } from './collections/types.ts';
 

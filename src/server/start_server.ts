@@ -16,6 +16,7 @@ import { DuplexConnector } from '../../transports/duplex_connector.ts';
 import type { PeerTransport } from '../../transports/peer_transport.ts';
 import { resolveHost, resolveListenAddresses } from '../../transports/server_addresses.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
+import type { ConnectOptions } from '../client/connect_with.ts';
 import { ANY, KnownOptions } from '../client/requests/known_options.ts';
 import { FLAG } from '../client/requests/option_names.ts';
 import type { Store } from '../client/types/store_types.ts';
@@ -51,7 +52,7 @@ import { type AuditTrail, openAuditTrail } from './audit_trail.ts';
 import { SlowCalls, TraceCalls } from './call_observers.ts';
 import { ClusterClaim } from './cluster_claim.ts';
 import { checkFounders, type Founders, requireOwnId, withOwnId } from './founders.ts';
-import { type JoinOptions, joinCluster } from './join.ts';
+import { joinCluster } from './join.ts';
 import { joinedConfiguration, startAutoPromotion } from './joining.ts';
 import { openListeners } from './listeners.ts';
 import type { Machine } from './machine.ts';
@@ -111,7 +112,7 @@ export interface ServerOptions<Join = string, Amount = number> {
    * Credentials and TLS options for joining. If authentication is enabled, the user needs the `members`
    * action.
    */
-  readonly joinAs?: JoinOptions['joinAs'];
+  readonly joinAs?: Pick<ConnectOptions, 'tls' | 'user' | 'password'> | undefined;
   /** Middleware that wraps every call from an API, for example for limits, metrics or tracing. */
   readonly middleware?: readonly Middleware[] | undefined;
   /** Records spans for calls that belong to a sampled trace. Use `tracing()` from kvorum/otel. */

@@ -1,10 +1,9 @@
 /** Public API types for users, roles and permissions. */
+import type { Key } from '../../foundation/key_types.ts';
 import type { PermissionKind } from '../../kv/model/auth_types.ts';
 import type { AdminAction } from '../../wire/commands/actions.ts';
 import type { AuthStatus, UserInfo } from '../../wire/messages/messages.ts';
 import type { CallOptions } from './call_types.ts';
-
-type Key = string | Uint8Array;
 
 /**
  * Selects one key, the range [key, end), a prefix ('' for all keys), or the range [start, end). Without

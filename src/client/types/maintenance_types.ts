@@ -3,11 +3,9 @@
  * (docs/operations/maintenance.md).
  */
 
-import type { Tuple } from '../../foundation/key_types.ts';
+import type { AnyKey } from '../../foundation/key_types.ts';
 import type { AlarmType } from '../../kv/model/command.ts';
 import type { CallOptions } from './call_types.ts';
-
-type Prefix = string | Uint8Array | Tuple;
 
 /** Quota limits. A value of 0 or undefined means unlimited. */
 export interface QuotaSettings {
@@ -165,9 +163,9 @@ export interface StoreMaintenance {
    * limits apply once the existing keys have been counted.
    * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, OVERLOADED
    */
-  setQuota(prefix: Prefix, settings: QuotaSettings, options?: CallOptions): Promise<number>;
+  setQuota(prefix: AnyKey, settings: QuotaSettings, options?: CallOptions): Promise<number>;
   /** @throws KvError NOT_FOUND */
-  removeQuota(prefix: Prefix, options?: CallOptions): Promise<number>;
+  removeQuota(prefix: AnyKey, options?: CallOptions): Promise<number>;
 }
 
 /** @deprecated Use `StoreMaintenance`. */

@@ -5,17 +5,14 @@
  * Every call accepts `signal` and `timeoutMs`, and fails only with a KvError.
  */
 
-import type { KeyPart, Tuple } from '../../foundation/key_types.ts';
+import type { AnyKey, Key, KeyPart, Tuple } from '../../foundation/key_types.ts';
 import type { ReadLevel } from '../../wire/messages/messages.ts';
 import type { StoreAuth } from './auth_types.ts';
 import type { CallOptions } from './call_types.ts';
 import type { AnyLease, ContendOptions, Election, Lock, StoreLeases } from './lease_types.ts';
 import type { StoreMaintenance, StoreSnapshot } from './maintenance_types.ts';
 
-export type { CallOptions, KeyPart, Tuple };
-export type Key = string | Uint8Array;
-/** What a call takes as a key, a prefix or a bound. */
-export type AnyKey = Key | Tuple;
+export type { AnyKey, CallOptions, Key, KeyPart, Tuple };
 export type Value = string | Uint8Array;
 
 /** Turns values into bytes and back. */
@@ -137,8 +134,8 @@ export interface UpdateOptions extends TransactionOptions {
 }
 /** Forbids options in an object that is no literal, where the compiler allows excess properties. */
 type Without<Name extends string> = { readonly [Forbidden in Name]?: undefined };
-/** A delete cannot be narrowed as a read can. */
-type DeletedKeys = KeySelection & Without<'limit' | keyof RevisionFilters>;
+/** The keys that `deleteRange` deletes. Unlike a read, it takes no limit and no revision filter. */
+export type DeletedKeys = KeySelection & Without<'limit' | keyof RevisionFilters>;
 /** Read options whose `keysOnly` decides the type of the values. */
 type Showing<Options, KeysOnly> = Omit<Options, 'keysOnly'> & { readonly keysOnly?: KeysOnly | undefined };
 /** Options that follow a prefix. */

@@ -5,15 +5,16 @@ import { performance } from 'node:perf_hooks';
 import type { DestinationStream } from 'pino';
 import { isError, KvError } from '../errors.ts';
 import { fieldsOf } from '../is_object.ts';
-import type { Config, NodeConfig } from '../settings/config.ts';
 import { loadPino } from './load_pino.ts';
 import type { LogFields, Logger } from './logger.ts';
 import { redactText, redactValue } from './redaction.ts';
 import { escapeJson, formatTextLine } from './text_lines.ts';
 
+export type LogLevel = 'silent' | 'fatal' | 'error' | 'warn' | 'info' | 'debug' | 'trace';
+
 export interface LogOptions {
-  /** Default: json. */
-  readonly format?: Config['log']['format'] | undefined;
+  /** `auto` is text on a terminal, and otherwise JSON. Default: json. */
+  readonly format?: 'auto' | 'text' | 'json' | undefined;
   /** The log destination. Default: stderr. */
   readonly output?: LogOutput | undefined;
 }
@@ -34,7 +35,7 @@ function stderrOutput(): LogOutput {
 
 /** Creates a logger. The fields in `base`, such as the node id, are added to every line. */
 export function pinoLogger(
-  level: NodeConfig['logLevel'],
+  level: LogLevel,
   base: LogFields,
   { format = 'json', output }: LogOptions = {},
 ): Logger {

@@ -13,6 +13,8 @@ import { invalidArgument } from '../../foundation/errors.ts';
 import { AdapterView, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
+export type { StoreOrPromise } from './adapter_view.ts';
+
 /** A client's hits in its current window, and the end of that window. */
 export interface ClientHits {
   totalHits: number;

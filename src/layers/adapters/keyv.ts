@@ -17,6 +17,8 @@ import { invalidArgument, type KvError } from '../../foundation/errors.ts';
 import { AdapterView, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
+export type { StoreOrPromise } from './adapter_view.ts';
+
 const OPTIONS = new KnownOptions('KvorumKeyv', []);
 const SEPARATOR = '::';
 const MAX_PREFIXES = 1_000;

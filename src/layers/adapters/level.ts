@@ -29,6 +29,8 @@ import type { ScanPageRequest } from '../../wire/messages/messages.ts';
 import { AdapterView, bufferCodec, isStrict, type StoreOrPromise } from './adapter_view.ts';
 import { deleteFirstKeys, deleteKeys } from './delete_keys.ts';
 
+export type { StoreOrPromise } from './adapter_view.ts';
+
 /** The default encodings of a database. Both default to `'utf8'`. */
 export type LevelOptions<K, V> = Pick<AbstractDatabaseOptions<K, V>, 'keyEncoding' | 'valueEncoding'>;
 

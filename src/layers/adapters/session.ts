@@ -31,6 +31,8 @@ import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { AdapterView, bufferCodec, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
+export type { StoreOrPromise } from './adapter_view.ts';
+
 export interface SessionStoreOptions {
   /** The lifetime of a session whose cookie has no expiry. Defaults to one day. */
   readonly ttlMs?: number | undefined;
@@ -42,7 +44,7 @@ export interface StoredSession {
     readonly originalMaxAge?: number | null | undefined;
   };
 }
-type Callback<T = void> = (error: Error | null, result?: T) => void;
+export type Callback<T = void> = (error: Error | null, result?: T) => void;
 
 type View = Store<Uint8Array, Uint8Array, Tuple>;
 

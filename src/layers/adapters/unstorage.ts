@@ -15,6 +15,8 @@ import { emitWarning } from '../../foundation/warnings.ts';
 import { AdapterView, bufferCodec, isStrict, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
+export type { StoreOrPromise } from './adapter_view.ts';
+
 const TEXT = exactCodec(stringCodec);
 
 export interface DriverOptions {
@@ -27,7 +29,7 @@ export interface DriverOptions {
    */
   readonly onError?: ((error: Error) => void) | undefined;
 }
-type RawValue = ArrayBufferView | ArrayBufferLike | string;
+export type RawValue = ArrayBufferView | ArrayBufferLike | string;
 export interface ItemOptions {
   /** The time to live in seconds, as in unstorage's other drivers. 0 means no expiry. */
   readonly ttl?: number | null | undefined;

@@ -52,7 +52,7 @@ export class Hazards {
   }
 
   /** Ends all faults and checks that all pending work completes. */
-  async end(options: Pick<LivenessOptions, 'majorityFirst' | 'pending' | 'probe'>): Promise<void> {
+  async end(options: HazardsEndOptions): Promise<void> {
     const { world, checks, faults, keeper, budget } = this;
     const random = world.random.fork('liveness');
     await checkLiveness({ ...options, world, checks, faults, keeper, budget, random });
@@ -71,19 +71,22 @@ const RECOVER_MS = 60_000;
 const CONVERGE_MS = 180_000;
 const POLL_MS = 20;
 
-interface LivenessOptions {
-  readonly world: World;
-  readonly checks: Checks;
-  readonly faults: Faults;
-  readonly keeper: Keeper;
-  readonly budget: DamageBudget;
-  readonly random: SeededRandom;
+export interface HazardsEndOptions {
   /** Whether to check progress with a bare majority before healing all nodes. */
   readonly majorityFirst: boolean;
   /** Returns descriptions of the client operations that are still pending. */
   readonly pending: () => readonly string[];
   /** Performs a write and a linearizable read through a client that knows every node. */
   readonly probe: () => Promise<void>;
+}
+
+interface LivenessOptions extends HazardsEndOptions {
+  readonly world: World;
+  readonly checks: Checks;
+  readonly faults: Faults;
+  readonly keeper: Keeper;
+  readonly budget: DamageBudget;
+  readonly random: SeededRandom;
 }
 
 /**
