@@ -56,6 +56,7 @@ export function tcpTransport(address: string): PeerTransport {
   );
 }
 
+/** The options of `natsTransport`. */
 export interface NatsTransportOptions extends NatsOptions {
   /** This node's unique name. Its address is `nats://NODE`. */
   readonly node: string;

@@ -2,12 +2,14 @@
 import { invalidArgument } from '../src/foundation/errors.ts';
 import { ConformanceLab, type LabStream, type TransportFactory } from './conformance_lab.ts';
 
+/** One test of a transport, from `transportConformance`. Any test runner can run it. */
 export interface ConformanceCase {
   readonly name: string;
   /** Rejects with an error that says what the transport did wrong. */
   readonly run: () => Promise<void>;
 }
 
+/** The options of `transportConformance`. */
 export interface ConformanceOptions {
   /** How long a case waits without progress. Defaults to 3 seconds, a node's limit for a handshake. */
   readonly timeoutMs?: number | undefined;

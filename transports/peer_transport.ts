@@ -24,6 +24,7 @@ export interface PeerTransport {
   dial(address: string, signal: AbortSignal): Duplex | Promise<Duplex>;
 }
 
+/** What `PeerTransport.listen` returns, with which a node stops listening. */
 export interface PeerListener {
   /** Stops accepting connections, and frees the address. A returned promise is awaited. */
   close(): unknown;

@@ -18,6 +18,7 @@ export interface NatsConnectOptions extends NatsOptions {
   readonly inboxPrefix?: string | undefined;
 }
 
+/** The options of `connect`, which also takes `keys` and `codec`. */
 export interface ConnectOptions {
   /** Seed nodes as HOST:PORT, optionally prefixed with https://. The client discovers the other nodes. */
   readonly endpoints?: readonly string[] | undefined;

@@ -92,8 +92,10 @@ export const ERROR_CODES = {
   IMPORT_FAILED: [78, false],
 } as const satisfies Record<string, readonly [number, boolean]>;
 
+/** The `code` of a `KvError`. A code never changes its meaning. */
 export type ErrorCode = keyof typeof ERROR_CODES;
 
+/** The options of the constructor of `KvError`. */
 export interface KvErrorOptions {
   /** True if the failed write may still have taken effect. Defaults to false. */
   readonly maybeApplied?: boolean;
@@ -116,6 +118,7 @@ export interface ValueIssue {
  */
 const BRAND = Symbol.for('kvorum.KvError');
 
+/** The error with which Kvorum's calls fail. Branch on its `code`, because messages may change. */
 export class KvError extends Error {
   readonly [BRAND] = true;
 
@@ -125,8 +128,11 @@ export class KvError extends Error {
 
   override readonly name = 'KvError';
   readonly code: ErrorCode;
+  /** True if the same call may succeed later without intervention. */
   readonly retryable: boolean;
+  /** True if a failed write may still have taken effect. */
   readonly maybeApplied: boolean;
+  /** Machine-readable context, such as a file, offset, limit or leader hint. */
   readonly details: Readonly<Record<string, string | number | boolean>>;
   /** All complaints of a `SCHEMA_VIOLATION`. */
   declare readonly issues?: readonly ValueIssue[];

@@ -30,6 +30,7 @@ export interface Timers {
   afterIo(run: () => void): void;
 }
 
+/** A source of randomness, such as a `SeededRandom`. */
 export interface Random {
   /** Uniform in [0, 1). */
   next(): number;

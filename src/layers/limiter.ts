@@ -27,6 +27,7 @@ import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { PLAIN_SELECTION } from '../wire/commands/selection_codec.ts';
 import { spentCountersOf } from './spent_counters.ts';
 
+/** The options of `rateLimit`. */
 export interface RateLimitOptions extends CallOptions {
   /** The total cost that one window allows. */
   readonly limit: number;
@@ -36,6 +37,7 @@ export interface RateLimitOptions extends CallOptions {
   readonly cost?: number | undefined;
 }
 
+/** Whether `rateLimit` allows a call, and the state of the window. */
 export interface RateLimitResult {
   /** With a cost of 0, whether anything remains. */
   readonly allowed: boolean;

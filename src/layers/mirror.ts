@@ -27,6 +27,7 @@ import { AFTER_PARTS } from '../foundation/tuple_layout.ts';
 import { emitWarning } from '../foundation/warnings.ts';
 import { type CopyWrite, MirrorCopy } from './mirror_copy.ts';
 
+/** The options of `mirror`. */
 export interface MirrorOptions {
   /** Reads fail with STALE if the copy may be older than this. At least 100, and 5,000 by default. */
   readonly maxStaleMs?: number | undefined;

@@ -169,6 +169,7 @@ function checkedOptions(given: GivenOptions, extra: unknown): CheckedOptions {
   };
 }
 
+/** A node that runs in this process and serves clients, as `startServer` returns it. */
 export interface Server extends AsyncDisposable {
   readonly nodeId: number;
   readonly clusterId: string;
@@ -176,6 +177,7 @@ export interface Server extends AsyncDisposable {
   readonly peerAddress: string;
   /** The additional address for etcd clients, or undefined if they are served only on `clientAddress`. */
   readonly etcdAddress: string | undefined;
+  /** The node's calls below the client APIs. Its type is internal, so prefer `store`. */
   readonly service: KvService;
   /**
    * This member's store, without a connection and with root's permissions. Writes go to the leader, and reads

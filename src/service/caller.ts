@@ -2,10 +2,15 @@
 
 import type { CompactionRules } from '../kv/compaction.ts';
 
-/** 'kvorum' is the native binary protocol, 'json' is etcd's JSON gateway, and 'process' is `server.store`. */
+/**
+ * The API that a call arrived through. 'kvorum' is the native binary protocol, 'json' is etcd's JSON gateway,
+ * and 'process' is `server.store`.
+ */
 export type ApiName = 'kvorum' | 'grpc' | 'json' | 'rest' | 'nats' | 'process';
 
+/** The connection that a `ServiceCall` arrived on. */
 export interface Caller {
+  /** The API that the client uses. */
   readonly door: ApiName;
   /** The remote host, or undefined if it is unknown, as with NATS. */
   readonly address: string | undefined;
@@ -13,7 +18,7 @@ export interface Caller {
   readonly certificateName: string | undefined;
   /** Whether the client came over TLS. */
   readonly encrypted: boolean;
-  /** The history limits of a guest of a shared directory. */
+  /** The history limits of a guest of a shared directory. Its type is internal. */
   readonly history?: CompactionRules | undefined;
 }
 

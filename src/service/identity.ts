@@ -3,6 +3,7 @@
  * call.
  */
 
+/** The authenticated user of a `ServiceCall`. */
 export interface Identity {
   /** The user name. Empty for the cluster itself or an in-process caller, never for a remote client. */
   readonly user: string;

@@ -25,6 +25,7 @@ import type { Identity } from './identity.ts';
 import type { CallOptions, RequestContext, Service } from './service.ts';
 import type { WriteStages } from './write_stages.ts';
 
+/** A call that a server handles, as a `Middleware` sees it. */
 export interface ServiceCall {
   /** The service method name, such as `write`, `get`, `auth.authenticate` or `leases.keepAlive`. */
   readonly operation: string;
@@ -47,12 +48,13 @@ export interface ServiceCall {
   readonly request: unknown;
   /** The call's second argument, such as the limits of a quota. It may be a password. */
   readonly argument?: unknown;
-  /** The decoded request of a `write`. Middleware must not change it. */
+  /** The decoded request of a `write`. Middleware must not change it. Its type is internal. */
   readonly command?: Command | undefined;
   /** The start time of the call, on the monotonic clock. */
   readonly startedMs: number;
 }
 
+/** Hooks that run before and after each call of a server, for the `middleware` option of `startServer`. */
 export interface Middleware {
   /**
    * Runs before the call. Throw a `KvError` to reject the call. It is not awaited, so it must not be async.

@@ -27,6 +27,7 @@ export interface WriteStages {
   readonly acknowledged?: readonly Acknowledgement[] | undefined;
 }
 
+/** When a peer acknowledged a write's log entry, by the leader's monotonic clock. */
 export interface Acknowledgement {
   readonly node: number;
   readonly atMs: number;

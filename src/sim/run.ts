@@ -35,6 +35,7 @@ import type { BrokerLimits } from './machines/message_broker.ts';
 import { mergeSettings } from './machines/sim_config.ts';
 import { World } from './world.ts';
 
+/** The options of `runSeed`. */
 export interface RunOptions {
   readonly seed: number | string;
   /** Number of client calls. Default: 2,000. */
@@ -73,6 +74,7 @@ export interface RunOptions {
   readonly maxEvents?: number | undefined;
 }
 
+/** Why a run of `runSeed` failed. */
 export interface RunFailure {
   /** The name of the failed invariant or check, or 'simulation' if the simulation could not continue. */
   readonly invariant: string;
@@ -82,12 +84,14 @@ export interface RunFailure {
   readonly details: Readonly<Record<string, unknown>>;
 }
 
+/** The counts of a run of `runSeed`. */
 export interface RunStats {
   /** Total number of calls. `ok`, `failed` and `unknown` split it by outcome. */
   readonly ops: number;
   readonly ok: number;
   readonly failed: number;
   readonly unknown: number;
+  /** The number of events that the scheduler ran. */
   readonly events: number;
   readonly simulatedMs: number;
   /** Number of node starts, including restarts, before the outage that ends a run. */
@@ -104,6 +108,7 @@ export interface RunStats {
   readonly slowdowns?: Readonly<Record<string, number>> | undefined;
 }
 
+/** The result of `runSeed`. */
 export interface RunResult {
   readonly seed: string;
   readonly nodes: number;
@@ -118,7 +123,7 @@ export interface RunResult {
   readonly stats: RunStats;
   /** Present if the `record` option is set. */
   readonly trace?: readonly TraceEvent[] | undefined;
-  /** The recorded client history. */
+  /** The recorded client history. Its type is internal. */
   readonly recorder: Recorder;
 }
 

@@ -21,6 +21,7 @@ export interface FailingRun {
   readonly plan: FaultPlan;
 }
 
+/** How a run failed, as a `ShrinkRunner` reports it. */
 export interface FailureSeen {
   readonly invariant: string;
   readonly message: string;
@@ -31,6 +32,7 @@ export interface FailureSeen {
 /** Executes a run. Returns its failure, or undefined if it passes. */
 export type ShrinkRunner = (run: FailingRun) => Promise<FailureSeen | undefined>;
 
+/** The options of `shrink`. */
 export interface ShrinkOptions {
   readonly run: FailingRun;
   readonly runner: ShrinkRunner;
@@ -40,12 +42,13 @@ export interface ShrinkOptions {
   readonly maxRuns?: number | undefined;
   /** Time limit. Default: none. */
   readonly maxMs?: number | undefined;
-  /** The clock for `maxMs`. */
+  /** The clock for `maxMs`. Without it, `maxMs` is ignored. */
   readonly nowMs?: (() => number) | undefined;
   /** Called whenever a smaller failing run is found. */
   readonly onSmaller?: ((run: FailingRun, runs: number) => void) | undefined;
 }
 
+/** The smallest failing run that `shrink` found, and what it removed. */
 export interface ShrinkResult {
   /** False if the original run did not violate the invariant, so nothing was shrunk. */
   readonly reproduced: boolean;

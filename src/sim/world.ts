@@ -53,6 +53,7 @@ import { tracedChannel } from './machines/traced_channel.ts';
 /** Small, so that a slow watcher forces its node to buffer events or read them again from history. */
 const WATCH_WINDOW_BYTES = 8 * 1024;
 
+/** The options of `World`. */
 export interface WorldOptions {
   readonly seed: number | string;
   /** Initial cluster size. Node IDs start at 1. Default: 3. */
@@ -69,21 +70,24 @@ export interface WorldOptions {
   readonly admin?: { readonly user: string; readonly password: string } | undefined;
 }
 
+/** A client with its own simulated process, as `World.client` returns it. */
 export interface SimClient {
   readonly name: string;
   readonly store: Store;
-  /** Calls that bypass the Store API. */
+  /** Calls that bypass the Store API. Its type is internal. */
   readonly direct: DirectCalls;
+  /** The client's process, whose `sleep` waits in virtual time. Its type is internal. */
   readonly process: SimProcess;
-  /** The connections below the store. */
+  /** The connections below the store. Its type is internal. */
   readonly cluster: ClusterClient;
-  /** The client's own clock, timers and randomness. */
+  /** The client's own clock, timers and randomness. Its type is internal. */
   readonly ports: Ports;
   close(): Promise<void>;
   /** Kills the client's process without a graceful close. */
   crash(): void;
 }
 
+/** The options of `World.client`. */
 export interface ClientOptions {
   /** HOST:PORT of nodes. */
   readonly endpoints?: readonly string[] | undefined;
@@ -96,25 +100,31 @@ export interface ClientOptions {
   readonly clockRate?: number | undefined;
   /** Which nodes serve reads, as in `connect`. */
   readonly reads?: ReadRouting | undefined;
-  /** Wraps the client's channel, for example to record its traffic. */
+  /** Wraps the client's channel, for example to record its traffic. The channel's type is internal. */
   readonly overhear?: ((channel: Channel) => Channel) | undefined;
 }
 
+/**
+ * A simulated cluster with its disks, networks and clients. It runs in virtual time, and the same seed gives
+ * the same run.
+ */
 export class World {
   readonly seed: string;
-  /** The configuration of the initial members and the clients. */
+  /** The configuration of the initial members and the clients. Its type is internal. */
   readonly config: SimConfig;
-  /** Every configuration that any node has used. */
+  /** Every configuration that any node has used. Their type is internal. */
   readonly configs: SimConfig[] = [];
+  /** Runs the events in virtual time. Its type is internal. */
   readonly scheduler = new Scheduler();
+  /** Its `events` list what has happened, if `record` is set. Its type is internal. */
   readonly trace: Trace;
-  /** The network between nodes. */
+  /** The network between nodes. Its type is internal. */
   readonly network: NodeNetwork;
-  /** Undefined if nodes use direct links. */
+  /** Undefined if nodes use direct links. Its type is internal. */
   readonly broker: MessageBroker | undefined;
-  /** The network between clients and nodes. */
+  /** The network between clients and nodes. Its type is internal. */
   readonly streams: StreamNetwork;
-  /** Undefined if reads run at their usual pace. */
+  /** Undefined if reads run at their usual pace. Its type is internal. */
   readonly slowReads: SlowReads | undefined;
   readonly nodes = new Map<NodeId, SimNode>();
   readonly clients: SimClient[] = [];
@@ -127,7 +137,7 @@ export class World {
   readonly #pausedAtMs = new Map<NodeId, number>();
   /** The root random generator. Fork it instead of drawing from it. */
   readonly random: SeededRandom;
-  /** The test's own process. */
+  /** The test's own process. Its type is internal. */
   readonly process: SimProcess;
   readonly #initialMembers: Member[];
   readonly #settings: ConfigInput;
@@ -161,7 +171,7 @@ export class World {
     for (const member of this.#initialMembers) this.#addMachine(member);
   }
 
-  /** The test's own clock, timers and randomness. */
+  /** The test's own clock, timers and randomness. Its type is internal. */
   get ports(): Ports {
     return this.process.ports;
   }
@@ -189,7 +199,10 @@ export class World {
     await this.untilLeader();
   }
 
-  /** Starts a node on its existing disk. Rejects with the node's startup error. */
+  /**
+   * Starts a node on its existing disk. Rejects with the node's startup error. The types of `disk` and of the
+   * result are internal.
+   */
   startNode(id: NodeId, disk?: (view: Disk) => Disk): Promise<KvorumNode> {
     this.starts.push(this.nowMs);
     return this.node(id).start(disk);
@@ -394,7 +407,7 @@ export class World {
     this.streams.reset(name, this.node(id).lane);
   }
 
-  /** Returns the admin client that the CLI uses, running in the test's process. */
+  /** Returns the admin client that the CLI uses, running in the test's process. Its type is internal. */
   admin(): AdminClient {
     this.#admin ??= connectAdmin({
       endpoints: this.addresses(),

@@ -246,6 +246,7 @@ export class KeyBuffer {
   }
 }
 
+/** The option of `open` and `connect` that chooses the type of the keys in results. */
 export interface KeyForm {
   /** Set to `'utf8'` to receive keys as strings, or to `'tuple'` for tuples. By default they are bytes. */
   readonly keys?: 'utf8' | 'tuple' | undefined;

@@ -23,6 +23,7 @@ export type GrantKeys = (
   readonly permission?: PermissionKind | undefined;
 };
 
+/** A role's permission on a key or a range, as `auth.role` lists it. */
 export interface RoleGrant {
   readonly permission: PermissionKind;
   readonly key: Uint8Array;
@@ -30,6 +31,7 @@ export interface RoleGrant {
   readonly end: Uint8Array | undefined;
 }
 
+/** A role with its permissions, as `auth.role` returns it. */
 export interface RoleInfo {
   readonly name: string;
   readonly grants: readonly RoleGrant[];

@@ -9,6 +9,7 @@ import type { CallOptions } from './call_types.ts';
 /** A lease, or its id. */
 export type AnyLease = bigint | Lease;
 
+/** A lease, as `leases.grant` returns it. The keys attached to it are deleted when it ends. */
 export interface Lease {
   readonly id: bigint;
   /** The granted TTL. The store may raise the requested value to its minimum. */
@@ -27,6 +28,7 @@ export interface KeptLease extends Lease, Disposable {
   close(): void;
 }
 
+/** A lease with its remaining time, as `leases.timeToLive` returns it. */
 export interface LeaseTimes extends Lease {
   /** The remaining TTL. 0 means that the lease is about to expire. */
   readonly remainingMs: number;
@@ -34,12 +36,14 @@ export interface LeaseTimes extends Lease {
   readonly keys: readonly Uint8Array[];
 }
 
+/** The options of `leases.grant`. */
 export interface GrantOptions<L = bigint> extends CallOptions {
   readonly ttlMs: number;
   /** The lease id to use. If omitted, the store chooses one. */
   readonly id?: L | undefined;
 }
 
+/** The calls of `store.leases`. A lease expires unless its owner renews it. */
 export interface StoreLeases {
   /** @throws KvError LEASE_EXISTS, LEASE_TTL_TOO_LARGE, OVERLOADED (too many leases) */
   grant(options: GrantOptions<AnyLease>): Promise<Lease>;
@@ -62,6 +66,7 @@ export interface StoreLeases {
   list(options?: CallOptions): Promise<bigint[]>;
 }
 
+/** The options of `store.lock` and `Election.campaign`. */
 export interface ContendOptions {
   /**
    * How long the lock or leadership survives if this process dies. Defaults to one minute. Must equal the TTL
@@ -98,6 +103,7 @@ export interface Held extends AsyncDisposable {
   readonly held: { readonly key: Uint8Array; readonly createRevision: number };
 }
 
+/** A held lock, as `store.lock` returns it. */
 export interface Lock extends Held {
   /**
    * Releases the lock to the client that has waited longest. Has no effect if the lock is already lost or
@@ -117,6 +123,7 @@ export interface Leadership<In> extends Held {
   resign(options?: CallOptions): Promise<void>;
 }
 
+/** The leader of an election, as `Election.leader` and `Election.observe` report it. */
 export interface ElectionLeader<Out> {
   readonly key: Uint8Array;
   /** The value that the leader last published. */
@@ -128,6 +135,7 @@ export interface ElectionLeader<Out> {
   readonly lease: bigint;
 }
 
+/** A named election with at most one leader at a time, as `store.election` returns it. */
 export interface Election<In, Out> {
   /**
    * Resolves once this candidate becomes the leader.

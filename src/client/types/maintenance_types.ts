@@ -30,11 +30,13 @@ export interface Quota {
   readonly keys: number;
 }
 
+/** Names the alarm that `maintenance.changeAlarm` raises or clears. */
 export interface AlarmOf {
   readonly type: AlarmType;
   /** The id of the affected member, or 0 for no specific member. */
   readonly member: number;
 }
+/** A raised alarm, as `maintenance.alarms` lists it. */
 export interface StoreAlarm extends AlarmOf {
   /**
    * True if a node raised the alarm and clears it once the cause is gone. Other alarms must be cleared
@@ -79,6 +81,7 @@ export interface ReclaimOptions extends CallOptions {
   readonly onProgress?: ((progress: ReclaimProgress) => void) | undefined;
 }
 
+/** What `maintenance.reclaim` reports to `onProgress`. */
 export interface ReclaimProgress {
   /** The id of the member whose turn it is. */
   readonly member: number;
@@ -97,6 +100,7 @@ export interface NotReached {
   readonly problem: string;
 }
 
+/** The result of `maintenance.reclaim`. */
 export interface ReclaimResult {
   /** True if no member's directory holds what was deleted or overwritten up to `compactRevision`. */
   readonly complete: boolean;

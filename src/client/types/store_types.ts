@@ -13,6 +13,7 @@ import type { AnyLease, ContendOptions, Election, Lock, StoreLeases } from './le
 import type { StoreMaintenance, StoreSnapshot } from './maintenance_types.ts';
 
 export type { AnyKey, CallOptions, Key, KeyPart, Tuple };
+/** What a store without a codec takes as a value. A string is stored as UTF-8. */
 export type Value = string | Uint8Array;
 
 /** Turns values into bytes and back. */
@@ -21,6 +22,7 @@ export interface Codec<V> {
   decode(bytes: Uint8Array): V;
 }
 
+/** The options of `get`, `getEntry` and `getMany`, which the reads of ranges take too. */
 export interface ReadCallOptions extends CallOptions {
   /** The consistency level. Defaults to linearizable. */
   readonly level?: ReadLevel | undefined;
@@ -90,6 +92,7 @@ export interface ScanView extends RevisionFilters {
   /** Omits values from the entries. */
   readonly keysOnly?: boolean | undefined;
 }
+/** The options of `store.scan`. */
 export interface ScanOptions extends ReadCallOptions, KeySelection, ScanView {}
 /** Options that shape a range result. Filters apply first, then the sort, then the limit. */
 export interface RangeView extends ScanView {
@@ -107,8 +110,11 @@ export interface RangeView extends ScanView {
   /** @deprecated Use `withTotal`. */
   readonly counted?: boolean | undefined;
 }
+/** The options of `store.range`. */
 export interface RangeOptions extends ReadCallOptions, KeySelection, RangeView {}
+/** The options of `store.count`. */
 export interface CountOptions extends ReadCallOptions, KeySelection, RevisionFilters {}
+/** The options of `store.page`. */
 export interface PageOptions extends ReadCallOptions, KeyBounds {
   /** The maximum number of entries. Defaults to 100. */
   readonly limit?: number | undefined;
@@ -116,11 +122,13 @@ export interface PageOptions extends ReadCallOptions, KeyBounds {
   /** The `cursor` of the previous page, which had the same bounds and order. */
   readonly cursor?: string | undefined;
 }
+/** One page of a listing, as `store.page` and the lists of collections and queues return it. */
 export interface Page<Entry> {
   readonly entries: readonly Entry[];
   /** URL-safe text that continues after this page. Undefined on the last page. */
   readonly cursor: string | undefined;
 }
+/** The options of `store.transaction`. */
 export interface TransactionOptions {
   readonly signal?: AbortSignal | undefined;
   /** Bounds all attempts together. By default only each read and the commit have a timeout. */
@@ -128,6 +136,7 @@ export interface TransactionOptions {
   /** How often the function may run before the call fails with CONFLICT. Defaults to 64. */
   readonly maxAttempts?: number | undefined;
 }
+/** The options of `store.update`. */
 export interface UpdateOptions extends TransactionOptions {
   /** The key expires this many milliseconds after the write, or never if 0. Default: keeps its expiry. */
   readonly ttlMs?: number | undefined;
@@ -165,17 +174,21 @@ export type ShownValue<O, Out> = O extends { readonly keysOnly: true }
       ? Out
       : Out | undefined
     : Out;
+/** The options of `store.watch`. */
 export interface WatchOptions extends CallOptions, KeySelection {
   /** The first revision to deliver. By default only future changes are delivered. */
   readonly fromRevision?: number | undefined;
+  /** Includes the entry before each change, as `previous`. */
   readonly prevKv?: boolean | undefined;
 }
+/** The options of `store.watchRevisions`. */
 export interface RevisionWatchOptions extends WatchOptions {
   /** Delivers the current entries first, and then every later change. Excludes `fromRevision`. */
   readonly withState?: boolean | undefined;
   /** Reports about this often that the store has advanced without a change to the watched keys. */
   readonly progressMs?: number | undefined;
 }
+/** What `store.watchRevisions` yields. */
 export type RevisionUpdate<V = Uint8Array, K = Uint8Array> =
   /** A page of the entries at `revision`. The last page, which may be empty, has `more: false`. */
   | {
@@ -189,17 +202,22 @@ export type RevisionUpdate<V = Uint8Array, K = Uint8Array> =
   /** All changes up to `revision` have been delivered. */
   | { readonly type: 'progress'; readonly revision: number };
 
+/** A key with its value and metadata, as `getEntry` and the reads of ranges return it. */
 export interface KeyEntry<V = Uint8Array, K = Uint8Array> {
   readonly key: K;
   readonly value: V;
+  /** The revision that created the key. A delete ends the key, and a later put creates it again. */
   readonly createRevision: number;
+  /** The revision of the key's last change. */
   readonly modRevision: number;
+  /** The number of writes of the key, from 1 at its creation. */
   readonly version: number;
   /** The expiry as Unix time in milliseconds, or undefined if the key does not expire. */
   readonly expiresAtMs: number | undefined;
   /** The lease that the key is attached to. */
   readonly lease: bigint | undefined;
 }
+/** A change of one key, as `store.watch` yields it. */
 export interface WatchEvent<V = Uint8Array, K = Uint8Array> {
   readonly type: 'put' | 'delete';
   readonly key: K;
@@ -208,9 +226,11 @@ export interface WatchEvent<V = Uint8Array, K = Uint8Array> {
   readonly revision: number;
   readonly createRevision: number;
   readonly version: number;
+  /** The entry before the change, if `prevKv` was requested and the key existed. */
   readonly previous: KeyEntry<V, K> | undefined;
 }
 
+/** A put or a delete of `store.batch`. */
 export type BatchOperation<V = Value, L = bigint> =
   | {
       readonly type: 'put';
@@ -241,6 +261,7 @@ interface TxnPut<L> {
   /** Includes the replaced entry in the result. */
   readonly prevKv?: boolean | undefined;
 }
+/** An operation in a branch of `store.txn`. */
 export type TxnOperation<V = Value, L = bigint> =
   | (TxnPut<L> & { readonly value: V; readonly ignoreValue?: false | undefined })
   /** A put that keeps the existing value. */
@@ -297,6 +318,7 @@ export type TxnCompare<V = Value, L = bigint> = Compared &
         readonly is?: '=' | undefined;
       })
   );
+/** What `store.txn` takes. It runs `then` if the conditions hold, and otherwise `else`, atomically. */
 export interface TxnRequest<V = Value, L = bigint> {
   /**
    * All conditions must hold, and an empty list is true. Nested conditions also see the state before the
@@ -306,6 +328,7 @@ export interface TxnRequest<V = Value, L = bigint> {
   readonly then: readonly TxnOperation<V, L>[];
   readonly else?: readonly TxnOperation<V, L>[] | undefined;
 }
+/** The result of one `TxnOperation`. */
 export type TxnOperationResult<V = Uint8Array, K = Uint8Array> =
   /** `previous` is set if `prevKv` was requested and the key existed. */
   | { readonly type: 'put'; readonly previous?: KeyEntry<V, K> }
@@ -327,13 +350,16 @@ export type TxnOperationResult<V = Uint8Array, K = Uint8Array> =
       readonly succeeded: boolean;
       readonly results: readonly TxnOperationResult<V, K>[];
     };
+/** The result of `store.txn`. */
 export interface TxnResponse<V = Uint8Array, K = Uint8Array> {
+  /** True if all conditions held, so that `then` ran. */
   readonly succeeded: boolean;
   readonly revision: number;
   /** One result for each operation in the executed branch. */
   readonly results: readonly TxnOperationResult<V, K>[];
 }
 
+/** The amount and expiry of an increment, in `store.increment`, a `txn` or a transaction. */
 export interface IncrementFields {
   /** The amount to add. Defaults to 1 and may be negative. */
   readonly by?: number | undefined;
@@ -342,6 +368,7 @@ export interface IncrementFields {
   /** Applies `ttlMs` only to a new key, which makes the counter a fixed window. */
   readonly keepTtl?: boolean | undefined;
 }
+/** The options of `store.increment`. */
 export interface IncrementOptions extends CallOptions, IncrementFields {}
 
 /**
@@ -652,4 +679,5 @@ export interface Transaction<In = Value, Out = Uint8Array, K = Uint8Array>
  * `withTextKeys` give it types again.
  */
 export type AnyStore = Store<never, unknown, unknown>;
+/** A transaction with any types of keys and values, as `in` of a collection or a queue takes it. */
 export type AnyTransaction = Transaction<never, unknown, unknown>;

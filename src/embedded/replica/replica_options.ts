@@ -4,6 +4,7 @@ import { ANY, type Rules } from '../../client/requests/known_options.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { CopyProgress } from './log_follower.ts';
 
+/** The options of `open` that make the store a replica of a cluster. */
 export interface ReplicaOptions {
   /**
    * Makes the store a replica of the cluster at these endpoints (HOST:PORT): reads are served from a copy in

@@ -60,9 +60,11 @@ export interface ReaderLimits {
  */
 export interface ReaderHandle {
   readonly port: MessagePort;
+  /** Its type is internal. */
   readonly shared: ReaderAttachment;
   readonly mailbox: SharedArrayBuffer;
   readonly doorbell: SharedArrayBuffer;
+  /** Its type is internal. */
   readonly limits: ReaderLimits;
   /** ID of the store's thread. The reader must run on a different thread. */
   readonly storeThread: number;

@@ -50,6 +50,7 @@ import { REQUEST, type ReaderHandle } from './mailbox.ts';
 import { MailboxChannel } from './mailbox_channel.ts';
 import { MailboxClient } from './mailbox_client.ts';
 
+/** The options of `Reader.putSync`. */
 export interface ReaderPutOptions {
   /** The key expires this many milliseconds after the write. */
   readonly ttlMs?: number | undefined;
@@ -73,6 +74,10 @@ export interface ReaderSnapshot {
   scan(...args: ReaderScanArguments): IterableIterator<KeyEntry>;
 }
 
+/**
+ * Reads a store synchronously from another thread. `attachReader` returns one, and `ReaderThread.run` passes
+ * one.
+ */
 export class Reader {
   /**
    * The promise-based store API for this thread. Point reads run locally, and other calls go through the
@@ -91,7 +96,7 @@ export class Reader {
   readonly #onClose: (() => void) | undefined;
   #closed = false;
 
-  /** Use `attachReader` to create a reader. */
+  /** Use `attachReader` to create a reader. The type of `ports` is internal. */
   constructor(handle: ReaderHandle, ports: Ports, onClose?: () => void) {
     this.#onClose = onClose;
     this.#clock = ports.clock;
@@ -397,6 +402,7 @@ function withCopiedKey(record: StoredRecord): StoredRecord {
   return { ...record, key: new Uint8Array(record.key) };
 }
 
+/** The options of `Reader.scan`. */
 export interface ReaderScanOptions extends KeySelection, ScanView {}
 type ReaderScanArguments =
   | [options?: ReaderScanOptions | AnyKey | undefined]

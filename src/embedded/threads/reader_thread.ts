@@ -32,6 +32,9 @@ interface PendingRun {
 const SCRIPT = workerFile(import.meta.url, 'reader_thread.js', './reader_worker.js');
 let bundledCode: string | undefined;
 
+/**
+ * One of `store.readers`: a slot for a thread that reads the store, either its own worker or the caller's.
+ */
 export class ReaderThread {
   /** Index of this reader among the store's readers. */
   readonly index: number;
@@ -43,7 +46,7 @@ export class ReaderThread {
   #lastRunId = 0;
   #isReaderClosed = false;
 
-  /** Instances are created by `open`. */
+  /** Instances are created by `open`. The type of `hub` is internal. */
   constructor(hub: ReaderHub, index: number) {
     this.#hub = hub;
     this.index = index;

@@ -3,6 +3,7 @@
  * library.
  */
 
+/** How to reach NATS servers and log in to them, for `connect({ nats })` and `natsTransport`. */
 export interface NatsOptions {
   /**
    * Seed servers, as HOST:PORT or URL. The rest of the NATS cluster is discovered from them. A URL may

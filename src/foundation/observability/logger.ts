@@ -7,8 +7,10 @@ import { isError } from '../errors.ts';
 import type { Clock } from '../ports.ts';
 import { emitWarning } from '../warnings.ts';
 
+/** The structured values that accompany a log message. */
 export type LogFields = Readonly<Record<string, unknown>>;
 
+/** What the `logger` option of `open` and `startServer` takes. The message comes first, then its fields. */
 export interface Logger {
   debug(message: string, fields?: LogFields): void;
   info(message: string, fields?: LogFields): void;
@@ -18,6 +20,7 @@ export interface Logger {
 
 const noop = (): void => undefined;
 
+/** A logger that discards every message. */
 export const silentLogger: Logger = { debug: noop, info: noop, warn: noop, error: noop };
 
 /** The codes of the warnings that a program must get even if it has set no logger. */

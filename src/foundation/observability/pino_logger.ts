@@ -10,8 +10,10 @@ import type { LogFields, Logger } from './logger.ts';
 import { redactText, redactValue } from './redaction.ts';
 import { escapeJson, formatTextLine } from './text_lines.ts';
 
+/** The minimum log level of the messages that `pinoLogger` writes. */
 export type LogLevel = 'silent' | 'fatal' | 'error' | 'warn' | 'info' | 'debug' | 'trace';
 
+/** The options of `pinoLogger`. */
 export interface LogOptions {
   /** `auto` is text on a terminal, and otherwise JSON. Default: json. */
   readonly format?: 'auto' | 'text' | 'json' | undefined;
@@ -19,6 +21,7 @@ export interface LogOptions {
   readonly output?: LogOutput | undefined;
 }
 
+/** Where `pinoLogger` writes its lines: any object with `write(line)`, such as `process.stdout`. */
 export interface LogOutput extends DestinationStream {
   readonly isTTY?: boolean | undefined;
   /** The number of lines that the destination has just lost. The next line reports it. */

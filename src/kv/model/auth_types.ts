@@ -17,6 +17,7 @@ export const MAX_NAME_BYTES = 256;
 export const MAX_HASH_BYTES = 256;
 export const SECRET_BYTES = 32;
 
+/** What `auth.grant` allows a role to do with keys. */
 export type PermissionKind = 'read' | 'write' | 'readwrite';
 
 export interface Grant {

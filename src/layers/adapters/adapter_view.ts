@@ -15,7 +15,7 @@ import { bufferOf } from '../../foundation/byte_views.ts';
 import { propertyOf } from '../../foundation/is_object.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 
-/** CommonJS cannot await a store at the top of a module. */
+/** What an adapter takes. It may be a promise, because CommonJS cannot await a store at a module's top. */
 export type StoreOrPromise = AnyStore | PromiseLike<AnyStore>;
 
 const LATEST = readOptionsOf({});

@@ -33,6 +33,7 @@ import { deleteKeys } from './delete_keys.ts';
 
 export type { StoreOrPromise } from './adapter_view.ts';
 
+/** The options of `KvorumSessionStore`. */
 export interface SessionStoreOptions {
   /** The lifetime of a session whose cookie has no expiry. Defaults to one day. */
   readonly ttlMs?: number | undefined;
@@ -44,6 +45,7 @@ export interface StoredSession {
     readonly originalMaxAge?: number | null | undefined;
   };
 }
+/** Receives the error or the result of a call of `KvorumSessionStore`. */
 export type Callback<T = void> = (error: Error | null, result?: T) => void;
 
 type View = Store<Uint8Array, Uint8Array, Tuple>;

@@ -19,6 +19,7 @@ export type { StoreOrPromise } from './adapter_view.ts';
 
 const TEXT = exactCodec(stringCodec);
 
+/** The options of `kvorumDriver`. */
 export interface DriverOptions {
   /** Precedes every key, such as `cache` or `app:cache`. */
   readonly base?: string | undefined;
@@ -29,7 +30,9 @@ export interface DriverOptions {
    */
   readonly onError?: ((error: Error) => void) | undefined;
 }
+/** What the driver's `setItemRaw` takes as a value. */
 export type RawValue = ArrayBufferView | ArrayBufferLike | string;
+/** The options of the driver's `setItem` and `setItemRaw`. */
 export interface ItemOptions {
   /** The time to live in seconds, as in unstorage's other drivers. 0 means no expiry. */
   readonly ttl?: number | null | undefined;

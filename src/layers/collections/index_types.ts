@@ -1,5 +1,6 @@
 /** Derives the paths of a record's fields, and the types of an index's values, for the compiler. */
 
+/** The values of an index that JSON can hold. `IndexPart` adds bigints and dates. */
 export type IndexValue = string | number | boolean;
 /** An index value, or one part of a compound value. */
 export type IndexPart = IndexValue | bigint | Date;
@@ -101,6 +102,7 @@ export interface PartBounds<Bound> {
   /** The part is one of up to 1,000 values. A record that has several of them appears once. */
   readonly anyOf?: readonly Bound[] | undefined;
 }
+/** A range of index values, as `findRange`, `scan` and `count` take it. */
 export interface IndexBounds<Bound = IndexPart, Prefix = readonly IndexPart[]> extends PartBounds<Bound> {
   /** The first parts of a compound value. The bounds apply to the next part. */
   readonly prefix?: Prefix | undefined;

@@ -21,9 +21,11 @@ export interface StandardSchema<In = unknown, Out = In> {
     readonly types?: { readonly input: In; readonly output: Out } | undefined;
   };
 }
+/** What a `StandardSchema` returns: the valid value, or its issues. */
 export type SchemaResult<Out> =
   | { readonly value: Out; readonly issues?: undefined }
   | { readonly issues: readonly SchemaIssue[] };
+/** One reason why a `StandardSchema` rejects a value. */
 export interface SchemaIssue {
   readonly message: string;
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
@@ -35,6 +37,7 @@ export type Id = string | number;
 export type AnyId = Id | readonly Id[];
 type Indexed = IndexPart | null | undefined;
 
+/** Declares one index in the `indexes` option of `collection`. */
 export interface IndexOptions<Out> {
   /** No two records may share a value. */
   readonly unique?: boolean | undefined;
@@ -53,6 +56,7 @@ type OneIndex<Out> = NoInfer<IndexOptions<Out>>;
 /** An index that is not named after a field needs one of these. */
 type Sourced = { readonly by: unknown } | { readonly fields: unknown };
 
+/** The options of `collection`. */
 export interface CollectionOptions<In, Out, Index extends string, Changed = In> {
   /** Validates every write, or with `stored` those of `put` and `putMany`. Its output is stored. */
   readonly schema?: StandardSchema<In, Out> | undefined;
@@ -76,25 +80,31 @@ type DeclaredIndexes<Out, Index extends string> = string extends Index
       readonly [Name in Index]: OneIndex<Out> & (true extends HasPath<Out, Name> ? unknown : Sourced);
     };
 
+/** A record with its id, as lists, scans and finds return it. */
 export interface CollectionRecord<Out, RecordId = Id> {
   readonly id: RecordId;
   readonly value: Out;
 }
+/** A record with its metadata, as a collection's `getEntry` returns it. */
 export interface RecordEntry<Out, RecordId = Id> extends CollectionRecord<Out, RecordId> {
   /** The revision of the record's last write. */
   readonly revision: number;
+  /** The expiry as Unix time in milliseconds, or undefined if the record does not expire. */
   readonly expiresAtMs: number | undefined;
 }
+/** The condition of a record's `put`, `update` or `delete`. */
 export interface RecordCondition {
   /** Fails with CONDITION_FAILED unless the record has this `revision`. 0 stands for a missing record. */
   readonly ifRevision?: number | undefined;
 }
+/** The options of a collection's `put`. `putMany` takes all but `ifRevision`. */
 export interface RecordPutOptions extends RecordCondition {
   /** The record expires this many milliseconds after the write. Default: never. */
   readonly ttlMs?: number | undefined;
   /** Fails with CONDITION_FAILED if the record exists. */
   readonly ifAbsent?: boolean | undefined;
 }
+/** The size, start and order of a page of `list`, `find` or `findRange`. */
 export interface ListOptions {
   /** The maximum number of records. Defaults to 100. */
   readonly limit?: number | undefined;
@@ -102,12 +112,14 @@ export interface ListOptions {
   readonly cursor?: string | undefined;
   readonly reverse?: boolean | undefined;
 }
+/** Selects records by the first parts of their ids. */
 export interface IdPrefix {
   /** Only the records whose tuple id extends these parts. */
   readonly prefix?: readonly Id[] | undefined;
 }
 /** The bounds apply to the id, or to its part after `prefix`. */
 export interface IdBounds extends IdPrefix, PartBounds<Id> {}
+/** The limit and order of a collection's `scan`. */
 export interface RecordScanOptions {
   /** The maximum number of records. Default: all. */
   readonly limit?: number | undefined;
@@ -118,6 +130,7 @@ export interface RecordInput<In, RecordId = Id> {
   readonly id: RecordId;
   readonly value: In;
 }
+/** The options of `findRange`: a range of index values, and the page. */
 export interface FindRangeOptions<Bound = IndexValue, Prefix = never>
   extends ListOptions,
     IndexBounds<Bound, Prefix> {}
@@ -210,6 +223,7 @@ export interface CollectionCalls<
   ): Promise<Page<CollectionRecord<Out, RecordId>>>;
 }
 
+/** A named set of records with ids and indexes, as `collection` returns it. */
 export interface Collection<
   In,
   Out = In,
@@ -251,6 +265,7 @@ export interface Collection<
   withIds<Own extends AnyId>(): Collection<In, Out, Index, Parts, Own, Changed>;
 }
 
+/** A registered index, as `Collection.indexes` lists it. */
 export interface IndexInfo {
   readonly name: string;
   readonly unique: boolean;
@@ -258,12 +273,14 @@ export interface IndexInfo {
   readonly fields: readonly string[] | undefined;
   readonly state: 'filling' | 'ready' | 'dropping';
 }
+/** The options of `Collection.check`. */
 export interface CheckOptions extends CallOptions {
   /** Adds missing entries and removes extra ones. Records are never changed. */
   readonly repair?: boolean | undefined;
   /** Also reports, as `invalid`, the records that the schema refuses or that `migrate` would convert. */
   readonly schema?: boolean | undefined;
 }
+/** A mismatch between an index and the records, or an invalid record, as `Collection.check` reports it. */
 export interface IndexProblem {
   /** A `duplicate` in a unique index, and an `invalid` record, need a change of the record. */
   readonly kind: 'missing' | 'extra' | 'duplicate' | 'invalid';
@@ -272,7 +289,9 @@ export interface IndexProblem {
   readonly message: string;
   readonly repaired: boolean;
 }
+/** The result of `Collection.check`. */
 export interface CheckResult {
+  /** The number of records that were checked. */
   readonly records: number;
   /** The number of problems, of which `problems` lists the first 1,000. */
   readonly found: number;
@@ -281,6 +300,7 @@ export interface CheckResult {
   /** The indexes that are not ready, or whose `by` this program lacks. */
   readonly unchecked: readonly string[];
 }
+/** The options of `Collection.migrate`. */
 export interface MigrateOptions extends CallOptions {
   /** A migration with a name runs once, however often it is called. */
   readonly name?: string | undefined;
@@ -290,10 +310,12 @@ export interface MigrateResult {
   readonly changed: number;
   readonly unchanged: number;
 }
+/** The options of `Collection.watch`. */
 export interface RecordWatchOptions extends IdPrefix, CallOptions {
   /** The first revision to deliver. By default only future changes are delivered. */
   readonly fromRevision?: number | undefined;
 }
+/** A change of one record, as `Collection.watch` yields it. */
 export type RecordEvent<Out, RecordId = Id> = {
   readonly id: RecordId;
   readonly revision: number;

@@ -14,12 +14,14 @@ export interface QueueRules {
   /** The most jobs that are claimed at once, in all processes together. Default: no limit. */
   readonly concurrency?: number | undefined;
 }
+/** The options of `queue`. */
 export interface QueueOptions extends QueueRules {
   /** `richCodec()` lets payloads hold dates, maps, sets, bigints and bytes. Default: rich if the store is. */
   readonly codec?: Pick<Codec<never>, 'encode'> | undefined;
 }
 /** These override the queue's rules for one job. */
 export type JobRules = Pick<QueueRules, 'maxAttempts' | 'backoffMs'>;
+/** The options of one job, for `Queue.enqueue` and `Queue.add`. */
 export interface EnqueueOptions extends JobRules {
   /** The job cannot be claimed for this long. */
   readonly delayMs?: number | undefined;
@@ -38,19 +40,23 @@ export interface EnqueueOptions extends JobRules {
 }
 /** `kept` means that the id was taken and nothing changed, and `next` that the job follows a running one. */
 export type AddOutcome = 'added' | 'kept' | 'replaced' | 'next';
+/** The job's id and what `Queue.add` did with the job. */
 export interface AddResult {
   readonly id: string;
   readonly outcome: AddOutcome;
 }
+/** A payload with its options, for `Queue.enqueueMany`. */
 export interface JobToEnqueue<T> extends EnqueueOptions {
   readonly payload: T;
 }
+/** The options of `Queue.claim`. */
 export interface ClaimOptions {
   /** How long to wait for a job. Defaults to 0, and may be `Infinity`. */
   readonly waitMs?: number | undefined;
   /** Ends the wait with CANCELLED. */
   readonly signal?: AbortSignal | undefined;
 }
+/** The options of `Queue.work`. */
 export interface WorkOptions<T> {
   /** The most jobs that this worker runs at once. Defaults to 1. */
   readonly concurrency?: number | undefined;
@@ -59,23 +65,33 @@ export interface WorkOptions<T> {
   /** Receives the errors of the handler and of the store. Default: a process warning. */
   readonly onError?: ((error: unknown, job: Job<T> | undefined) => void) | undefined;
 }
+/** The options of `QueueWorker.close`. */
 export interface CloseOptions {
-  /** Jobs that still run after this long are aborted and given back, without using an attempt. */
+  /**
+   * Jobs that still run after this long are aborted and given back, without using an attempt. Default: no
+   * limit.
+   */
   readonly timeoutMs?: number | undefined;
 }
+/** The options of `Job.fail`. */
 export interface FailOptions {
   /** With false, the job becomes a dead letter at once. */
   readonly retry?: boolean | undefined;
 }
+/** The options of `Queue.deadLetters`. */
 export interface DeadLetterOptions {
   /** Defaults to 100. */
   readonly limit?: number | undefined;
+  /** The `cursor` of the previous page. */
   readonly cursor?: string | undefined;
 }
+/** Whether a job can be claimed, waits for its time, is claimed, or is a dead letter. */
 export type JobState = 'ready' | 'delayed' | 'active' | 'dead';
+/** The options of `Queue.list`. */
 export interface ListOptions extends DeadLetterOptions {
   readonly state: JobState;
 }
+/** The options of `Queue.clear`. */
 export interface ClearOptions {
   /** By default, the ready and the delayed jobs. */
   readonly state?: Exclude<JobState, 'active'> | undefined;
@@ -89,6 +105,7 @@ export interface ScheduleOptions {
   readonly timeZone?: string | undefined;
   readonly priority?: number | undefined;
 }
+/** A schedule that adds jobs, as `Queue.schedules` lists it. */
 export interface Schedule<T> extends ScheduleOptions {
   readonly name: string;
   readonly payload: T;
@@ -121,12 +138,14 @@ export interface Job<T> {
   /** Makes the claim last `ms` from now, by default at least `visibilityMs`. */
   extend(ms?: number): Promise<void>;
 }
+/** A job's id, payload and attempts, as `Queue.peek` returns them without claiming it. */
 export interface WaitingJob<T> {
   readonly id: string;
   readonly payload: T;
   /** How often the job has been claimed. */
   readonly attempts: number;
 }
+/** A job that has failed and is not retried, as `Queue.deadLetters` lists it. */
 export interface DeadLetter<T> extends WaitingJob<T> {
   /** The message of the last failure. */
   readonly error: string;
@@ -137,18 +156,21 @@ export interface DeadLetter<T> extends WaitingJob<T> {
 }
 /** The failure of the job's last attempt, if it has failed. */
 export type LastFailure = Partial<Pick<DeadLetter<unknown>, 'error' | 'stack' | 'cause' | 'failedAtMs'>>;
+/** A job in any state, as `Queue.get` and `Queue.list` return it. */
 export type JobInfo<T> = { readonly priority: number } & JobRules &
   (
     | (WaitingJob<T> & LastFailure & { readonly state: 'ready' | 'delayed'; readonly runAtMs: number })
     | (WaitingJob<T> & LastFailure & { readonly state: 'active'; readonly claimedUntilMs: number })
     | (DeadLetter<T> & { readonly state: 'dead' })
   );
+/** The number of jobs in each state, as `Queue.length` returns it. */
 export interface QueueLength {
   readonly ready: number;
   readonly delayed: number;
   readonly active: number;
   readonly dead: number;
 }
+/** Claims and runs jobs until it is closed. `Queue.work` returns one. */
 export interface QueueWorker extends AsyncDisposable {
   /** Stops claiming, and waits until the running jobs have ended and their results are written. */
   close(options?: CloseOptions): Promise<void>;

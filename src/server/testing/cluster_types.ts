@@ -14,11 +14,13 @@ export interface TestClusterOptions<Amount = number> {
   readonly logger?: Logger | undefined;
 }
 
+/** The options of `TestCluster.connect`. */
 export interface TestConnectOptions extends Omit<ConnectOptions, 'endpoints' | 'nats' | 'tls'> {
   /** The only node that the store reaches. By default it reaches all, on every side of a partition. */
   readonly node?: number | undefined;
 }
 
+/** A cluster in this process whose nodes a test can stop and partition, as `startTestCluster` returns it. */
 export interface TestCluster extends AsyncDisposable {
   /** The ids of the nodes, from 1. */
   readonly nodes: readonly number[];

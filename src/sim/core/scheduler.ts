@@ -43,6 +43,7 @@ export interface ScheduledEvent {
   run: (() => void) | undefined;
 }
 
+/** The limits of `World.run`, beyond which it fails with `SimulationError`. */
 export interface SchedulerLimits {
   /** The maximum number of events in one `drive` call. Default: no limit. */
   readonly maxEvents?: number | undefined;

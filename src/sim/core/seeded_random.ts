@@ -26,6 +26,7 @@ function avalanche(value: number): number {
   return h ^ (h >>> 16);
 }
 
+/** A random generator whose numbers depend only on its seed, so that a run can be repeated. */
 export class SeededRandom implements Random {
   readonly #seed: string;
   #a: number;

@@ -6,6 +6,8 @@
  *   display `text` is not hashed.
  * - The list is bounded. Events beyond the bound only update the hash.
  */
+
+/** What a `TraceEvent` records. */
 export type TraceKind =
   | 'send'
   | 'deliver'
@@ -26,8 +28,11 @@ export type TraceKind =
 /** The name of a timeline lane, such as 'node-1', 'client-2', 'faults' or 'world'. */
 export type Lane = string;
 
+/** One event of a recorded run, as `textTimeline` and `htmlTimeline` take it. */
 export interface TraceEvent {
+  /** Virtual time. */
   readonly atMs: number;
+  /** The event's position in the run, from 0. */
   readonly seq: number;
   readonly lane: Lane;
   readonly kind: TraceKind;

@@ -18,6 +18,7 @@ import {
 } from './fault_plan.ts';
 import { BROKER_KINDS } from './network_faults.ts';
 
+/** The options of `drawFaultPlan`. */
 export interface DrawOptions {
   /** The initial number of nodes. */
   readonly nodes: number;
@@ -82,6 +83,7 @@ const HARSH_LOSS_RULES: readonly LossRule[] = ['all', 'all', 'random', 'torn512'
 const MEAN_GAP_MS = 1_200;
 const GAP_FACTORS: readonly number[] = [0.25, 0.5, 1, 2, 4];
 
+/** Draws a random plan of faults from `options.random`. */
 export function drawFaultPlan(options: DrawOptions): FaultPlan {
   const { horizonMs, random } = options;
   const kinds = chooseKinds(options);

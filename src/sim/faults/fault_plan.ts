@@ -155,10 +155,13 @@ const planSchema = z
   .strictObject({ version: z.literal(1), steps: z.array(stepSchema).max(MAX_STEPS) })
   .refine(({ steps }) => new Set(steps.map(({ id }) => id)).size === steps.length, 'duplicate step id');
 
+/** One fault of a `FaultPlan`: its `kind` and `id`, and its `atMs` and `durationMs` in virtual time. */
 export type FaultStep = z.infer<typeof stepSchema>;
+/** The name of a kind of fault, such as `partition`. `FAULT_KINDS` lists them all. */
 export type FaultKind = FaultStep['kind'];
 export type NodeTarget = z.infer<typeof target>;
 export type DamageArea = z.infer<typeof area>;
+/** The faults of a run as plain JSON, as `runSeed` and `Hazards.start` take them. */
 export type FaultPlan = z.infer<typeof planSchema>;
 
 /** All fault kinds, in schema order. */
@@ -212,4 +215,5 @@ function formatValue(value: unknown): string {
  * follower that needs a snapshot, every disk, or nothing.
  */
 export const SLOWDOWN_KINDS = ['disk', 'node', 'link', 'full', 'snapshot', 'allDisks', 'none'] as const;
+/** What is slow or full before the outage that ends a run, for the `slowdown` option of `runSeed`. */
 export type SlowdownKind = (typeof SLOWDOWN_KINDS)[number];

@@ -24,6 +24,11 @@ import type { FaultPlan } from './fault_plan.ts';
 import { Faults } from './faults.ts';
 import { Keeper } from './keeper.ts';
 
+/**
+ * Injects a plan's faults into a world and checks the invariants after every event. `world.run` rejects with
+ * `InvariantViolated` at the first violation. The types of `budget`, `checks`, `keeper` and `faults` are
+ * internal.
+ */
 export class Hazards {
   readonly world: World;
   readonly budget: DamageBudget = new DamageBudget();
@@ -71,6 +76,7 @@ const RECOVER_MS = 60_000;
 const CONVERGE_MS = 180_000;
 const POLL_MS = 20;
 
+/** The options of `Hazards.end`. */
 export interface HazardsEndOptions {
   /** Whether to check progress with a bare majority before healing all nodes. */
   readonly majorityFirst: boolean;

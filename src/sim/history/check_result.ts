@@ -3,6 +3,10 @@
 import type { Violation } from './search/violation.ts';
 import type { TxnAnomaly } from './transactions/txn_graph.ts';
 
+/**
+ * Whether a history is linearizable. `undecided` means that the check could not tell, as at a limit of the
+ * search.
+ */
 export type Verdict = 'linearizable' | 'not linearizable' | 'undecided';
 
 /** Why a partition was not decided. */
@@ -14,12 +18,14 @@ export interface Undecided {
   readonly reason: string;
 }
 
+/** The result of `checkHistory`. */
 export interface CheckResult {
   readonly verdict: Verdict;
   readonly model: string;
   readonly operations: number;
   /** How many keys (or other partitions) there are. */
   readonly partitions: number;
+  /** The search steps taken, which `maxSteps` limits. */
   readonly steps: number;
   /** For a non-linearizable history, the shortest counterexample found. */
   readonly violation?: Violation | undefined;

@@ -18,6 +18,7 @@ import { searchFrontier } from './search/frontier.ts';
 import { explainViolation } from './search/violation.ts';
 import { checkTransactions } from './txn_check.ts';
 
+/** The options of `checkHistory`. */
 export interface CheckOptions {
   /**
    * A built-in model name (register, cas-register, kv, txn) or a custom model. Default: the narrowest model

@@ -5,6 +5,7 @@
 import { isUnknown } from './model/compiled.ts';
 import type { Operation } from './model/history.ts';
 
+/** An operation with its place in a `Scene`. */
 export interface SceneOperation {
   readonly operation: Operation;
   readonly label: string;
@@ -20,12 +21,14 @@ export interface SceneOperation {
   readonly to: number | undefined;
 }
 
+/** A labeled arrow between two operations of a `Scene`. */
 export interface SceneArrow {
   readonly from: Operation;
   readonly to: Operation;
   readonly label: string;
 }
 
+/** A violation laid out as a diagram. `sceneOfResult` returns one, and `pictureHtml` draws it. */
 export interface Scene {
   readonly title: string;
   /** Description of the violation, one sentence per line. */

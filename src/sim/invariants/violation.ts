@@ -1,6 +1,7 @@
 /** Describes a violated invariant. The message states what was observed, where, and what was expected. */
 import type { NodeId } from '../../raft/types.ts';
 
+/** A broken invariant of a simulated cluster, as `InvariantViolated` carries it. */
 export interface Violation {
   readonly invariant: string;
   readonly message: string;

@@ -34,6 +34,7 @@ export const LOAD_PARTS = [
   'reclaims',
   'pages',
 ] as const;
+/** A feature that the workload exercises, for the `parts` option of `runSeed`. */
 export type LoadPart = (typeof LOAD_PARTS)[number];
 
 const LEASE_KEYS = 12;

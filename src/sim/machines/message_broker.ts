@@ -19,6 +19,7 @@ import type { Trace } from '../core/trace.ts';
 import { Bottleneck } from './bottleneck.ts';
 import { HEALTHY, type LinkFault, linkKey } from './node_network.ts';
 
+/** The limits of the simulated message broker, for the `broker` option of `World`. */
 export interface BrokerLimits {
   readonly maxPayloadBytes: number;
   /** A client that has more than this to read is disconnected. */

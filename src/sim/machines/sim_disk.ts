@@ -36,6 +36,10 @@ export interface SimDiskOptions {
   readonly speed?: DiskSpeed | undefined;
 }
 
+/**
+ * A node's simulated disk, which can be slow, stall or lose power, as `World.disk` returns it. The types of
+ * `memory`, of `view` and of the constructor's options are internal.
+ */
 export class SimDisk {
   readonly memory: MemoryDisk;
   readonly lane: string;

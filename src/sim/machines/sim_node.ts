@@ -57,21 +57,24 @@ export interface SimNodeOptions {
   readonly hasKnownAddress?: boolean;
 }
 
+/** A simulated machine that runs one node and outlives its crashes, as `World.node` returns it. */
 export class SimNode {
   readonly id: number;
   readonly lane: string;
   readonly member: Member;
-  /** Changes take effect at the next start. */
+  /** Changes take effect at the next start. Its type is internal. */
   config: SimConfig;
   readonly disk: SimDisk;
+  /** Its type is internal. */
   readonly clock: MachineClock;
   state: NodeStateName = 'down';
   /** Why the node ended or did not start. */
   endedBy: KvError | Error | undefined;
   /** Number of times the node has been started. */
   lives = 0;
+  /** Its type is internal. */
   process: SimProcess | undefined;
-  /** The current incarnation, whether it is running or has failed. */
+  /** The current incarnation, whether it is running or has failed. Its type is internal. */
   node: KvorumNode | undefined;
   /** The Raft configuration of the previous incarnation when it ended. */
   #lastConfiguration: Configuration | undefined;
@@ -80,6 +83,7 @@ export class SimNode {
   #listener: TcpListener | undefined;
   #promotion: { stop(): void } | undefined;
 
+  /** `World` creates the nodes. The type of `options` is internal. */
   constructor(options: SimNodeOptions) {
     const { member, random, scheduler } = options;
     this.#options = options;
@@ -110,7 +114,7 @@ export class SimNode {
 
   /**
    * Starts a new incarnation. Resolves when the node runs and its API listens. Never settles if the machine
-   * crashes first.
+   * crashes first. The types of `disk` and of the result are internal.
    * @throws Any error of `KvorumNode.start`. The state is then `failed`.
    */
   async start(disk: (view: Disk) => Disk = (view) => view): Promise<KvorumNode> {

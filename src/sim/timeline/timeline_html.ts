@@ -30,6 +30,7 @@ import {
   zoomRange,
 } from './timeline_shapes.ts';
 
+/** The options of `htmlTimeline`. */
 export interface HtmlTimelineOptions {
   readonly title?: string | undefined;
   /** Lines below the title. */

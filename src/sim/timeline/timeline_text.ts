@@ -14,6 +14,7 @@ import type { Lane, TraceEvent } from '../core/trace.ts';
 import type { MessageKind } from './frame_text.ts';
 import { type TimelineCall, type TimelineMessage, timelineOf } from './timeline.ts';
 
+/** The options of `textTimeline`. */
 export interface TextTimelineOptions {
   /** Lines to print before the events. */
   readonly header?: readonly string[] | undefined;

@@ -197,11 +197,13 @@ export type AuthRequest =
   | WithPassword<'userChangePassword'>
   | Exclude<AuthChange, { readonly type: 'enable' | 'rotate' | 'userAdd' | 'userChangePassword' }>;
 
+/** Whether authentication is enabled, as `auth.status` returns it. */
 export interface AuthStatus {
   readonly enabled: boolean;
   /** Incremented by every change to users or permissions. */
   readonly authRevision: number;
 }
+/** A user with the names of its roles, as `auth.user` returns it. */
 export interface UserInfo {
   readonly name: string;
   readonly roles: readonly string[];

@@ -26,6 +26,7 @@ const SAMPLED = 1;
  */
 const CLOCK_RESYNC_MS = 10_000;
 
+/** The options of `tracing`. */
 export interface OtelTracerOptions {
   /** The provider that receives the spans. Default: the globally registered OpenTelemetry provider. */
   readonly tracerProvider?: Api.TracerProvider | undefined;

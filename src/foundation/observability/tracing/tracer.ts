@@ -16,8 +16,10 @@ export interface TraceContext {
 /** `client` is an outgoing call, `server` an incoming call, and `internal` work done on behalf of either. */
 export type SpanKind = 'client' | 'server' | 'internal';
 
+/** The named values that describe a span. */
 export type Attributes = Readonly<Record<string, string | number | boolean>>;
 
+/** The options of `Tracer.start`. */
 export interface SpanOptions {
   readonly kind: SpanKind;
   /** The parent span. Default: the tracing library's active context. */
@@ -27,6 +29,7 @@ export interface SpanOptions {
   readonly attributes?: Attributes | undefined;
 }
 
+/** A timed piece of work in a trace, as `Tracer.start` returns it. */
 export interface Span {
   /** The parent context for child spans, in this process or another. */
   readonly context: TraceContext;
@@ -39,6 +42,7 @@ export interface Span {
   end(failure?: string, endMs?: number): void;
 }
 
+/** What the `tracer` option of `open`, `connect` and `startServer` takes. `tracing()` creates one. */
 export interface Tracer {
   /** Whether client spans include the requested keys. Default: false, so no key appears in traces. */
   readonly keys?: boolean | undefined;

@@ -11,6 +11,7 @@
  * - Queries take time linear in the number of settings.
  */
 
+/** A change of a machine's clock, as `World.clockSettings` lists it. */
 export interface ClockSetting {
   readonly node: string | number;
   /** The true time at which this setting takes effect. */

@@ -231,7 +231,7 @@ export interface WatcherRecord {
     | undefined;
 }
 
-/** A checker's finding, as plain data for reports. */
+/** What a check found wrong in a run's client history, as `runSeed` returns it in `violations`. */
 export interface Violation {
   readonly check: string;
   readonly message: string;

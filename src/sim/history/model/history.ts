@@ -13,6 +13,10 @@
 import { KvError, messageOf } from '../../../foundation/errors.ts';
 import { canonical, isList, type JsonValue, valueProblem } from './json_value.ts';
 
+/**
+ * An operation begins with `invoke`. It ends with `ok` if it took effect, `fail` if it had none, or `info` if
+ * its outcome is unknown.
+ */
 export type EventType = 'invoke' | 'ok' | 'fail' | 'info';
 
 /** One line of a history. */

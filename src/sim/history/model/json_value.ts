@@ -7,6 +7,8 @@
  * - Values nested deeper than `MAX_DEPTH` are invalid and have no canonical text. The same goes for unsafe
  *   integers, because two different ones could parse to the same double.
  */
+
+/** A JSON value, as in the events of a history and the states of a `Model`. */
 export type JsonValue =
   | null
   | boolean

@@ -23,8 +23,10 @@ export type RegisterAction =
   | { readonly kind: 'write'; readonly value: JsonValue }
   | { readonly kind: 'cas'; readonly from: JsonValue; readonly to: JsonValue };
 
+/** The sequential specification against which `checkHistory` checks a history. */
 export interface Model {
   readonly name: string;
+  /** The initial state of each partition. */
   readonly init: JsonValue;
   /**
    * Returns the state after an `ok` or `info` operation, or undefined if the operation is impossible in
@@ -146,6 +148,7 @@ export const MODELS: Readonly<Record<string, Model>> = {
   kv: KV,
 };
 export const TXN = 'txn';
+/** The names of the built-in models, for the `model` option of `checkHistory`. */
 export const MODEL_NAMES: readonly string[] = [...Object.keys(MODELS), TXN];
 
 /** Returns the name of the narrowest model that supports all the operations. */

@@ -10,6 +10,7 @@ import type { Model } from '../model/models.ts';
 import { searchFrontier } from './frontier.ts';
 import { shrink } from './shrink.ts';
 
+/** The operations that show why a history is not linearizable, in the result of `checkHistory`. */
 export interface Violation {
   readonly key: string | number | undefined;
   /** How many operations the key (or partition) has in the whole history. */
