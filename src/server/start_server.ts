@@ -16,6 +16,7 @@ import { DuplexConnector } from '../../transports/duplex_connector.ts';
 import type { PeerTransport } from '../../transports/peer_transport.ts';
 import { resolveHost, resolveListenAddresses } from '../../transports/server_addresses.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
+import type { ConnectOptions } from '../client/connect_with.ts';
 import { ANY, KnownOptions } from '../client/requests/known_options.ts';
 import { FLAG } from '../client/requests/option_names.ts';
 import type { Store } from '../client/types/store_types.ts';
@@ -51,7 +52,7 @@ import { type AuditTrail, openAuditTrail } from './audit_trail.ts';
 import { SlowCalls, TraceCalls } from './call_observers.ts';
 import { ClusterClaim } from './cluster_claim.ts';
 import { checkFounders, type Founders, requireOwnId, withOwnId } from './founders.ts';
-import { type JoinOptions, joinCluster } from './join.ts';
+import { joinCluster } from './join.ts';
 import { joinedConfiguration, startAutoPromotion } from './joining.ts';
 import { openListeners } from './listeners.ts';
 import type { Machine } from './machine.ts';
@@ -111,7 +112,7 @@ export interface ServerOptions<Join = string, Amount = number> {
    * Credentials and TLS options for joining. If authentication is enabled, the user needs the `members`
    * action.
    */
-  readonly joinAs?: JoinOptions['joinAs'];
+  readonly joinAs?: Pick<ConnectOptions, 'tls' | 'user' | 'password'> | undefined;
   /** Middleware that wraps every call from an API, for example for limits, metrics or tracing. */
   readonly middleware?: readonly Middleware[] | undefined;
   /** Records spans for calls that belong to a sampled trace. Use `tracing()` from kvorum/otel. */
@@ -168,6 +169,7 @@ function checkedOptions(given: GivenOptions, extra: unknown): CheckedOptions {
   };
 }
 
+/** A node that runs in this process and serves clients, as `startServer` returns it. */
 export interface Server {
   readonly nodeId: number;
   readonly clusterId: string;
@@ -175,6 +177,7 @@ export interface Server {
   readonly peerAddress: string;
   /** The additional address for etcd clients, or undefined if they are served only on `clientAddress`. */
   readonly etcdAddress: string | undefined;
+  /** The node's calls below the client APIs. Its type is internal, so prefer `store`. */
   readonly service: KvService;
   /**
    * This member's store, without a connection and with root's permissions. Writes go to the leader, and reads

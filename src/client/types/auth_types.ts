@@ -1,10 +1,9 @@
 /** Public API types for users, roles and permissions. */
+import type { Key } from '../../foundation/key_types.ts';
 import type { PermissionKind } from '../../kv/model/auth_types.ts';
 import type { AdminAction } from '../../wire/commands/actions.ts';
 import type { AuthStatus, UserInfo } from '../../wire/messages/messages.ts';
 import type { CallOptions } from './call_types.ts';
-
-type Key = string | Uint8Array;
 
 /**
  * Selects one key, the range [key, end), a prefix ('' for all keys), or the range [start, end). Without
@@ -24,6 +23,7 @@ export type GrantKeys = (
   readonly permission?: PermissionKind | undefined;
 };
 
+/** A role's permission on a key or a range, as `auth.role` lists it. */
 export interface RoleGrant {
   readonly permission: PermissionKind;
   readonly key: Uint8Array;
@@ -31,6 +31,7 @@ export interface RoleGrant {
   readonly end: Uint8Array | undefined;
 }
 
+/** A role with its permissions, as `auth.role` returns it. */
 export interface RoleInfo {
   readonly name: string;
   readonly grants: readonly RoleGrant[];

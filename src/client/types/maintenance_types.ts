@@ -3,11 +3,9 @@
  * (docs/operations/maintenance.md).
  */
 
-import type { Tuple } from '../../foundation/key_types.ts';
+import type { AnyKey } from '../../foundation/key_types.ts';
 import type { AlarmType } from '../../kv/model/command.ts';
 import type { CallOptions } from './call_types.ts';
-
-type Prefix = string | Uint8Array | Tuple;
 
 /** Quota limits. A value of 0 or undefined means unlimited. */
 export interface QuotaSettings {
@@ -32,11 +30,13 @@ export interface Quota {
   readonly keys: number;
 }
 
+/** Names the alarm that `maintenance.changeAlarm` raises or clears. */
 export interface AlarmOf {
   readonly type: AlarmType;
   /** The id of the affected member, or 0 for no specific member. */
   readonly member: number;
 }
+/** A raised alarm, as `maintenance.alarms` lists it. */
 export interface StoreAlarm extends AlarmOf {
   /**
    * True if a node raised the alarm and clears it once the cause is gone. Other alarms must be cleared
@@ -81,6 +81,7 @@ export interface ReclaimOptions extends CallOptions {
   readonly onProgress?: ((progress: ReclaimProgress) => void) | undefined;
 }
 
+/** What `maintenance.reclaim` reports to `onProgress`. */
 export interface ReclaimProgress {
   /** The id of the member whose turn it is. */
   readonly member: number;
@@ -99,6 +100,7 @@ export interface NotReached {
   readonly problem: string;
 }
 
+/** The result of `maintenance.reclaim`. */
 export interface ReclaimResult {
   /** True if no member's directory holds what was deleted or overwritten up to `compactRevision`. */
   readonly complete: boolean;
@@ -165,9 +167,9 @@ export interface StoreMaintenance {
    * limits apply once the existing keys have been counted.
    * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE, OVERLOADED
    */
-  setQuota(prefix: Prefix, settings: QuotaSettings, options?: CallOptions): Promise<number>;
+  setQuota(prefix: AnyKey, settings: QuotaSettings, options?: CallOptions): Promise<number>;
   /** @throws KvError NOT_FOUND */
-  removeQuota(prefix: Prefix, options?: CallOptions): Promise<number>;
+  removeQuota(prefix: AnyKey, options?: CallOptions): Promise<number>;
 }
 
 /** @deprecated Use `StoreMaintenance`. */

@@ -5,19 +5,23 @@ import { performance } from 'node:perf_hooks';
 import type { DestinationStream } from 'pino';
 import { isError, KvError } from '../errors.ts';
 import { fieldsOf } from '../is_object.ts';
-import type { Config, NodeConfig } from '../settings/config.ts';
 import { loadPino } from './load_pino.ts';
 import type { LogFields, Logger } from './logger.ts';
 import { redactText, redactValue } from './redaction.ts';
 import { escapeJson, formatTextLine } from './text_lines.ts';
 
+/** The minimum log level of the messages that `pinoLogger` writes. */
+export type LogLevel = 'silent' | 'fatal' | 'error' | 'warn' | 'info' | 'debug' | 'trace';
+
+/** The options of `pinoLogger`. */
 export interface LogOptions {
-  /** Default: json. */
-  readonly format?: Config['log']['format'] | undefined;
+  /** `auto` is text on a terminal, and otherwise JSON. Default: json. */
+  readonly format?: 'auto' | 'text' | 'json' | undefined;
   /** The log destination. Default: stderr. */
   readonly output?: LogOutput | undefined;
 }
 
+/** Where `pinoLogger` writes its lines: any object with `write(line)`, such as `process.stdout`. */
 export interface LogOutput extends DestinationStream {
   readonly isTTY?: boolean | undefined;
   /** The number of lines that the destination has just lost. The next line reports it. */
@@ -34,7 +38,7 @@ function stderrOutput(): LogOutput {
 
 /** Creates a logger. The fields in `base`, such as the node id, are added to every line. */
 export function pinoLogger(
-  level: NodeConfig['logLevel'],
+  level: LogLevel,
   base: LogFields,
   { format = 'json', output }: LogOptions = {},
 ): Logger {

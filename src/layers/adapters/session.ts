@@ -31,6 +31,9 @@ import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { AdapterView, bufferCodec, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
+export type { StoreOrPromise } from './adapter_view.ts';
+
+/** The options of `KvorumSessionStore`. */
 export interface SessionStoreOptions {
   /** The lifetime of a session whose cookie has no expiry. Defaults to one day. */
   readonly ttlMs?: number | undefined;
@@ -42,7 +45,8 @@ export interface StoredSession {
     readonly originalMaxAge?: number | null | undefined;
   };
 }
-type Callback<T = void> = (error: Error | null, result?: T) => void;
+/** Receives the error or the result of a call of `KvorumSessionStore`. */
+export type Callback<T = void> = (error: Error | null, result?: T) => void;
 
 type View = Store<Uint8Array, Uint8Array, Tuple>;
 
