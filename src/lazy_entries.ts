@@ -29,11 +29,11 @@ export const open = (async (...args: Parameters<typeof openEmbedded>) =>
  */
 export function startServer(
   options: ServerOptions<string | readonly string[], number | string>,
-): Promise<Server & AsyncDisposable>;
-export function startServer(options: ServerOptions): Promise<Server & AsyncDisposable>;
+): Promise<Server>;
+export function startServer(options: ServerOptions): Promise<Server>;
 export async function startServer(
   ...args: [options: ServerOptions<string | readonly string[], number | string>]
-): Promise<Server & AsyncDisposable> {
+): Promise<Server> {
   return (await import('./server/start_server.ts')).startServer(...args);
 }
 

@@ -136,7 +136,7 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
           unusable === undefined && ['starting', 'archiving'].includes(archiver.state);
         await whileProgressing(
           () => isFetched() || !isWorking() || archiver.problem !== '',
-          // A snapshot takes as long as the store is large. A request of it that stalls becomes a `problem`.
+          // A snapshot takes as long as the store is large. A stuck request for it becomes a `problem`.
           () => (source.hasBegunSnapshot && !hasSnapshot() ? ports.clock.monotonicMs() : source.nextIndex),
         );
         // A snapshot on a full disk would wait for its flush forever.

@@ -28,7 +28,7 @@ const HASH_BYTES = HEADER_BYTES + SALT_BYTES + KEY_BYTES;
 const LOG_N = 15;
 const R = 8;
 const P = 1;
-/** Limits on the cost parameters of a stored hash, so that a crafted hash cannot stall a node. */
+/** Limits on the cost parameters of a stored hash, so that a crafted hash cannot block a node. */
 const MAX_LOG_N = 17;
 const MAX_R = 16;
 const MAX_P = 4;

@@ -170,7 +170,7 @@ function checkedOptions(given: GivenOptions, extra: unknown): CheckedOptions {
 }
 
 /** A node that runs in this process and serves clients, as `startServer` returns it. */
-export interface Server {
+export interface Server extends AsyncDisposable {
   readonly nodeId: number;
   readonly clusterId: string;
   readonly clientAddress: string;
@@ -199,7 +199,7 @@ export interface Server {
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address taken, cluster to join not
  * reachable)
  */
-export async function startServer(given: GivenOptions, extra?: never): Promise<Server & AsyncDisposable> {
+export async function startServer(given: GivenOptions, extra?: never): Promise<Server> {
   const options = checkedOptions(given, extra);
   const { server } = await startServerOn({ ports: realPorts(), disk: new NodeDisk() }, options);
   warnIfReadable(resolve(options.path), options.logger);
@@ -207,7 +207,7 @@ export async function startServer(given: GivenOptions, extra?: never): Promise<S
 }
 
 export interface RunningServer {
-  readonly server: Server & AsyncDisposable;
+  readonly server: Server;
   readonly node: KvorumNode;
   /** Stops the server without handing over leadership or finishing pending calls. */
   kill(): Promise<void>;
@@ -399,7 +399,7 @@ async function startNodeAndListeners(
     node.halt();
     return close();
   };
-  const server: Server & AsyncDisposable = {
+  const server: Server = {
     nodeId: node.identity.nodeId,
     clusterId: node.identity.clusterId,
     clientAddress: addresses.client,

@@ -5,7 +5,7 @@
  *     backup_archived_index    the log is archived at least up to this entry
  *     backup_silent_seconds    time since the last request
  *
- * Invariant: the metrics report the worst backup, so a healthy backup never hides a stalled one.
+ * Invariant: the metrics report the worst backup, so a healthy backup never hides a stuck one.
  */
 import type { NodeStatus } from '../wire/messages/messages.ts';
 

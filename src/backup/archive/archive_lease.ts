@@ -33,7 +33,7 @@ const progressSchema = z.object({
   gaps: nonNegativeInt.optional(),
   /** Bytes of log that are fetched but not yet archived. */
   waitingBytes: nonNegativeInt,
-  /** Why archiving is stalled, or empty if it is not. */
+  /** Why archiving is stuck, or empty if it is not. */
   problem: z.string(),
 });
 const leaseSchema = z.object({

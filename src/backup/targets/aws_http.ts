@@ -52,7 +52,7 @@ export async function signRequest(
 
 /**
  * Follows no redirect.
- * @throws Error if the transfer stalls, or if the signal aborts
+ * @throws Error if the transfer is stuck, or if the signal aborts
  */
 export async function exchange(
   { method, url, headers, body, timeoutMs }: HttpRequest,

@@ -17,7 +17,7 @@ export function addMaintenanceCommands(program: Command): void {
     .command('compact')
     .description('discard the history before a revision')
     .argument('<revision>')
-    .option('--physical', 'wait until the node has flushed, so that disk space can be reclaimed')
+    .option('--physical', 'wait until the node has flushed, so that disk space can be freed')
     .addHelpText('after', '\nExample:\n  kvorum compact 1200')
     .action((revision: string, { physical }: { physical?: boolean }) =>
       withAdmin(globals(), async (admin) => {

@@ -28,7 +28,7 @@ export function addReclaim(program: Command): void {
     .option('--yes', 'do not ask before dropping the history')
     .addHelpText(
       'after',
-      '\nThe members take turns, and keep serving. It is safe to interrupt and to repeat.\n\n' +
+      '\nThe members reclaim one at a time, and keep serving. It is safe to interrupt and to repeat.\n\n' +
         'Examples:\n  kvorum reclaim --keep-history\n  kvorum reclaim --yes',
     )
     .action(async ({ keepHistory, yes }: { keepHistory?: boolean; yes?: boolean }) => {

@@ -83,7 +83,7 @@ export interface ReclaimOptions extends CallOptions {
 
 /** What `maintenance.reclaim` reports to `onProgress`. */
 export interface ReclaimProgress {
-  /** The id of the member whose turn it is. */
+  /** The id of the member that is reclaiming now. */
   readonly member: number;
   readonly step: 'waiting' | 'files' | 'tables' | 'log' | 'backup' | 'snapshots' | 'unreachable' | 'ended';
   /** How much of its tables the member has rewritten. */

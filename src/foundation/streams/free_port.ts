@@ -55,7 +55,7 @@ function acceptsConnections(port: number, host: string): Promise<boolean> {
     // A socket connects to itself if the kernel picks the free port as its source.
     socket.once('connect', () => finish(socket.localPort !== port));
     socket.on('error', () => finish(false));
-    // After a stall of the event loop, timers run before a connection that is already established.
+    // After a pause of the event loop, timers run before a connection that is already established.
     socket.once('timeout', () => socket.setTimeout(CONNECT_TIMEOUT_MS, () => finish(false)));
   });
 }

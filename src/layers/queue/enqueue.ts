@@ -116,7 +116,7 @@ export function addJobs(
   }
   const keys = additions.map(({ id }) => queue.orderKey(id));
   const scope: Scope = { keys, group: isPlain ? PLAIN : undefined, kind: areNew ? 'new' : undefined };
-  return order.run(scope, options, async ({ signal, timeoutMs }, turn) => {
+  return order.run(scope, options, async ({ signal, timeoutMs }, ticket) => {
     if (needsTime) {
       const startMs = ports.clock.monotonicMs();
       await withSignalAndTimeout({ signal, timeoutMs }, false, ports.timers, () => queue.time.sync());
@@ -125,7 +125,7 @@ export function addJobs(
     const left = { signal, timeoutMs };
     if (!reads) return addUnread(queue, additions, left);
     return queue.transaction(
-      turn,
+      ticket,
       async (tx) => {
         let outcome: AddOutcome = 'kept';
         for (const addition of additions) outcome = await addNow(queue, tx, addition);

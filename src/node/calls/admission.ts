@@ -14,7 +14,7 @@
  */
 import type { Proposals } from '../replication/proposals.ts';
 
-export type Awaited = 'level' | 'space' | 'reads' | 'memory';
+export type Awaited = 'feature' | 'space' | 'reads' | 'memory';
 
 export interface Line {
   /** The newest ticket in the queue. Undefined while no write waits. */
@@ -35,7 +35,7 @@ export interface Place {
 
 export class Admission implements Line {
   /** The number of waiting writes, by what they wait for. */
-  readonly counts: Record<Awaited, number> = { level: 0, space: 0, reads: 0, memory: 0 };
+  readonly counts: Record<Awaited, number> = { feature: 0, space: 0, reads: 0, memory: 0 };
   last: Place | undefined;
   waitingBytes = 0;
   readonly #proposals: Pick<Proposals, 'overloadBy'>;

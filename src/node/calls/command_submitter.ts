@@ -178,8 +178,8 @@ export class CommandSubmitter {
 
   #submitGated(submission: Submission): Promise<CommandResult> {
     this.#fixDeadline(submission);
-    return this.#inLine(submission, 'level', async (held) => {
-      await this.#awaitLevel(held);
+    return this.#inLine(submission, 'feature', async (held) => {
+      await this.#awaitFeatures(held);
       return this.#submitUngated(held);
     });
   }
@@ -192,7 +192,7 @@ export class CommandSubmitter {
   }
 
   /** @throws KvError UNSUPPORTED until the upgrade is finished; PERMISSION_DENIED, NO_LEADER */
-  async #awaitLevel(submission: Submission): Promise<void> {
+  async #awaitFeatures(submission: Submission): Promise<void> {
     const { decoded, call } = submission;
     const { gate, features, barrier } = this.#options;
     // A caller who will be denied must not raise the feature level.

@@ -142,8 +142,9 @@ export class WriteMemory<W extends CostedWrite> {
     const line = this.#lines.get(sender) ?? { last: undefined, ordered: new Set() };
     const { expectedBytes } = this.#costs;
     let waiting = begun?.waiting;
-    // Avoid unhandled rejections: if the queue rejects the write, nothing awaits `waiting` or `firstCost`.
+    // If the queue rejects the write, nothing awaits `waiting`, and its rejection would be unhandled.
     waiting?.catch(() => undefined);
+    // The same holds for `firstCost`, whose error is otherwise reported below.
     if (firstCost instanceof Promise) firstCost.catch(() => undefined);
     // Decoded anew, because `decoded` may refer to the caller's buffers.
     const bytes = new Uint8Array(borrowed.bytes);

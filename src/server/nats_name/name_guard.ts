@@ -61,7 +61,7 @@ export class NameGuard {
   #hasLeader: () => boolean = () => false;
   #refusedFor: Claim | undefined;
   #refusal: { readonly message: string; readonly sinceMs: number } | undefined;
-  /** The listening that is still due. It is counted in ticks, so that a stall of this process is not. */
+  /** How much longer to listen. It is counted in ticks, so that a pause of this process does not count. */
   #askMs = ASK_MS;
   #connectedMs = 0;
   #polledMs = Number.NEGATIVE_INFINITY;

@@ -166,7 +166,7 @@ export class StoredParts {
       !result.issues && !isContainer(input) && input !== undefined && !isSame(result.value, input);
     const effects = (isRedone ? [CHANGED] : complaintsOf(result)).map((effect) => `${path} ${effect}`);
     if (effects.length === 0) return result;
-    if (learns && (!this.#isMigration || (await this.#isConverted(schema, input, result))))
+    if (learns && (!this.#isMigration || (await this.#wasConverted(schema, input, result))))
       for (const effect of effects) this.#excused.add(effect);
     if (!effects.every((effect) => this.#excused.has(effect))) {
       if (isRedone && learns) this.converted.add(path);
@@ -181,7 +181,7 @@ export class StoredParts {
    * schema changes the part, it is assumed to be, with two exceptions that are safe to convert: the transform
    * changes the part's type, or repeating the transform changes nothing more, as with trimming.
    */
-  async #isConverted(schema: Zod, part: unknown, result: Result): Promise<boolean> {
+  async #wasConverted(schema: Zod, part: unknown, result: Result): Promise<boolean> {
     if (result.issues)
       return !(isContainer(part) && typeName(part) === containerTypeOf(schema)) && isOutput(schema, part);
     const caught = caughtBy(schema);

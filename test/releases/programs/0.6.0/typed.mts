@@ -35,14 +35,15 @@ import { z } from 'zod';
 
 declare const store: Store;
 
-// Wrappers take their types from the functions, and tests make servers of their own.
+// Wrappers take their types from the functions.
 export const opening = (options: Parameters<typeof open>[0]): OpenOptions => options;
 export const starting = (options: Parameters<typeof startServer>[0]): ServerOptions => options;
 export const testing = (options: Parameters<typeof startTestCluster>[0]): TestClusterOptions => options ?? {};
-export const serverOf = ({ nodeId, clusterId, service, ended, whenLed, stop }: Server): Server => ({
-  ...{ nodeId, clusterId, service, store, ended, whenLed, stop },
-  ...{ clientAddress: '', peerAddress: '', etcdAddress: undefined },
-});
+export async function restarted(start: () => Promise<Server>): Promise<void> {
+  let server = await startServer({ path: 'data' });
+  await server.stop();
+  server = await start();
+}
 
 export const steps: Record<ReclaimProgress['step'], number> = {
   ...{ waiting: 0, files: 0, tables: 0, log: 0 },
