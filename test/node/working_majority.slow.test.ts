@@ -66,6 +66,20 @@ test('removes a member right after an election, and when the third voter returns
     });
 });
 
+test('waits for a voter that restarts as long as the timeout of the call allows', async () => {
+  for (const call of ['memberRemove', 'moveLeader'] as const)
+    await withLab(3, async (lab) => {
+      await putWithRetry(lab, 'key', 'before');
+      const leader = await lab.leader();
+      const [other, restarting] = followersOf(lab, leader) as [number, number];
+      lab.crash(restarting);
+      const id = call === 'memberRemove' ? other : restarting;
+      const outcome = leader.node.service[call](id, { timeoutMs: 30_000 }).then(() => 'done', String);
+      await sleep(8_000).then(() => lab.startNode(restarting));
+      assert.is(await outcome, 'done');
+    });
+});
+
 test('refuses the second of two concurrent removals that are each safe alone', () =>
   withLab(4, async (lab) => {
     await putWithRetry(lab, 'key', 'before');

@@ -15,8 +15,6 @@ import { sleep } from '../../foundation/sleep.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Uses } from '../replication/replicator.ts';
 
-/** The minimum wait for silent voters. It is long enough for a member that has just restarted to connect. */
-const MIN_PATIENCE_MS = 3_000;
 /** The share of a call's time that the check may use, so that a refusal arrives before the timeout. */
 const TIME_SHARE = 0.75;
 const MAX_POLL_MS = 50;
@@ -33,7 +31,7 @@ export interface Shortfall {
 
 /**
  * Waits until a majority of each set of voters has answered a heartbeat and stored the log up to `index`.
- * Returns undefined then, or else the first set without such a majority.
+ * Returns undefined then, or else, shortly before the deadline, the first set without such a majority.
  * @throws KvError NOT_LEADER, UNAVAILABLE
  */
 export async function awaitMajorities(
@@ -42,11 +40,10 @@ export async function awaitMajorities(
   index: number,
   deadlineMs: number,
 ): Promise<Shortfall | undefined> {
-  const { raft, readyLoop, clock, electionTimeoutMs } = replicator;
+  const { raft, readyLoop, clock } = replicator;
   const { term } = raft;
   const startMs = clock.monotonicMs();
   const limitMs = (deadlineMs - startMs) * TIME_SHARE;
-  const patienceMs = Math.max(MIN_PATIENCE_MS, 2 * electionTimeoutMs);
   const hasResponded = raft.pollFollowers();
   readyLoop.schedule();
   for (let polls = 0; ; polls++) {
@@ -63,9 +60,7 @@ export async function awaitMajorities(
       }))
       .find(({ voters, silent, lagging }) => silent.length + lagging.length >= voters.length / 2);
     if (shortfall === undefined) return undefined;
-    const waitedMs = clock.monotonicMs() - startMs;
-    const mayCatchUp = shortfall.silent.length < shortfall.voters.length / 2;
-    if (waitedMs >= limitMs || (waitedMs >= patienceMs && !mayCatchUp)) return shortfall;
+    if (clock.monotonicMs() - startMs >= limitMs) return shortfall;
     await sleep(replicator, backoffMs(1, MAX_POLL_MS, polls));
   }
 }
