@@ -45,6 +45,18 @@ async function check(
 
 const AS_TEXT = { isSame: (a: string, b: string): boolean => a === b };
 
+/** Where a double is stored, a fraction may be that double as C prints it. */
+const AS_DOUBLE = {
+  isSame: (given: string, taken: string): boolean =>
+    isSameNumber(given, taken) ||
+    (!Number.isInteger(Number(taken)) && isSameNumber(given, Number(taken).toPrecision(17))),
+};
+/** A whole number stands for its shortest spelling, and any other for its text. */
+const AS_FIELD = {
+  isSame: (given: string, taken: string): boolean => taken === fieldTextOf(given),
+};
+const fieldTextOf = (number: string): string => (isSafeInteger(number) ? String(Number(number)) : number);
+
 async function unlessRefused(read: () => unknown): Promise<string | undefined> {
   try {
     return String(await read());
@@ -57,8 +69,12 @@ async function unlessRefused(read: () => unknown): Promise<string | undefined> {
 test('keeps or refuses a number in a typed tuple', async () => {
   // An integer from 10^21 on is written with an exponent.
   const isAccepted = (number: string): boolean => survivesDouble(number) && !/^-?\d{22,}$/.test(number);
-  await check((number) => unlessRefused(() => parseTuple(`["a", ${number}]`)[1]), isAccepted);
-  await check((number) => unlessRefused(() => showKey(parseKey(`[${number}]`)).slice(1, -1)), isAccepted);
+  await check((number) => unlessRefused(() => parseTuple(`["a", ${number}]`)[1]), isAccepted, AS_DOUBLE);
+  await check(
+    (number) => unlessRefused(() => showKey(parseKey(`[${number}]`)).slice(1, -1)),
+    isAccepted,
+    AS_DOUBLE,
+  );
 });
 
 test('keeps or refuses a number in an edit of a rich value', () => {
@@ -67,7 +83,7 @@ test('keeps or refuses a number in an edit of a rich value', () => {
     const { bytes } = edited(stored, Buffer.from(`{"at":"1970-01-01T00:00:00.000Z","n":${number}}`));
     return richCodec<{ n: number }>().decode(bytes).n;
   };
-  return check((number) => unlessRefused(() => edit(number)), survivesDouble);
+  return check((number) => unlessRefused(() => edit(number)), survivesDouble, AS_DOUBLE);
 });
 
 test('keeps or refuses a number in an imported key or value', async () => {
@@ -86,7 +102,7 @@ test('keeps or refuses a number in an imported key or value', async () => {
   for (const [fileOf, options] of tuples) {
     const partOf = async (number: string) =>
       decodeTuple(Buffer.from((await recordOf(fileOf(number), options)).key))![1];
-    await check((number) => unlessRefused(() => partOf(number)), isSafe);
+    await check((number) => unlessRefused(() => partOf(number)), isSafe, AS_DOUBLE);
   }
   for (const field of ['key', 'value'] as const)
     await check(
@@ -126,7 +142,7 @@ if (binaries !== undefined) {
       },
       async (number) => {
         await nats('put', `{"value":"\\"key\\":1,", "k\\u0065y" : ${number} }`);
-        return (await store.get(number)) && number;
+        return (await store.get(fieldTextOf(number))) && fieldTextOf(number);
       },
       async (number) => (await nats('get', `{"key":${number}}`))['key'],
       ...['prefix', 'start'].map((bound) => async (number: string) => {
@@ -135,14 +151,14 @@ if (binaries !== undefined) {
       }),
       async (number) => {
         await nats('campaign', `{"name":${number},"lease":"${lease}","value":${number}}`);
-        return (await nats('leader', `{"name":"${number}"}`))['value'];
+        return (await nats('leader', `{"name":"${fieldTextOf(number)}"}`))['value'];
       },
     ];
     for (const read of reads)
       await check(
         async (number) => (await read(number)) as string | undefined,
         () => true,
-        AS_TEXT,
+        AS_FIELD,
       );
   });
 

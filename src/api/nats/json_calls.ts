@@ -4,7 +4,7 @@ import * as z from 'zod';
 import { Counters } from '../../client/increment.ts';
 import { bufferOf } from '../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
-import { quoteNumbers } from '../../foundation/json_numbers.ts';
+import { isRounded, quoteNumbers } from '../../foundation/json_numbers.ts';
 import type { BusMessage } from '../../foundation/nats/bus.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { showValue } from '../../foundation/schema_issues.ts';
@@ -274,7 +274,8 @@ type JsonFields = Record<string, unknown>;
 
 /**
  * Replaces a number by its source where `String` could give other digits: in a text field, and in a long
- * id. A count or a duration may still be written as 1e3 or 1000.0. Changes `fields`.
+ * id. A whole number may still be written as 1e3 or 1000.0, as some languages do, and then stands for 1000.
+ * Changes `fields`.
  */
 function withDigits(fields: JsonFields, body: Uint8Array): JsonFields {
   let sources: JsonFields | undefined;
@@ -284,7 +285,9 @@ function withDigits(fields: JsonFields, body: Uint8Array): JsonFields {
     const isText = TEXT_FIELD.test(name);
     if (!isText && value <= Number.MAX_SAFE_INTEGER) continue;
     sources ??= JSON.parse(quoteNumbers(UTF8.decode(body), () => true)) as JsonFields;
-    if (isText || DIGITS.test(String(sources[name]))) fields[name] = sources[name];
+    const source = String(sources[name]);
+    const isPlainInteger = Number.isSafeInteger(value) && !isRounded(source);
+    if (isText ? !isPlainInteger : DIGITS.test(source)) fields[name] = source;
   }
   return fields;
 }

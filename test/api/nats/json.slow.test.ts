@@ -87,6 +87,12 @@ if (binaries !== undefined) {
     assert.match(await detailOf('lease-grant', {}), 'missing field "ttl"');
   });
 
+  test('takes a whole number in any spelling as the same key and value', async () => {
+    await ask('put', '{"key":1.5e3,"value":7.0}');
+    for (const key of ['"1500"', '1500', '1500.0'])
+      assert.is((await ask('get', `{"key":${key}}`)).body.value, '7');
+  });
+
   test('lists the allowed fields of a NATS JSON call, and rejects invalid JSON', async () => {
     const wrong = await ask('compact', { revison: 5 });
     assert.is(wrong.header('Nats-Service-Error'), 'unknown field "revison", allowed: revision, physical');
