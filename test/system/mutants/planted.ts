@@ -175,6 +175,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
         find: 'const canVote = state.vote === message.from || (state.vote === 0 && state.leader === 0);',
         replace: 'const canVote = true;',
       },
+      // The node's own assertion would stop it at a changed vote, before the simulator's checks see it.
+      { find: 'state.vote = message.from;', replace: 'state.vote ||= message.from;' },
     ],
   },
   {
