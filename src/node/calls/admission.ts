@@ -17,7 +17,7 @@ import type { Proposals } from '../replication/proposals.ts';
 export type Awaited = 'feature' | 'space' | 'reads' | 'memory';
 
 export interface Line {
-  /** The newest ticket in the queue. Undefined while no write waits. */
+  /** The ticket of the write that joined this queue last. Undefined while no write waits. */
   last: Place | undefined;
 }
 
@@ -44,7 +44,11 @@ export class Admission implements Line {
     this.#proposals = proposals;
   }
 
-  /** Appends a write to the queue and returns its ticket. @throws KvError OVERLOADED */
+  /**
+   * Appends a write that cannot be proposed yet to the queue `line`, and returns its ticket.
+   * @throws KvError OVERLOADED if the waiting and the proposed writes would together exceed their limit in
+   * bytes
+   */
   enter(bytes: number, waitsFor: Awaited, line: Line = this): Place {
     const what = waitsFor === 'space' ? 'writes are waiting for disk space' : undefined;
     const overload = this.#proposals.overloadBy(bytes, this.waitingBytes, what);

@@ -44,9 +44,9 @@ interface AuthServiceOptions {
   readonly random: Random;
   readonly limits: ClientCommandLimits;
   readonly tokenTtlMs: number;
-  /** Whether simple tokens are accepted even if the node is set to JWTs. */
+  /** Whether a node that is set to JWTs also accepts simple tokens, which the cluster's own secret signs. */
   readonly acceptSimpleTokens: boolean;
-  /** Undefined if the node uses simple tokens instead of JWTs. */
+  /** Issues and verifies JWTs. Undefined if the node uses only simple tokens (Kvorum's own format). */
   readonly jwt: JwtTokens | undefined;
   /** Read barrier: resolves when this node has applied everything that the cluster had committed. */
   readonly barrier: (options: CallOptions | undefined) => Promise<void>;
@@ -55,7 +55,7 @@ interface AuthServiceOptions {
 
 export class NodeAuthService implements AuthService {
   readonly #options: AuthServiceOptions;
-  /** Undefined if the node accepts no simple tokens. */
+  /** Verifies simple tokens (Kvorum's own format, not JWTs). Undefined if the node accepts none. */
   readonly #tokens: SlidingTokenCache | undefined;
   readonly #jwtIdentities: JwtIdentities | undefined;
 
@@ -90,8 +90,8 @@ export class NodeAuthService implements AuthService {
     // caller must then not learn whether the password was right.
     options?.checkLockout?.();
     if (!auth.enabled) throw notEnabled();
-    // Reject the login if the password changed during the verification. Compare the hashes too, because
-    // rotating the token secret changes the user's generation without changing the password.
+    // Reject the login if the password changed during the verification. A password change replaces the user's
+    // `generation`, but so does a new token secret, so an equal hash also counts as unchanged.
     const current = auth.user(name);
     const isUnchanged =
       current?.generation === user?.generation || current?.passwordHash === user?.passwordHash;
@@ -109,8 +109,8 @@ export class NodeAuthService implements AuthService {
   }
 
   /**
-   * @param isKeyWithdrawn Reports whether the renewed token's signing key was revoked. If this node issues no
-   * JWTs, the new identity inherits that check.
+   * @param isKeyWithdrawn When a JWT is renewed: reports whether the key that signed it has been revoked. If
+   * this node issues no JWTs itself, the new identity keeps this check, and so ends with that key.
    */
   async #issueToken(user: string, generation: number, isKeyWithdrawn?: () => boolean): Promise<LoginResult> {
     const { gate, clock, jwt, tokenTtlMs } = this.#options;
@@ -162,7 +162,8 @@ export class NodeAuthService implements AuthService {
       });
     return {
       user: commonName,
-      // A certificate outlives a rotation and a password change, and so do the watches opened with it.
+      // Always report the user's current generation. A password change or a new token secret replaces it to
+      // invalidate tokens, but must not end a certificate's access, or the watches opened with it.
       get generation() {
         return (auth.user(commonName) ?? user).generation;
       },
@@ -185,8 +186,8 @@ export class NodeAuthService implements AuthService {
     this.#options.gate.checkChange(options.identity, request);
     const change = await this.#toAuthChange(request, options);
     checkAuthChange(change, this.#options.limits);
-    // Granting an admin action needs a feature level, because older releases would deny a user who is
-    // authorized only by an action.
+    // A role may get an admin action (a right such as `users`) only once all members understand it. Older
+    // releases would deny the call to everyone but root.
     const action = change.type === 'roleGrant' ? actionOf(change.grant) : undefined;
     if (action !== undefined)
       await this.#options.features.require(action === 'replica' ? 'replicaAction' : 'actionRights');

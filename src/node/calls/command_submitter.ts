@@ -132,9 +132,9 @@ export class CommandSubmitter {
   }
 
   /**
-   * Counts a large transaction against the heap limit (operation_heap.ts), then waits for the write's memory.
-   * In-process callers are exempt from that limit: they already hold the operations in this heap, and would
-   * not retry after OVERLOADED.
+   * Counts a large transaction's operations against the heap limit for pending transactions, then reserves
+   * memory for the stored values that the write touches. In-process callers are exempt from the heap limit:
+   * they already hold the operations in this heap, and would not retry after OVERLOADED.
    */
   #admit(
     submission: Submission,
@@ -195,15 +195,18 @@ export class CommandSubmitter {
   async #awaitFeatures(submission: Submission): Promise<void> {
     const { decoded, call } = submission;
     const { gate, features, barrier } = this.#options;
-    // A caller who will be denied must not raise the feature level.
+    // Authorize first: the calls below may raise the feature level for good, which a caller without
+    // permission must not cause.
     if (gate.auth.enabled && decoded.type !== 'asUser')
       await authorizeWrite(gate, barrier, allowingEmptyRanges(decoded), call?.identity);
-    // If the feature level cannot be raised, the transaction is submitted without the flag, and denied.
+    // A non-root user may name an empty range without a permission only from a certain feature level on. If
+    // that level cannot be reached, the transaction is still submitted, and is then denied.
     if (this.#lacksEmptyRanges(submission)) await features.allows('emptyRanges');
     if (!this.#lacksAtomicWrites(decoded)) return;
-    // An increment must not raise the feature level of an upgraded node, which would rule out a downgrade:
-    // clients of earlier releases offer `increment` too, and fall back to compare-and-set on UNSUPPORTED. In
-    // a cluster, `allows` also caches a refusal, so that not every rejected write queries all members.
+    // `require` may raise the feature level of an upgraded single node, which rules out a downgrade. An
+    // increment must not cause that: clients of earlier releases offer it too, and fall back to
+    // compare-and-set on UNSUPPORTED. So it uses `allows`. So does every write in a cluster, because `allows`
+    // caches a refusal instead of querying all members each time.
     const operation = decoded.type === 'write' ? decoded.operation : undefined;
     const hasFallback = operation?.type === 'increment' && !(operation.keepTtl && operation.ttlMs > 0);
     if (!hasFallback && this.#replicator.isSingleNode()) return features.require('atomicWrites');
@@ -236,7 +239,7 @@ export class CommandSubmitter {
   ): Promise<CommandResult> {
     const { gate, features } = this.#options;
     this.#fixDeadline(submission);
-    // A caller who will be denied must not raise the feature level.
+    // `allows` may raise the feature level for good, which a caller without permission must not cause.
     if (gate.mayAccess(submission.call?.identity, command) && (await features.allows('writeFingerprints')))
       return this.#authorize(submission);
     const decoded = { ...command, id: { ...command.id, fingerprint: undefined } };
@@ -246,7 +249,7 @@ export class CommandSubmitter {
   /** Submits a command that clients may not send themselves: this node has built it for the caller. */
   async submitInternal(command: Command, call: CallOptions): Promise<CommandResult> {
     const bytes = encodeCommand(command);
-    // Decoded anew, because `command` may refer to the caller's buffers.
+    // Decode the bytes again instead of passing `command`, which may refer to buffers that the caller reuses.
     return this.#authorize(this.#submission(bytes, decodeCommand(bytes), call));
   }
 
@@ -256,7 +259,8 @@ export class CommandSubmitter {
   }
 
   /**
-   * Submits a job queue's state changes ("moves") as one transaction under the cluster's identity.
+   * Submits the operations that change the states of a job queue's jobs, as one transaction under the
+   * unrestricted internal identity.
    * @param mayExempt Whether the transaction may bypass quotas and a full disk. That needs a feature level,
    * which is raised only after the transaction was rejected for lack of space.
    * @throws KvError as any write, also if the state machine refuses it
@@ -348,8 +352,8 @@ export class CommandSubmitter {
       return this.#inLine(submission, needsSpace ? 'space' : 'reads', async (held, place) => {
         if (needsSpace) await this.#awaitSpace(held);
         this.admission.waitFor(place, 'reads');
-        // A follower runs no checks. But it may become leader while the write is queued, so it looks at its
-        // role again once the earlier writes have left.
+        // Only the leader checks a write's disk space and read cost. A follower may become leader while the
+        // write is queued, so it waits for the earlier writes first, and looks at its role after that.
         if (raft.role !== 'leader') await place.earlier;
         checkOpen();
         return this.#proposeInOrder(held, place, raft.role === 'leader' ? this.#check(held) : undefined);
@@ -371,14 +375,14 @@ export class CommandSubmitter {
     waitsFor: Awaited,
     proceed: (held: Submission, place: Place) => Promise<CommandResult>,
   ): Promise<CommandResult> {
-    // Start the write's timeout, unless overdue expired keys are still being deleted. That wait is part of
-    // opening the store, and does not count against the write.
+    // Start the write's timeout, unless the node is still deleting the keys that expired while it was closed
+    // or asleep. The wait for that must not make the write time out.
     if (this.#options.expiry.backlog === undefined) this.#fixDeadline(submission);
     const place = submission.place ?? this.admission.enter(submission.bytes.length, waitsFor);
     try {
       this.admission.waitFor(place, waitsFor);
       if (place === submission.place) return await proceed(submission, place);
-      // Decoded anew, because `decoded` may refer to the caller's buffers.
+      // Copy the bytes and decode the copy, because the caller may reuse its buffers while the write waits.
       const bytes = new Uint8Array(submission.bytes);
       return await proceed({ ...submission, bytes, decoded: decodeCommand(bytes), place }, place);
     } finally {
@@ -427,7 +431,7 @@ export class CommandSubmitter {
     const { raft, readyLoop } = this.#replicator;
     await reading;
     await place.earlier;
-    // Leaving before the proposal is safe: the next write resumes asynchronously, after the code below.
+    // Leaving the queue wakes the next write, but only asynchronously, so it cannot overtake this one.
     this.admission.leave(place);
     if (raft.role !== 'leader') return this.#forward(held);
     return readyLoop.propose(held.bytes, this.#fixDeadline(held), held.call, held.decoded, held.costBytes);
@@ -454,8 +458,8 @@ function followsPendingWrite(command: Command): boolean {
 }
 
 /**
- * Whether the write can skip the memory accounting: it is a put that reads no stored value, and whose own
- * value is too small to be tracked (write_costs.ts).
+ * Whether the write needs no memory reserved: it is a put that reads no stored value, and is so small that
+ * the memory estimates of later writes need not track its value.
  */
 function isSmallPut({ bytes, decoded }: Submission): boolean {
   if (decoded.type !== 'write' || bytes.length > LARGE_PUT_BYTES) return false;

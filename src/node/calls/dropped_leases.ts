@@ -12,7 +12,7 @@ import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { KeyWriter } from '../../kv/key_writer.ts';
 import type { Uses } from '../replication/replicator.ts';
 
-/** Warns once in the life of the node. */
+/** Makes the leader warn when a put with `keepTtl` detaches a key from its lease, at most once per start. */
 export function warnOfDroppedLeases(
   writer: Pick<KeyWriter, 'onLeaseDropped'>,
   { raft, applier }: Uses<'raft' | 'applier'>,

@@ -47,12 +47,15 @@ import { readLatest } from './reads/latest_read.ts';
 
 const FINISH_HINT = 'run "kvorum upgrade finish"';
 
-/** How long `allows` caches a refusal, so that not every call queries all members. */
+/**
+ * How long `allows` remembers that it could not raise the feature level, so that not every call queries all
+ * members.
+ */
 const REFUSAL_MS = 10_000;
 const RETRY_MS = 100;
 /**
- * Do not reword: `needsOperator` matches this text, which leaders of earlier releases send too. Only the text
- * distinguishes that UNAVAILABLE error from a lost connection.
+ * Part of the error for a member whose feature level is unknown. Do not reword: `needsOperator` tells that
+ * UNAVAILABLE error from a lost connection only by this text, which leaders of earlier releases send too.
  */
 const NOT_REPORTED = 'did not report its level';
 
@@ -125,14 +128,14 @@ export class FeatureGate {
     });
     const { levelMark } = replicator.storage;
     replicator.transport.levelCheck = {
-      // The directory's feature level mark (level_mark.ts) also covers a raise that is logged but not
-      // applied.
+      // A peer gets log entries only if it supports the feature level. `levelMark`, the feature level noted
+      // in the data directory, also covers a raise that is logged but not yet applied.
       passes: (peer) => (this.#connectedLevels.get(peer) ?? 0) >= Math.max(levelMark.level, this.#level),
       query: (peer) => this.#beginCheck(peer),
     };
     const isNew = this.#own.firstLevel >= FEATURES.separatedValues.since;
-    // At startup, the directory's mark (level_mark.ts) is no higher than the feature level in the log or the
-    // tree, so it shows that a raise has really been written.
+    // `levelMark` is the feature level noted in the data directory. At startup it is no higher than the one
+    // in the log or the tree, so it proves that the cluster has raised the feature level that far.
     const isMarked = replicator.storage.levelMark.level >= FEATURES.separatedValues.since;
     if (isMarked || (isNew && replicator.config.upgrade.finish !== 'manual')) this.#separateValues();
   }
@@ -159,10 +162,11 @@ export class FeatureGate {
   }
 
   /**
-   * Like `require`, but returns false if the feature is unavailable. It is for features that improve a call
-   * that earlier releases support too. Such a call must neither fail nor rule out the downgrade of an
-   * upgraded node, so `allows` raises the feature level only in a cluster that was created with the feature.
-   * @param isOptional If false, throws errors that finishing the upgrade would not fix, such as a full disk.
+   * Like `require`, but returns false instead of throwing if the feature is unavailable. Use it for a feature
+   * that only improves a call that earlier releases support too. Such a call must not rule out a downgrade,
+   * so this raises the feature level only if a release with the feature created this node's directory.
+   * @param isOptional If false, a failure that has nothing to do with the upgrade, such as a full disk, is
+   * thrown instead of returning false.
    * @throws KvError NO_LEADER, NOT_LEADER
    */
   async allows(feature: Feature, isOptional = true): Promise<boolean> {
@@ -246,8 +250,8 @@ export class FeatureGate {
    */
   run(): void {
     const { raft, logger, storage } = this.#replicator;
-    // The directory's mark rises before the raise is applied, so poll the active feature level until it
-    // enables separated values.
+    // The feature level noted in the data directory (`levelMark`) rises before the log entry that raises it
+    // is applied. So poll the applied one: `#activeLevel` starts to store large values apart once it may.
     if (!this.#separatesValues && storage.levelMark.level >= FEATURES.separatedValues.since)
       this.#activeLevel().catch((error: unknown) =>
         logger.debug('failed to read the feature level', { error }),
@@ -338,7 +342,7 @@ export class FeatureGate {
   }
 
   /**
-   * Serializes raises, so that the feature level is written only once.
+   * Raises the feature level after all earlier attempts have ended, so that concurrent calls log it once.
    * @throws KvError NOT_LEADER unless this node is the leader
    */
   #raise(level: number, firstUse: string | undefined): Promise<number> {
@@ -361,7 +365,8 @@ export class FeatureGate {
     if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
     if ((await this.#activeLevel()) >= level) return this.#level;
     const members = this.#decidingMembers(await this.#releases.queryAll(), level);
-    // Require answers from a majority of the voters. A minority may never have heard of an older member.
+    // Require answers from a majority of the voters. The cluster may have a member on an older release that
+    // only the silent voters have heard of.
     const { voters } = raft.status().configuration;
     if (2 * members.filter(({ id }) => voters.includes(id)).length <= voters.length)
       throw new KvError('UNAVAILABLE', 'no majority has answered the leader; try again');
@@ -393,9 +398,9 @@ export class FeatureGate {
   #decidingMembers(members: readonly MemberRelease[], level: number): readonly MemberRelease[] {
     const { config, raft, storage } = this.#replicator;
     const present = members.filter(({ problem }) => problem === '');
-    // An unreachable member may still run an older release. Ignoring it is safe only if every leader would
-    // withhold entries from it. That requires a feature level of at least `MARKED_LEVEL`, and releases new
-    // enough to report `lowestLevel`.
+    // An unreachable member may still run an older release. Ignoring it is safe only if any future leader
+    // would withhold log entries from it. So no member may ever have been seen below `MARKED_LEVEL`, and the
+    // peers that responded must be new enough to report the lowest feature level that they have seen.
     const isNewCluster =
       storage.release.lowestLevel >= Math.max(level, MARKED_LEVEL) &&
       present.every(({ id, releaseInfo }) => id === raft.id || releaseInfo?.lowestLevel !== undefined);
@@ -426,15 +431,18 @@ export class FeatureGate {
   }
 }
 
-/** Whether a raise has failed because the upgrade is unfinished. */
+/**
+ * Whether raising the feature level failed for a reason that only an operator can fix: an unfinished upgrade,
+ * or a member that did not report its feature level.
+ */
 function needsOperator({ code, message }: KvError): boolean {
   return code === 'UNSUPPORTED' || message.includes(NOT_REPORTED);
 }
 
 /**
- * Returns whether, for this member, a raise to `level` may be rounded up to `MARKED_LEVEL`, at which all
- * earlier releases refuse to open the directory (level_mark.ts). It may not if an earlier release that
- * supports `level` created the directory, because the member could still be downgraded to that release.
+ * Whether this member loses no downgrade if the cluster goes to `MARKED_LEVEL` although it needs only
+ * `level`. From `MARKED_LEVEL` on, earlier releases refuse to open the data directory. So this is false if
+ * such a release created the member's directory and supports `level`: the member could still return to it.
  */
 function givesUpEarlierReleases({ releaseInfo }: MemberRelease, level: number): boolean {
   if (releaseInfo === undefined || releaseInfo.level < MARKED_LEVEL) return false;
@@ -510,7 +518,7 @@ interface MemberRelease {
   readonly peerAddress: string;
   /** Undefined if the member has not responded since this node started. */
   readonly releaseInfo: ReleaseInfo | undefined;
-  /** The error message of this query, or empty if the member responded. */
+  /** Why the member did not answer the query for its release. Empty if it did. */
   readonly problem: string;
 }
 

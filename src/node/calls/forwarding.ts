@@ -52,12 +52,13 @@ import type { Uses } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
-/** How long a forwarded write's response waits for the local apply. */
+/** How long a follower that forwarded a write delays the response, until it has applied the write itself. */
 const LOCAL_APPLY_WAIT_MS = 1_000;
 const EMPTY_BODY = new Uint8Array(0);
 
 /**
- * Accept only values that the client protocol can encode, because peer responses may be relayed to clients.
+ * A number in a peer's response. Only unsigned integers pass, because the response may be relayed to a
+ * client, and the client protocol can encode no others.
  */
 const uintSchema = lazy(() => z.number().int().min(0));
 const clusterId = lazy(() =>
@@ -204,8 +205,8 @@ export class Forwarding {
   }
 
   /**
-   * Waits for the local apply, so that even the weakest local reads see the write. Ignores a timeout, such as
-   * on a partitioned node, because the write is committed.
+   * Waits until this follower has applied the write that it forwarded, so that even an `eventual` read here
+   * sees it. Ignores a timeout, such as on a partitioned node, because the write is committed.
    */
   async #awaitApplied(revision: number): Promise<void> {
     const { waiters, clock, stateMachine, health } = this.#replicator;

@@ -286,8 +286,8 @@ export class KvService implements LocalService {
   lineage(): Lineage {
     const { applier, config, storage } = this.#replicator;
     const known = storage.lineage.at(applier);
-    // Without fsync, a crash may lose the newest entries. Report only where each term starts, so that clients
-    // do not mistake that loss for a rollback.
+    // Without fsync, a crash may lose the newest entries. Report only the first entry of each term, so that a
+    // client that compares this history with what it saw does not conclude that the store was rolled back.
     return config.storage.durability === 'fsync' ? known : termStarts(known);
   }
 
@@ -355,7 +355,10 @@ export class KvService implements LocalService {
     return this.#options.logPages.page(request, this.#reads.barrier, options);
   }
 
-  /** Authorizes a call on node-local state. Needs no leader if the local permissions allow the call. */
+  /**
+   * Authorizes a call that concerns only this node. Only a denial is checked again after a read barrier, so
+   * an allowed call works without a leader.
+   */
   async #authorizeLocally(
     action: AdminAction,
     options: CallOptions | undefined,

@@ -31,7 +31,7 @@ import { buildListing, LISTED_ITEM_BYTES } from './reads/read_memory.ts';
 const PAGE_KEYS = 1_000;
 const SAMPLE_KEYS = 8;
 const PAGE_BYTES = 1024 * 1024;
-/** The page size of the permission check. It is small, because most leases have no more keys than this. */
+/** How many of a lease's keys `#checkKeys` reads at once. Few, because most leases have no more keys. */
 const CHECK_PAGE_KEYS = 4;
 
 type Host = Uses<
@@ -72,8 +72,8 @@ export class NodeLeaseService implements LeaseService {
         await barrier(options);
         await this.#checkKeys(options, 'write', lease);
       });
-    // The barrier first revokes overdue leases, so that one that expired while the machine was suspended is
-    // not renewed.
+    // On a single node, the read barrier also revokes the leases that expired while the machine was
+    // suspended, so that such a lease is not renewed.
     if (this.#replicator.isSingleNode()) await barrier(options);
     const ttlMs = await this.#renewals.renew(lease, deadline(options));
     return { revision: stateMachine.revision, ttlMs };
@@ -114,8 +114,9 @@ export class NodeLeaseService implements LeaseService {
     const { gate } = this.#options;
     if (!gate.auth.enabled) return;
     const user = gate.userOf(options?.identity);
-    // `auth.checkLeaseRights` can limit the check to etcd's API, because programs written for earlier
-    // releases may renew other users' leases through Kvorum's own APIs.
+    // The setting `auth.checkLeaseRights` can limit this check to calls through etcd's API (which set
+    // `needsLeaseKeys`). Programs written for earlier releases may rely on renewing other users' leases
+    // through Kvorum's own APIs.
     const scope = config.auth.checkLeaseRights;
     if (user === '' || !(scope === 'all' || (scope === 'etcd' && options?.needsLeaseKeys === true))) return;
     const { root, [permission]: granted } = gate.auth.permissionsOf(user);
@@ -165,7 +166,7 @@ export class NodeLeaseService implements LeaseService {
     const lease = stateMachine.leases.get(id);
     if (lease === undefined) return { revision, lease: id, ttlMs: 0, remainingMs: -1, keys: [] };
     const { ttlMs } = lease;
-    // A follower's clock estimate may lag, so cap the remaining time at the TTL.
+    // A follower's estimate of the store clock may lag, so cap the remaining time at the TTL.
     const leftMs = Math.min(Math.max(0, lease.expiresAtMs - storeClock.estimateMs()), ttlMs);
     const remainingMs = stateMachine.imports.state === undefined ? leftMs : ttlMs;
     const keys = withKeys && lease.keys > 0 ? await this.#keysOf(lease, revision, reserve) : [];

@@ -176,7 +176,8 @@ export class MaintenanceService {
     if (stateMachine.imports.running !== undefined)
       throw new KvError('IMPORT_UNFINISHED', 'the members cannot be compared during an import from etcd');
     const { revision, compactRevision } = stateMachine;
-    // With compactRevision 0, each member would use its own compact revision.
+    // Ask for a compact revision of at least 1. With 0, each member would hash from its own compact revision,
+    // and the hashes could differ for equal data.
     const request: HashRequest = { revision, compactRevision: Math.max(1, compactRevision) };
     const callMs = options?.timeoutMs ?? HASH_TIMEOUT_MS;
     const timeoutMs = callMs - Math.min(ANSWER_MARGIN_MS, callMs / 4);
@@ -190,7 +191,7 @@ export class MaintenanceService {
     return { ...request, members, differing };
   }
 
-  /** Like `changeAlarm`, but under the cluster's identity. */
+  /** Like `changeAlarm`, but on the node's own behalf, so that no user's permission is needed. */
   async changeAlarmAsCluster(action: AlarmCommand['action'], alarm: Alarm): Promise<AlarmsResponse> {
     const { raft, readyLoop, deadline } = this.#replicator;
     const bytes = this.#replicator.encodeAsCluster({ type: 'alarm', action, alarm });

@@ -39,7 +39,10 @@ import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 import { awaitMajorities, describeShortfall } from './working_voters.ts';
 
-/** Longer than an election timeout, within which Raft completes or aborts a transfer. */
+/**
+ * How long one attempt to transfer the leadership may take. Longer than an election timeout, within which
+ * Raft completes or aborts a transfer.
+ */
 const TRANSFER_ATTEMPT_MS = 2_000;
 
 type Host = Uses<'applier' | 'health' | 'raft' | 'readyLoop' | 'storage' | 'waiters'>;
@@ -78,7 +81,8 @@ export class Membership {
     checkClientAddress(request.clientAddress);
     for (const address of [request.peerAddress, request.clientAddress])
       if (isWildcard(address)) throw wildcardAddressError(address, 'the new member');
-    // In-process callers have no `reachedAt`. A new member on the same machine can use loopback.
+    // `ownHost` is where the new member can reach this node, in case this node advertises a wildcard like
+    // 0.0.0.0. In-process callers have no `reachedAt`, but a member on the same machine can use loopback.
     const ownHost = reachedAt ?? (isLoopback(request.peerAddress) ? '127.0.0.1' : undefined);
     await this.#resolveOwnWildcard(ownHost, deadlineMs);
     try {
@@ -114,9 +118,9 @@ export class Membership {
   }
 
   /**
-   * Returns the learner at this address if it has never replicated. Either it is retrying after a lost
-   * response, or it was added before it started. Reusing its ID is safe even after disk loss, because
-   * learners do not vote.
+   * Returns the learner at this address if it has never received an entry, so that a repeated `add` can reuse
+   * its ID. Such a learner lost the response to its first `add`, or was added before it started. The reuse is
+   * safe even if it has lost its disk, because learners do not vote.
    */
   #pendingLearner(peerAddress: string): Member | undefined {
     const { learners, members } = this.#replicator.applier.appliedConfiguration;
@@ -127,8 +131,8 @@ export class Membership {
   }
 
   /**
-   * Sets the client address of a previously added learner. An etcd client cannot supply one, so the peer
-   * address serves as a placeholder.
+   * Sets the client address of a previously added learner. If it was added through etcd's API, which has no
+   * such field, its peer address has served as a placeholder.
    * @throws `exists` if the member already has a different client address
    */
   async #claimLearner(
@@ -172,8 +176,8 @@ export class Membership {
   }
 
   /**
-   * Promotes learner `by` and removes voter `id` in one change. Never waits to propose, because the caller's
-   * safety checks hold only for the current state.
+   * Promotes learner `by` and removes voter `id` in one change. If Raft cannot take the change now, this
+   * fails instead of waiting, because the caller has judged it safe only for the cluster's current state.
    * @throws KvError MEMBERSHIP_CHANGE_IN_PROGRESS, LEARNER_NOT_READY, TIMEOUT
    */
   async replace(id: NodeId, by: NodeId, deadlineMs: number): Promise<void> {
@@ -183,7 +187,7 @@ export class Membership {
     await this.#awaitApplied(change, result.index, deadlineMs);
   }
 
-  /** Transfers leadership and returns the new leader's ID. If `to` is 0, picks the best-ranked voter. */
+  /** Transfers leadership and returns the new leader's ID. If `to` is 0, picks the voter best fit to lead. */
   async moveLeader(to: NodeId, deadlineMs: number): Promise<NodeId> {
     const { raft, waiters, clock } = this.#replicator;
     const target = to === 0 ? this.#bestSuccessor() : to;
@@ -206,8 +210,8 @@ export class Membership {
       try {
         await waiters.until(moved, attemptMs, () => timeoutError);
       } catch (error) {
-        // Any other error means that the node has stopped or has too many waiters. Retrying would spin
-        // forever.
+        // Retry only if this attempt timed out. Any other error means that the node has stopped or has too
+        // many waiting calls, and would recur at once, forever.
         if (error !== timeoutError || raft.role !== 'leader' || clock.monotonicMs() >= deadlineMs)
           throw error;
       }
@@ -216,9 +220,9 @@ export class Membership {
   }
 
   /**
-   * Rejects a transfer target that is down, or that declines to lead because it is slow or its disk has
-   * stalled (candidacy `aside`). The attempt would be costly, because the leader accepts no writes during a
-   * transfer.
+   * Throws if the voter that is to take over the leadership is down, or reports that it will not lead
+   * (`aside`) because it is slow or its disk has stalled. A futile attempt is costly, because the leader
+   * accepts no writes during a transfer.
    */
   async #checkSuccessor(id: NodeId, deadlineMs: number): Promise<void> {
     const { raft, health, waiters, clock } = this.#replicator;
@@ -280,7 +284,7 @@ export class Membership {
       const next = votersAfter(change, status);
       if (next === undefined) return raft.proposeConfiguration(change);
       const shortfall = await awaitMajorities(this.#replicator, [next, voters], status.lastIndex, deadlineMs);
-      // Another change of voters came first, so the check covered the wrong sets. Repeat it.
+      // The voters changed during the wait, so the majorities were checked among the wrong nodes. Repeat.
       if (raft.status().configuration.voters.join() !== voters.join()) continue;
       if (shortfall === undefined) return raft.proposeConfiguration(change);
       const problem = `the voters ${shortfall.voters.join(', ')} would have no working majority, because ${describeShortfall(shortfall)}`;
@@ -471,7 +475,10 @@ export class MembershipCalls {
     );
   }
 
-  /** Release 0.1.0 supports only a single HOST:PORT per peer, so other forms need the feature gate. */
+  /**
+   * Throws unless all members can use this form of peer address. Anything but a single HOST:PORT needs a
+   * feature level, because release 0.1.0 supports no other form.
+   */
   async #checkAddressSupported(peerAddress = ''): Promise<void> {
     if (!isPeerAddress(peerAddress) || isAddress(peerAddress)) return;
     const { customScheme } = this.#replicator.options;
@@ -542,7 +549,8 @@ export class MembershipCalls {
   }
 
   /**
-   * Authorizes a call and runs it on the leader. The leader rechecks root users if the call was forwarded.
+   * Authorizes a call, and runs it here if this node leads, or else forwards it. A root user's identity is
+   * forwarded too, and the leader checks it again. Other users are checked only here.
    */
   async #onLeader<T>(
     call: AdministrationCall,

@@ -13,8 +13,9 @@ import { heapShareBytes } from '../../storage/process_memory.ts';
 
 const OPERATION_BYTES = 1024;
 /**
- * Transactions with up to this many operations are not counted, so they are admitted even when large ones
- * fill the limit. The heap that is charged for every running call covers them.
+ * A transaction with up to this many operations does not count towards the heap limit for pending
+ * transactions, so it is admitted even when large ones fill that limit. The fixed amount of heap that a
+ * listener sets aside for each running call covers it.
  */
 export const UNCOUNTED_OPERATIONS = 16;
 
@@ -23,8 +24,8 @@ export class OperationHeap {
   heldBytes = 0;
 
   /**
-   * Counts a transaction's operations until `submit` has its outcome.
-   * @throws KvError OVERLOADED
+   * Calls `submit`, and counts the transaction's operations towards `limitBytes` until it has its outcome.
+   * @throws KvError OVERLOADED if they do not fit beside those of the other pending transactions
    */
   hold<T>(operations: number, submit: () => MaybePromise<T>): MaybePromise<T> {
     const bytes = operations * OPERATION_BYTES;

@@ -30,8 +30,9 @@ import type { ExpiryBacklog } from '../background/expiry.ts';
 import type { Uses } from '../replication/replicator.ts';
 
 /**
- * A command with more ranges than this is checked only after the writes in flight are applied. Each range may
- * also visit the keys that those writes add, which would multiply the cost that preflight cannot see.
+ * For a command with more key ranges than this, the leader measures the read cost only after the writes in
+ * flight are applied. Each range may visit the keys that those writes add, so an earlier measurement could be
+ * too low many times over.
  */
 const MAX_RANGES_BESIDE_WRITES = 16;
 
@@ -57,7 +58,10 @@ export interface PendingWrite {
   readonly shape: CommandShape | undefined;
 }
 
-/** Handles a failed check. `mayPass` is true if repeating the check could succeed. */
+/**
+ * Handles a command that was found to read or delete too much. `mayPass` is true if measuring it again could
+ * give a result within the limits.
+ */
 type OnRefusal = (refusal: unknown, mayPass: boolean) => Promise<void>;
 
 export class Preflight<W extends PendingWrite> {
@@ -72,8 +76,9 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /**
-   * Runs the preflight. Returns undefined if it passed synchronously, and otherwise a promise.
-   * @param earlier Settles when the earlier writes that wait for their checks are proposed.
+   * Reads what the write will read before it is logged, to reject it if that is too costly or unreadable.
+   * Returns undefined if it passed synchronously, and otherwise a promise.
+   * @param earlier Settles when the writes queued before this one have been proposed.
    * @throws KvError REQUEST_TOO_LARGE, CORRUPT, TIMEOUT; synchronously or as a rejection
    */
   check(write: W, earlier: Promise<unknown> | undefined): Promise<unknown> | undefined {
@@ -124,7 +129,7 @@ export class Preflight<W extends PendingWrite> {
     });
   }
 
-  /** Whether the command cannot exceed its budget, whichever keys it names. */
+  /** Whether the command cannot exceed the limit on what one write may read, whichever keys it names. */
   #isCheap(command: Command, shape: CommandShape): boolean {
     const { engine, config } = this.#replicator;
     if (shape.ranges > 0 || shape.hasPastGet) return false;
@@ -152,8 +157,8 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /**
-   * Reads what the command will read.
-   * @param isBusy Earlier writes are not applied yet.
+   * Reads what the command will read, and calls `onRefusal` if it reads or deletes more than one write may.
+   * @param isBusy Whether earlier writes are still unapplied, so that a range may yet lose keys.
    */
   #read(
     command: Command,
@@ -175,12 +180,13 @@ export class Preflight<W extends PendingWrite> {
     };
     const onError = (error: unknown): Promise<void> | undefined => {
       if (deletesLeft < 0) return onRefusal(error, isBusy);
-      // If this scan has discovered many tombstones, a second one skips them (dead_ranges.ts) and may stay
-      // within the budget.
+      // If this scan has found many tombstones, the engine remembers their ranges. A second scan skips them,
+      // and may then stay within the read budget.
       const hasLearned = engine.knownDeadKeys - knownDead > budget.keys / 8;
       if (budget.isExceeded) return onRefusal(error, hasLearned && shape.ranges <= MAX_RANGES_BESIDE_WRITES);
       replicator.checkOpen();
-      // The engine has reported the damage, and a member with peers repairs it before it applies the write.
+      // In a cluster, let the write through despite corrupt data: the engine has reported the damage, and
+      // this node repairs itself from a peer before it applies the write.
       if (isCorruptionError(error) && !replicator.isSingleNode()) return undefined;
       throw error;
     };
@@ -194,8 +200,9 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /**
-   * Returns the handler that gives a rejected command a second chance once the earlier writes are applied.
-   * The handler resolves if the command is the retry of an applied write, or if it passes a repeated check.
+   * Returns the handler that gives a command, rejected as too costly, a second chance once the earlier writes
+   * are applied. The handler resolves if the command is the retry of an applied write, or if it is within the
+   * limits when measured again.
    */
   #reconsider(command: Command, shape: CommandShape, deadlineMs: number): OnRefusal {
     const plain = command.type === 'asUser' ? command.command : command;
@@ -219,8 +226,8 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /**
-   * Drops a write whose deadline has passed. Its client may have resent it, and the checks of those copies
-   * must not pile up.
+   * Throws if the write's deadline has passed. Its client may have resent it, and the leader must not repeat
+   * the costly reads for every stale copy.
    */
   #checkDeadline(deadlineMs: number): void {
     if (this.#replicator.clock.monotonicMs() > deadlineMs) throw timedOut();
@@ -228,8 +235,8 @@ export class Preflight<W extends PendingWrite> {
 }
 
 /**
- * Ignores a read error. The check of the write's reads reports an unreadable key, or the node repairs it
- * before apply.
+ * Ignores a failure to read a key's expiry time. `#checkReads` reports an unreadable key, or the node repairs
+ * itself before it applies the write.
  */
 const leaveToApply = (): undefined => undefined;
 

@@ -19,9 +19,12 @@ import type { SessionUsage } from '../../kv/sessions.ts';
 import { heapShareBytes } from '../../storage/process_memory.ts';
 import type { Uses } from '../replication/replicator.ts';
 
-/** An eviction frees enough to get this fraction below the limit, so that evictions are rare. */
+/**
+ * When sessions exceed a memory limit, the leader frees enough to get this fraction below the limit, so that
+ * it rarely has to.
+ */
 const FREED_SHARE = 0.1;
-/** The share of `storage.memoryBytes` that the records in cached results may take. */
+/** The share of `storage.memoryBytes` for the records in write results that sessions cache for retries. */
 const RESULTS_SHARE = 1 / 16;
 
 type Host = Uses<'encodeAsCluster' | 'readyLoop' | 'stateMachine' | 'storage'>;
@@ -40,7 +43,11 @@ export class SessionEviction {
     this.#maxHeapBytes = maxHeapBytes;
   }
 
-  /** Call before the command is proposed. REQUIRES: this node leads. */
+  /**
+   * Closes sessions, or drops their cached results, if they exceed their limits on memory or number. Call it
+   * before `command` is proposed.
+   * REQUIRES: this node leads.
+   */
   makeRoomFor(command: Command): void {
     const { stateMachine, config, storage } = this.#replicator;
     const { sessions } = stateMachine;
@@ -53,9 +60,10 @@ export class SessionEviction {
   }
 
   /**
-   * Drops the oldest cached results, about `bytes` in total, by proposing an empty transaction in each of
-   * their sessions. Its sequence number lies beyond the session's window, so the state machine rejects it
-   * without using up a number of the client's, but still honors its `acknowledgedBelow`.
+   * Drops about `bytes` of the oldest write results that sessions cache for retries. It proposes an empty
+   * transaction in each such session, whose `acknowledgedBelow` says that the client has those results. Its
+   * sequence number is too far ahead, so the state machine rejects it without using up a number that the
+   * client needs, but still drops the results.
    */
   #acknowledge(bytes: number): void {
     const replicator = this.#replicator;

@@ -29,34 +29,38 @@ import { writeIdOf } from '../../kv/write_effects.ts';
 import { MAX_ENTRY_COST_BYTES } from '../replication/proposals.ts';
 import type { Uses } from '../replication/replicator.ts';
 
-/** Pending puts with values above this size are tracked by key. Smaller ones are not. */
+/**
+ * A put whose value exceeds this size is tracked by key until it is applied, so that the memory estimate of a
+ * later write to that key includes the value.
+ */
 export const LARGE_PUT_BYTES = 16 * 1024;
 /**
- * The minimum cost of a write that rewrites or returns a value, because a small, untracked put may enlarge
- * the value before the write is applied.
+ * The least memory reserved for a write that rewrites or returns a value. Even a tiny value may grow before
+ * the write is applied, by a pending put that is too small for estimates to track.
  */
 const MIN_VALUE_BYTES = LARGE_PUT_BYTES / 4;
 /**
- * A record up to this size costs nothing if the write only reads it, so that updates of counters never wait
- * for memory.
+ * A write reserves no memory for a record up to this size that it only reads, so that updates of counters
+ * never wait for memory.
  */
 const FREE_READ_BYTES = 1024;
-/** The heap overhead of one record's objects. Also the cost of each key that a lease revocation deletes. */
+/** The heap overhead of one record's objects. A lease revocation reserves this much per key it deletes. */
 const RECORD_HEAP_BYTES = 640;
 const PAGE = { keys: 1024, bytes: 1024 * 1024 };
 /**
- * An estimate stops after this many keys, because preflight.ts reads a costly command's data again anyway.
- * The command is then charged enough to get a log entry of its own.
+ * The estimate of a write's memory stops scanning after this many keys, because the leader reads a costly
+ * command's data again before it logs it. The estimate is then set so high that the command gets a log entry
+ * of its own.
  */
 const ESTIMATE_LIMITS = { maxVisitedKeys: 4_096, maxDeleteRangeKeys: 0 };
 /**
- * A range with a limit is measured this many keys beyond it, because earlier writes may delete its first
- * keys.
+ * To estimate the memory for a range with a limit, this many keys beyond the limit are measured too, because
+ * earlier writes may delete the range's first keys.
  */
 const LOOKAHEAD_KEYS = 16;
 /**
- * Puts that another node proposed are not tracked. So if at least this many bytes of such entries are
- * unapplied, an estimate first waits for them, for at most `CATCH_UP_MS`.
+ * A write's memory estimate cannot see the unapplied puts that another node proposed. So if at least this
+ * many bytes of such entries are unapplied, it first waits for them, for at most `CATCH_UP_MS`.
  */
 const FOREIGN_BYTES = 256 * 1024;
 const CATCH_UP_MS = 1_000;
@@ -73,7 +77,7 @@ interface LargePut {
   readonly valueBytes: number;
 }
 
-/** The number, total size and largest size of the records that one `DataUse` touches. */
+/** The number, total size and largest size of the records that a write touches in one key or range. */
 class Sizes {
   count = 0;
   sumBytes = 0;
@@ -100,8 +104,8 @@ type Host = Uses<
 
 export class WriteCosts {
   /**
-   * The total size of all large puts submitted so far. It only grows, so a change shows that an earlier
-   * estimate is out of date.
+   * The total size of all values above `LARGE_PUT_BYTES` that were submitted so far. It only grows, so a
+   * change shows that an earlier estimate of a write's memory is out of date.
    */
   expectedBytes = 0;
   readonly #host: Host;
@@ -109,8 +113,8 @@ export class WriteCosts {
   readonly #puts = new Map<number, Set<LargePut>>();
   #putBytes = 0;
   /**
-   * Large puts whose calls failed with an unknown outcome. They count until `index` is applied, by when each
-   * is either applied or lost.
+   * Large puts whose calls failed with an unknown outcome. Memory estimates keep including their values until
+   * the log is applied up to `index`, by when each put is either applied or lost.
    */
   readonly #abandoned: { readonly index: number; readonly puts: readonly LargePut[] }[] = [];
 
@@ -118,7 +122,10 @@ export class WriteCosts {
     this.#host = host;
   }
 
-  /** Counts the large puts of a command that is being submitted. Pass the result to `settle`. */
+  /**
+   * Tracks the large puts of a command that is being submitted, so that the memory estimates of later writes
+   * include their values. Pass the result to `settle` when the command has its outcome.
+   */
   expect(command: Command): readonly LargePut[] {
     const puts: LargePut[] = [];
     forEachPut(command, (key, valueBytes) => {
@@ -156,8 +163,9 @@ export class WriteCosts {
   }
 
   /**
-   * Estimates a command's cost. Returns undefined if it costs no more than its own bytes. Copies the keys
-   * that it needs, so the caller may reuse the command's buffers once this returns.
+   * Estimates the memory for the stored values that a command reads, rewrites or returns. Returns undefined
+   * if it needs none. Copies the keys that it needs, so the caller may reuse the command's buffers once this
+   * returns.
    */
   estimate(command: Command, mayRead: (command: Command) => boolean): MaybePromise<WriteCost> | undefined {
     const { stateMachine } = this.#host;
@@ -168,7 +176,7 @@ export class WriteCosts {
     }
     const uses = dataUsesOf(plain);
     if (uses.length === 0 || !mayRead(command)) return undefined;
-    // The retry of an applied write costs nothing, because it only gets the result that its session has
+    // The retry of an applied write needs no memory, because it only gets the result that its session has
     // cached.
     const { sessions } = stateMachine;
     const id = writeIdOf(plain);
@@ -179,8 +187,8 @@ export class WriteCosts {
   }
 
   /**
-   * Waits briefly until a large backlog of entries from another leader is applied, so that the estimate sees
-   * their values. A follower waits only if the write returns stored values.
+   * Waits briefly until a large backlog of entries from another leader is applied, so that a write's memory
+   * estimate sees their values. A follower waits only if the write returns stored values.
    */
   #catchUp(uses: readonly DataUse[]): Promise<void> | undefined {
     const { raft, applier, log, waiters, health, clock } = this.#host;
@@ -200,11 +208,11 @@ export class WriteCosts {
     const budget = new CommandBudget({ ...config.limits, ...ESTIMATE_LIMITS }, false);
     const { expectedBytes } = this;
     this.#forgetApplied();
-    // Count the pending puts before the lookups. A put that is applied during a lookup would otherwise be
-    // missed by both.
+    // Add up the submitted but unapplied puts before looking up the stored records. In the other order, a put
+    // that is applied during a lookup would be counted neither as stored nor as pending.
     const sizes = uses.map((use) => this.#expectedIn(use));
-    // Skip the lookups during a snapshot install. They would wait for it, and a follower must keep forwarding
-    // writes.
+    // Do not look up the stored records during a snapshot install. The lookups would wait for it, and a
+    // follower must keep forwarding writes.
     const isReadable = !applier.isPaused && pendingInstall() === undefined;
     const readFrom = (first: number): Promise<void> | undefined => {
       for (let at = first; at < uses.length && isReadable; at++) {
@@ -243,7 +251,7 @@ export class WriteCosts {
     return sizes;
   }
 
-  /** Adds the stored records of a use to `sizes`. */
+  /** Looks up the stored records in the key or range `use`, and adds their sizes to `sizes`. */
   #read(use: DataUse, sizes: Sizes, budget: CommandBudget, cost: WriteCost): Promise<void> | undefined {
     const { engine, stateMachine, timers, config } = this.#host;
     const revision = Math.min(use.revision || stateMachine.revision, stateMachine.revision);
@@ -264,8 +272,8 @@ export class WriteCosts {
         keysLeft -= records.length;
         const last = more && keysLeft > 0 ? records.at(-1)?.key : undefined;
         if (last === undefined) return undefined;
-        // Stop scanning. The exact size does not matter once the write is charged enough to get a log entry
-        // of its own.
+        // Stop scanning, and estimate as much memory as one log entry may need. The write then gets an entry
+        // of its own, so its exact size does not matter.
         if (!use.isReturned || sizes.sumBytes > config.limits.maxCommandBytes) {
           cost.heldBytes += MAX_ENTRY_COST_BYTES;
           return undefined;
@@ -282,8 +290,8 @@ export class WriteCosts {
   }
 
   /**
-   * Adds the cost of one `DataUse` to `cost`.
-   * @param newBytes The size of the large puts that were submitted during the lookups.
+   * Adds to `cost` the memory that a write needs for one key or range, whose records have the given `sizes`.
+   * @param newBytes The size of the large puts that were submitted while those records were looked up.
    */
   #charge(cost: WriteCost, use: DataUse, sizes: Sizes, newBytes: number): void {
     const { isWritten, isReturned, hasValues } = use;

@@ -32,11 +32,14 @@ import type { AuthGate } from './auth/auth_gate.ts';
 import { LARGE_PUT_BYTES, type WriteCost, WriteCosts } from './write_costs.ts';
 
 /**
- * A cost up to this size uses the pool `small`. A result up to this size waits only if the response memory is
- * exhausted.
+ * A write that needs up to this much memory takes it from a separate pool, so that it never waits behind
+ * large writes. A result up to this size waits only if the memory for responses is exhausted.
  */
 const SMALL_BYTES = 64 * 1024;
-/** The share of `node.maxPendingBytes` that each pool may hold. */
+/**
+ * The share of `node.maxPendingBytes` for each of the three pools from which writes reserve memory: for small
+ * writes, large ones, and large ones that a follower forwarded.
+ */
 const POOL_SHARE = 1 / 4;
 
 interface CostedWrite {
@@ -48,7 +51,10 @@ interface CostedWrite {
   costBytes: number;
 }
 
-/** Where a write comes from. Writes without a connection share one queue for each source. */
+/**
+ * Where a write comes from: a client of this node, a follower that forwards it, or the job queues. Writes
+ * without a connection wait for memory in one queue per source.
+ */
 type Source = 'caller' | 'peer' | 'queue';
 
 interface SenderLine extends Line {
@@ -76,7 +82,7 @@ export class WriteMemory<W extends CostedWrite> {
   readonly #gate: Pick<AuthGate, 'mayAccess'>;
   readonly #costs: WriteCosts;
   readonly #pools: Readonly<Record<'small' | 'large' | 'peer', ByteSemaphore>>;
-  /** The queue of each sender that has a waiting write. */
+  /** The queue of writes that wait for memory, for each connection (or else `Source`) that has any. */
   readonly #lines = new Map<object | Source, SenderLine>();
 
   constructor(host: Host, admission: Admission, gate: Pick<AuthGate, 'mayAccess'>) {
@@ -108,7 +114,8 @@ export class WriteMemory<W extends CostedWrite> {
   }
 
   #estimate({ decoded, call }: W, source: Source): MaybePromise<WriteCost> | undefined {
-    // A caller who will be denied must cause no reads. A follower has checked the writes that it forwards.
+    // The estimate reads stored records, which a caller without permission must not cause. A forwarded write
+    // needs no check here, because the follower has authorized it.
     const mayRead = (command: Command): boolean =>
       source !== 'caller' || command.type === 'asUser' || this.#gate.mayAccess(call?.identity, command);
     return this.#costs.estimate(decoded, mayRead);
@@ -144,9 +151,9 @@ export class WriteMemory<W extends CostedWrite> {
     let waiting = begun?.waiting;
     // If the queue rejects the write, nothing awaits `waiting`, and its rejection would be unhandled.
     waiting?.catch(() => undefined);
-    // The same holds for `firstCost`, whose error is otherwise reported below.
+    // Likewise avoid an unhandled rejection of `firstCost`. If the write is queued, it is awaited below.
     if (firstCost instanceof Promise) firstCost.catch(() => undefined);
-    // Decoded anew, because `decoded` may refer to the caller's buffers.
+    // Copy the bytes and decode the copy, because the caller may reuse its buffers while the write waits.
     const bytes = new Uint8Array(borrowed.bytes);
     const write = { ...borrowed, bytes, decoded: decodeCommand(bytes) };
     const own = orderedOf(write.decoded);
@@ -196,8 +203,8 @@ export class WriteMemory<W extends CostedWrite> {
     const end = (outcome?: unknown): void => {
       if (puts?.length) this.#costs.settle(puts, outcome instanceof KvError && outcome.maybeApplied);
       hold?.releasePool();
-      // Keep the response memory until after I/O, because the listener charges a response only when it writes
-      // it.
+      // Keep the memory reserved for the result until after I/O, because the listener counts a response
+      // against the memory budget only when it writes it to the socket.
       if (hold?.hasResponse) this.#host.timers.afterIo(() => hold.release());
     };
     try {
@@ -240,7 +247,9 @@ class Hold {
     this.#call = call;
   }
 
-  /** The bytes that the write has claimed from a pool. */
+  /**
+   * The bytes claimed for the stored values that the write touches, apart from its response's reservation.
+   */
   get bytes(): number {
     return this.#claim?.sizeBytes ?? 0;
   }

@@ -12,7 +12,8 @@ import { RESULT_NOT_KEPT, type SessionTable } from '../../kv/sessions.ts';
 import { onlyReads, rethrowWithoutEffect, writeIdOf } from '../../kv/write_effects.ts';
 
 /**
- * Returns `outcome`, corrected if the command wrote nothing or may have written nothing.
+ * Returns `outcome`, but corrects a failure that wrongly says that the command took effect. A session answers
+ * a retry so if the result was too large to cache, even if the command wrote nothing.
  * @throws KvError SESSION_EXPIRED with `details.wroteNothing`, after which the client can safely send the
  * command with a new sequence number
  */

@@ -41,7 +41,8 @@ export class AuthGate {
   }
 
   /**
-   * Validates the identity and returns its user name, which is empty for the cluster itself.
+   * Validates the identity and returns its user name, which is empty for peer nodes and in-process callers,
+   * who may do anything.
    * REQUIRES: auth is enabled.
    * @throws KvError USER_EMPTY if there is no identity, UNAUTHENTICATED if it is stale or expired
    */
@@ -127,14 +128,17 @@ export class AuthGate {
   };
 
   /**
-   * Authorizes a call that needs an admin action or the root role.
+   * Authorizes a call that needs the root role or an admin action (a right that a role can grant, such as
+   * `users`).
    * @throws the errors of `checkKeys`
    */
   checkCall(identity: Identity | undefined, call: AdministrationCall): void {
     this.checkAction(identity, CALLS[call].needs);
   }
 
-  /** Requires the root role, the admin action `action`, or the alternative action `instead`. */
+  /**
+   * Throws unless the caller has the root role, or one of the administrative rights `action` and `instead`.
+   */
   checkAction(identity: Identity | undefined, action: AdminAction, instead = action): void {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
@@ -147,8 +151,8 @@ export class AuthGate {
    * @throws the errors of `checkKeys`
    */
   checkChange(identity: Identity | undefined, change: AuthChange | AuthRequest): void {
-    // Only root may rotate the token secret. Skip the action check, whose error would wrongly suggest that an
-    // admin action is enough.
+    // Only root may replace the secret that signs tokens, which `refuseEscalation` enforces below. Skip
+    // `checkCall` for that, because its error would wrongly suggest that a grantable right is enough.
     if (change.type !== 'rotate') this.checkCall(identity, 'auth.change');
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
@@ -156,7 +160,8 @@ export class AuthGate {
   }
 
   /**
-   * Authorizes a command, except for the keys attached to leases, which only apply checks.
+   * Authorizes a command. The keys attached to a lease that it names are left out: the state machine checks
+   * those when it applies the command.
    * REQUIRES: auth is enabled.
    * @throws KvError SESSION_EXPIRED, or the errors of `checkKeys`
    */
@@ -217,15 +222,14 @@ function checkOrRetry<T>(barrier: () => Promise<void>, check: () => T): MaybePro
 }
 
 /**
- * Chooses the identity under which an authorized admin call is proposed or forwarded to the leader.
+ * Returns the identity under which an admin call is proposed or forwarded to the leader.
  *
- * Root users keep their identity and are checked again there. A user authorized by an admin action is checked
- * here, after a read barrier, and the call proceeds under the cluster's identity. Otherwise older releases
- * without actions would reject the command during apply, and nodes would diverge.
+ * A root user keeps their identity, and is checked again there. Any other user needs an admin action (a right
+ * that a role can grant). `check` verifies that here, after a read barrier, and the call proceeds under the
+ * unrestricted `INTERNAL_IDENTITY`. Otherwise older releases, which know no such rights, would reject the
+ * command during apply, and nodes would diverge.
  *
- * As a result, revoking an action does not stop a call that is already in flight.
- *
- * Returns the identity under which an admin call proceeds.
+ * As a result, revoking the right does not stop a call that is already in flight.
  * @param barrier resolves when this node has applied everything that the cluster had committed
  * @throws any error that `check` throws after the barrier
  */
@@ -237,7 +241,8 @@ export async function resolveAdminIdentity(
 ): Promise<Identity | undefined> {
   if (!gate.auth.enabled || gate.isRoot(identity)) return identity;
   await barrier();
-  // Do not elevate the caller: if auth is re-enabled before apply, the command must be rejected.
+  // Auth was disabled during the wait. Keep the caller's identity instead of the unrestricted internal one,
+  // so that the command is still checked if auth is enabled again before it is applied.
   if (!gate.auth.enabled) return identity;
   check();
   return gate.isRoot(identity) ? identity : INTERNAL_IDENTITY;
@@ -248,8 +253,8 @@ function hasAction({ root, write }: UserPermissions, action: AdminAction): boole
 }
 
 /**
- * Prevents privilege escalation by non-root users who have the `users` action. Returns a refusal if the
- * change would escalate the user's privileges, otherwise undefined.
+ * Prevents privilege escalation by non-root users who have the admin action `users`, the right to manage
+ * users and roles. Returns a refusal if the change would escalate the user's privileges, otherwise undefined.
  *
  * By design, such users can grant themselves any key permission. They cannot change the root role or its
  * holders, or enable or disable auth. They also cannot obtain an action that they lack, whether by granting

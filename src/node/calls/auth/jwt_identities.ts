@@ -25,13 +25,14 @@ import type { Identity } from '../../../service/identity.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth_gate.ts';
 
 /**
- * A user generation that matches no user, so that the token of a deleted user is rejected. Differs from
- * `UNKNOWN_USER_GENERATION`, which produces a certificate-specific error.
+ * A user's generation is the number that a token must match, and that a password change replaces. This one
+ * matches no user, so that a deleted user's token is rejected. `UNKNOWN_USER_GENERATION` would give an error
+ * about a client certificate instead.
  */
 const NO_GENERATION = Number.MAX_SAFE_INTEGER;
 
 interface JwtIdentity extends Identity {
-  /** True if a node issued the token, so that a node can renew it. */
+  /** True if a node of this cluster issued the token, and may renew it. False for an external issuer's. */
   readonly isOwn: boolean;
 }
 
@@ -58,7 +59,7 @@ export class JwtIdentities {
   /**
    * Returns the token's identity, as a promise if the token is not cached.
    * REQUIRES: auth is enabled.
-   * @param acceptsExpired If true, the identity never expires.
+   * @param acceptsExpired If true, an expired token is accepted, and the returned identity never expires.
    * @throws KvError UNAUTHENTICATED, UNAVAILABLE, OVERLOADED
    */
   identify(token: string, acceptsExpired = false): MaybePromise<JwtIdentity> {
@@ -103,7 +104,10 @@ function identityOf(auth: AuthTable, token: CheckedToken): JwtIdentity {
 }
 
 const MAX_TRACKED_USERS = 10_000;
-/** Ignored errors. They occur when other nodes make the same changes for the same token. */
+/**
+ * The errors that `syncRoles` ignores. They occur when another node sees the same token at the same time, and
+ * makes the same changes to its user and roles first.
+ */
 const CONCURRENT_CHANGE_CODES: ReadonlySet<string> = new Set([
   'USER_EXISTS',
   'USER_NOT_FOUND',
@@ -126,7 +130,7 @@ export class ClaimedRoles {
   /** Issue time of the newest token seen for each user. */
   readonly #latestIssuedAtMs = new LinkedMap<string, number>(MAX_TRACKED_USERS);
 
-  /** @param change proposes an auth change under the cluster's identity */
+  /** @param change proposes a change to users or roles, under the unrestricted internal identity */
   constructor(auth: AuthTable, change: (change: AuthChange) => Promise<void>) {
     this.#auth = auth;
     this.#change = change;

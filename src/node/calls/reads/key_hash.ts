@@ -57,7 +57,8 @@ interface HashedRange extends KeyRange {
 /**
  * Hashes a range, or as many of its first keys as fit into `maxPages` pages. `next` is the key at which the
  * rest begins.
- * REQUIRES: `compactRevision` <= `revision` <= the store's revision, and both are equal if `maxPages` is set.
+ * REQUIRES: `compactRevision` <= `revision` <= the store's revision, and the first two are equal if
+ * `maxPages` is set.
  * @throws KvError CORRUPT, or COMPACTED if the store is compacted past `compactRevision` before or during the
  * scan
  */
@@ -69,7 +70,7 @@ export async function hashRange(
   const { engine, stateMachine, timers, check } = options;
   const walk = new VersionHasher(compactRevision);
   let after: { key: Uint8Array; modRevision: number } | undefined;
-  /** Returns the position after the page, or undefined after the last one. */
+  /** Hashes the next page of versions. Returns where to continue, or undefined after the last page. */
   const hashPage = async (): Promise<typeof after> => {
     for (let wait = options.pendingInstall(); wait !== undefined; wait = options.pendingInstall()) await wait;
     check();
@@ -85,14 +86,15 @@ export async function hashRange(
       },
       compactRevision,
     );
-    // The records are views, valid only until the next await.
+    // The records point into the engine's memory, and are valid only until the next await.
     walk.add(page.records);
     // A page read after compaction may lack versions that the hash must cover.
     if (stateMachine.compactRevision > compactRevision)
       throw compactedError(compactRevision, stateMachine.compactRevision);
     const last = page.records.at(-1);
     if (!page.more || last === undefined) return undefined;
-    // The hash ignores a key's older versions below the compact revision, so skip them unread.
+    // Of a key's versions at or below the compact revision, only the newest is hashed. Once that is reached,
+    // continue after revision 1 of the key, which skips its older versions unread.
     const modRevision = last.modRevision <= compactRevision ? 1 : last.modRevision;
     return { key: new Uint8Array(last.key), modRevision };
   };

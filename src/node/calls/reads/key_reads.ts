@@ -61,25 +61,26 @@ interface KeyReadsOptions {
 }
 
 /**
- * Tolerated client clock skew. A read at a time up to this far ahead waits for the store's clock to reach it.
+ * Tolerated client clock skew. A read of the state at a given time (`atTimeMs`) that lies up to this far in
+ * the future waits for the store clock to reach that time, instead of failing.
  */
 const MAX_CLOCK_SKEW_MS = 1_000;
 
 /**
- * A value above this size reserves response memory before it is read. A smaller one is counted afterwards,
- * and waits only if that memory is exhausted.
+ * A get reserves memory in the node's budget for responses before it reads a value above this size. A smaller
+ * value is counted after it is read, and waits only if that budget is exhausted.
  */
 const LARGE_VALUE_BYTES = 64 * 1024;
 
 /**
- * A page above this size reserves response memory before it is read. If none is free, the scan is repeated
- * with `SHORT_PAGE_BYTES`.
+ * A scan reserves memory in the node's budget for responses before it reads a page above this size. If none
+ * is free, the scan is repeated with pages of `SHORT_PAGE_BYTES`.
  */
 const LARGE_PAGE_BYTES = 1024 * 1024;
 const SHORT_PAGE_BYTES = 256 * 1024;
 /**
- * A short page reserves memory only above this size, which takes a value above 1 MiB. The extra 128 KiB allow
- * for that value's key and block.
+ * Replaces `LARGE_PAGE_BYTES` for a scan that asks for at most `SHORT_PAGE_BYTES`. Its page can exceed this
+ * size only by ending in a value above 1 MiB. The extra 128 KiB allow for that value's key and block.
  */
 const LARGE_SHORT_PAGE_BYTES = SHORT_PAGE_BYTES + LARGE_PAGE_BYTES + 128 * 1024;
 
@@ -95,7 +96,10 @@ export class KeyReads {
    * or lock would all scan in one turn.
    */
   readonly #scans: TurnShare;
-  /** The value of `pauseCount` when a quorum last confirmed that this node is in contact. */
+  /**
+   * How many long pauses this process had had when it last confirmed its contact with a quorum. After a
+   * further pause, a sequential read must confirm the contact again.
+   */
   #confirmedPauses = 0;
 
   constructor(replicator: Host, options: KeyReadsOptions) {
@@ -172,8 +176,8 @@ export class KeyReads {
   }
 
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
-    // Wait until overdue expired keys are deleted. Later pages are read at the first page's revision, so they
-    // would otherwise return those keys.
+    // Wait until the keys that expired while the node was closed or asleep are deleted. Later pages are read
+    // at the first page's revision, so they would otherwise return those keys.
     const { backlog } = this.#options.expiry;
     if (backlog !== undefined) return backlog.then(() => this.scan(request, options));
     const ready = this.#awaitReadable(request, options);
@@ -182,8 +186,9 @@ export class KeyReads {
   }
 
   #queueScan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
-    // Only first pages queue under their connection. If later pages queued behind the connection's new scans,
-    // no scan would finish under load. Most later pages are recognized by their explicit revision.
+    // Scans wait to run in one queue per connection, but only with their first page. If later pages
+    // queued behind the connection's new scans, no scan would finish under load. A request that names a
+    // revision is taken for a later page.
     const isFirstPage = request.revision === 0 && options?.isLaterPage !== true;
     const connection = isFirstPage ? options?.responseMemory?.connection : undefined;
     let deadlineMs: number | undefined;
@@ -200,7 +205,8 @@ export class KeyReads {
   /** Read barrier: resolves when this node has applied every write acknowledged before the call. */
   async readBarrier(options?: CallOptions): Promise<void> {
     await this.#awaitReadable(LINEARIZABLE, options);
-    // Revoke overdue leases first, because the caller may read or renew leases next.
+    // Revoke the leases that expired while the node was closed or asleep, because the caller may read or
+    // renew leases next.
     if (this.#options.expiry.backlog !== undefined) await this.#options.expiry.expireIfDue([]);
     await this.#awaitInstall(options);
   }
@@ -365,7 +371,7 @@ export class KeyReads {
 
   /**
    * Whether the record has expired and must be deleted before this read is served. If the deletion fails, the
-   * read still returns it.
+   * read returns the expired record.
    */
   #needsExpiry(request: ReadOptions, { expiresAtMs, lease }: StoredRecord): boolean {
     const isDue = expiresAtMs !== 0 && expiresAtMs <= this.#replicator.storeClock.estimateMs();
@@ -375,7 +381,8 @@ export class KeyReads {
 
   #hidesExpired(request: ReadOptions): boolean {
     if (!readsLatest(request)) return false;
-    // Weaker reads must work without a quorum, so they cannot wait for a delete.
+    // Deleting an expired key needs a quorum. In a cluster, only a linearizable read on the leader waits for
+    // that, because sequential and eventual reads must work without one.
     return (
       this.#replicator.isSingleNode() ||
       (request.level === 'linearizable' && this.#replicator.raft.role === 'leader')
@@ -383,8 +390,8 @@ export class KeyReads {
   }
 
   /**
-   * Deletes expired keys. While there is a backlog of them, a read of one key deletes only that key, so that
-   * it need not wait for the rest.
+   * Deletes expired keys. While the node is still deleting those that expired when it was closed or asleep, a
+   * read of one key deletes only that key, so that it need not wait for the rest.
    */
   #expire(key: Uint8Array | undefined): Promise<void> {
     const { expiry } = this.#options;
@@ -397,8 +404,8 @@ export class KeyReads {
   }
 
   /**
-   * Reads a page, after deleting expired keys if any lie in the whole range. Later pages are read at this
-   * page's revision, and would otherwise return them.
+   * Reads a page, after deleting the expired keys if the requested range has any, even beyond this page.
+   * Later pages are read at this page's revision, and would otherwise return those keys.
    */
   #scan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
     const isDue =
@@ -445,7 +452,7 @@ export class KeyReads {
     const revision = request.continuesLatest ? request.revision : this.#revisionToRead(request);
     const { start, end, reverse, limit, maxBytes, keysOnly } = request;
     const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision, meter });
-    // Pin the revision only if the client may request another page.
+    // Keep automatic compaction away from this revision if the client may ask for another page of it.
     if (page instanceof Promise || page.more) pinnedRevisions.touch(revision);
     const answer = ({ records, more, owned }: ScanPage): ScanPageResponse => {
       meter?.finish(records.reduce((sum, { key, value }) => sum + key.length + value.length, 0));

@@ -58,7 +58,8 @@ export class LogPages {
     if (reader === REPLICA_READER) hold.recordReplica();
     else hold.recordProgress(reader, archived);
     if (applier.appliedIndex === from - 1) await this.#awaitNextEntry(request, options?.timeoutMs);
-    // The read barrier below distinguishes a lagging node from a cluster that has no new entries.
+    // An empty page tells the reader that the cluster had no new entry up to `timeMs`. So take the time
+    // first, and then rule out with a read barrier that this node merely lags.
     const timeMs = reader === REPLICA_READER ? storeClock.estimateMs() : storeClock.promiseMs();
     if (applier.appliedIndex < from) await barrier(options);
     return buildListing(this.#replicator, options, async (reserve) => {
@@ -122,7 +123,8 @@ const MAX_READERS = 16;
 const REPLICA_GONE_MS = 60_000;
 const MARKER_FILE = 'log.archived';
 /**
- * The placeholder name for the backups of a marker file that lists none, as releases before 0.6.0 write it.
+ * The name for an unknown backup, used if the file `log.archived` exists but names no backup. Releases before
+ * 0.6.0 leave the file so.
  */
 const EARLIER_READER = 'before the restart';
 
@@ -141,7 +143,7 @@ interface ArchiveHoldOptions {
 interface Reader {
   readonly archived: number;
   readonly untilMs: number;
-  /** True if the backup is known only from the marker file, and has not polled since the restart. */
+  /** True if the backup is known only from the file `log.archived`, and has not polled since the restart. */
   readonly isEarlier?: true;
 }
 
@@ -158,10 +160,10 @@ interface Reader {
 export class ArchiveHold {
   readonly #options: ArchiveHoldOptions;
   readonly #readers = new Map<string, Reader>();
-  /** The content of the marker file, if it exists. */
+  /** The content of `log.archived`, which names the backups to retain the log for. Undefined if absent. */
   #mark: string | undefined;
   #isBusy = false;
-  /** True while the log exceeds its limit. Prevents repeated warnings. */
+  /** True while the log is too large to be retained for backups. Prevents repeated warnings. */
   #isTooLong = false;
   #replicaSeenMs = Number.NEGATIVE_INFINITY;
 
@@ -169,7 +171,11 @@ export class ArchiveHold {
     this.#options = options;
   }
 
-  /** Continues the hold of the previous process. @throws DiskError */
+  /**
+   * Reads from `log.archived` which backups the log was retained for before the restart, and retains it for
+   * them for another `HOLD_MS`.
+   * @throws DiskError
+   */
   async load(): Promise<void> {
     const { disk, path, clock } = this.#options;
     const file = `${path}/${MARKER_FILE}`;
@@ -189,7 +195,8 @@ export class ArchiveHold {
   }
 
   /**
-   * Returns the backup that is furthest behind, even if the hold was released because the log is too large.
+   * Returns the progress of the backup that is furthest behind, even if the log has grown too large to be
+   * retained for it.
    */
   slowest(): { readonly archived: number; readonly silentMs: number } | undefined {
     const nowMs = this.#options.clock.monotonicMs();
@@ -216,8 +223,8 @@ export class ArchiveHold {
     this.#readers.set(reader, { archived, untilMs });
     const [oldest] = this.#readers.keys();
     if (this.#readers.size > MAX_READERS && oldest !== undefined) this.#readers.delete(oldest);
-    // Write the marker file at once, because a short-lived program may exit before the next housekeeping
-    // round.
+    // Save the backup's name in `log.archived` at once, because a short-lived program may exit before the
+    // periodic `retainAfterIndex` does so.
     this.#updateMark();
   }
 
@@ -231,8 +238,8 @@ export class ArchiveHold {
   };
 
   /**
-   * Returns the index after which entries must be retained, or undefined if no hold applies. Called about
-   * once a second.
+   * Returns the index after which the log must be retained for backups. Undefined if there is no backup, or
+   * the log has grown too large. Called about once a second.
    */
   retainAfterIndex(): number | undefined {
     const { clock, logBytes, spareBytes, warn } = this.#options;
@@ -257,8 +264,9 @@ export class ArchiveHold {
   }
 
   #updateMark(): void {
-    // Once any backup has polled, list only those that have polled since the restart. Otherwise a store that
-    // never stays open for `HOLD_MS` would retain the log for a vanished backup forever.
+    // Once any backup has polled, let `log.archived` list only those that have polled since the restart.
+    // Otherwise a store that never stays open for `HOLD_MS` would retain the log for a vanished backup
+    // forever.
     const names = [...this.#readers].flatMap(([name, { isEarlier }]) => (isEarlier ? [] : `${name}\n`));
     const mark = this.#readers.size > 0 ? names.sort().join('') || this.#mark : undefined;
     if (this.#isBusy || this.#mark === mark) return;
@@ -271,7 +279,7 @@ export class ArchiveHold {
       (error) => {
         this.#isBusy = false;
         if (!(error instanceof DiskError)) throw error;
-        // Not fatal: without the marker, the only risk is truncating unarchived entries after a restart.
+        // Not fatal: without `log.archived`, the only risk is truncating unarchived entries after a restart.
         this.#mark = mark;
         this.#options.warn('failed to update the marker file of the continuous backup', { error });
       },
@@ -283,8 +291,8 @@ export class ArchiveHold {
     const file = `${path}/${MARKER_FILE}`;
     if (mark === undefined) await disk.remove(file);
     else {
-      // Overwrite in place instead of renaming a new file. Even an empty marker retains the log, and it can
-      // be created on a full disk.
+      // Overwrite `log.archived` in place instead of renaming a new file over it. Even if it is left empty,
+      // as on a full disk, its existence makes the node retain the log after a restart.
       const marker = await disk.open(file, 'open');
       try {
         await marker.truncate(0);

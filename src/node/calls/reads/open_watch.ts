@@ -27,7 +27,10 @@ import { clientHeap, heapShareBytes } from '../../../storage/process_memory.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import type { Recipient, WatchDeliveries } from './watch_deliveries.ts';
 
-/** The heap that one watch takes here and in the hub, including its first queue entry but not its keys. */
+/**
+ * The heap that one watch takes in `OpenWatch` and `WatchHub`, including the first entry of its event queue,
+ * but not its start and end keys.
+ */
 const WATCH_BYTES = 800;
 /** The heap overhead of the typed array that holds a key. */
 const KEY_BYTES = 224;
@@ -59,7 +62,8 @@ export function openWatch(
   const { start, end } = request;
   const keyBytes = KEY_BYTES + start.length + (end === undefined ? 0 : KEY_BYTES + end.length);
   const heapBytes = WATCH_BYTES + keyBytes + (consumer.heapBytes ?? 0);
-  // The limit applies only to clients. The program that embeds the store manages its own heap.
+  // The heap limit for watches applies only to remote clients. A program that embeds the store manages its
+  // own heap.
   const isClient = caller !== undefined || responseMemory !== undefined;
   if (isClient && clientHeap.heldBytes + heapBytes > LIMIT_BYTES)
     throw new KvError(
@@ -82,8 +86,9 @@ export class OpenWatch implements WatcherSink, WatchHandle {
   readonly rangeEnd: Uint8Array | undefined;
   fromRevision = 0;
   /**
-   * The number of revisions that the next history read covers, or undefined for no limit. The engine returns
-   * a key's versions newest first, so an unlimited read would scan all of them only to keep the oldest few.
+   * The number of revisions that the next read of past events covers while this watch catches up, or
+   * undefined for no limit. The engine returns a key's versions newest first, so an unlimited read would scan
+   * all of them only to keep the oldest few.
    */
   passRevisions: number | undefined;
   protected readonly host: WatchHost;
@@ -100,7 +105,7 @@ export class OpenWatch implements WatcherSink, WatchHandle {
     this.host = host;
     this.#consumer = consumer;
     this.identity = identity;
-    // Copies, because the request's keys may be views of a large frame.
+    // Copy the keys: they may be views of a large network frame, which the watch would keep in memory.
     this.start = new Uint8Array(start);
     this.rangeEnd = end && new Uint8Array(end);
   }
@@ -162,8 +167,8 @@ export class OpenWatch implements WatcherSink, WatchHandle {
 }
 
 /**
- * The watch of a remote client. Its connection encodes each batch of events, so watch_deliveries.ts must
- * admit each delivery.
+ * The watch of a remote client. Its connection encodes its own copy of each batch of events, which costs
+ * memory and time, so each delivery first asks `WatchDeliveries` whether it may go now.
  */
 class RemoteWatch extends OpenWatch implements Recipient {
   readonly memory: ResponseMemory;

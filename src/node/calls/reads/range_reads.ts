@@ -45,7 +45,10 @@ const PAGE_RECORDS = 1_000;
 const KEYS_ONLY_PAGE_RECORDS = 4_000;
 const PAGE_BYTES = 256 * 1024;
 const FREE_PAGE_BYTES = 64 * 1024;
-/** The largest limit for the single-page fast path. This many records of up to 2 KiB fit in a page. */
+/**
+ * The largest `limit` of a request that `#readOnePage` tries to serve with a single scan. This many records
+ * of up to 2 KiB fit in `PAGE_BYTES`.
+ */
 const ONE_PAGE_RECORDS = 128;
 /** The heap overhead of one buffered record's objects, which far exceeds a small key and value. */
 const RECORD_HEAP_BYTES = 320;
@@ -73,7 +76,7 @@ interface MemoryWait {
 
 interface CollectedPage {
   readonly count: number;
-  /** undefined if no page follows. */
+  /** The key after which the next page begins. Undefined if no page follows. */
   readonly lastKey: Uint8Array | undefined;
   readonly revision: number;
 }
@@ -161,8 +164,8 @@ export class RangeReads {
           if (typeof revision !== 'number') {
             collector.clear();
             await revision.reserved;
-            // The read holds its memory from here on, so its retry must not queue behind the connection's
-            // newer reads.
+            // `hold` now has the memory that the read waited for. Repeat the read without a reservation per
+            // page, which would queue behind the connection's newer reads.
             call = { ...options, responseMemory: undefined };
             continue;
           }
@@ -217,13 +220,14 @@ export class RangeReads {
     const wanted = fullScan ? Number.POSITIVE_INFINITY : request.limit + (collector.isPlain ? 0 : 1);
     let { level, revision, minRevision, atTimeMs } = request;
     let responseRevision = 0;
-    // The pages reserve no memory of their own: `hold` covers them, and a second reservation could deadlock
-    // with it.
+    // Pages after the first reserve no response memory of their own. `hold`, the reservation of the whole
+    // range, covers them, and a second reservation could deadlock with it.
     const pageOptions = hold === undefined ? options : { ...options, responseMemory: undefined };
     for (let taken = 0; ; ) {
       const keysOnly = needsNoValues(request) || collector.countsOnly;
       const pageSize = keysOnly ? KEYS_ONLY_PAGE_RECORDS : PAGE_RECORDS;
-      // If the range's count is cached, read only the requested records, plus one to determine `more`.
+      // If the number of keys in the range is cached, there is no need to scan them all. Read only the
+      // requested records, plus one to learn whether more follow.
       const isKnown = taken === 0 ? counting?.mayBeKnown : collector.total !== undefined;
       const enough = isKnown && request.limit > 0 && collector.isPlain ? request.limit + 1 : wanted;
       const limit = isKnown && request.countOnly ? 1 : Math.min(pageSize, enough - taken);
@@ -241,8 +245,8 @@ export class RangeReads {
           keysOnly,
           continuesLatest: !isHistorical && revision !== 0,
         },
-        // The first page reserves through `hold` before it is loaded. Waiting is cheap then, because the read
-        // has no records to discard.
+        // The first page reserves its memory in `hold`, the whole range's reservation, before it is loaded.
+        // Waiting for memory is cheap then, because the read has no records yet to discard.
         taken === 0 && hold !== undefined
           ? { ...options, responseMemory: lend(hold, keysOnly, options?.responseMemory?.connection) }
           : pageOptions,
@@ -274,7 +278,10 @@ export class RangeReads {
       throw new KvError('TIMEOUT', 'the range read timed out');
   }
 
-  /** A separate method, so that the garbage collector can free a page while the read awaits the next. */
+  /**
+   * Scans one page into `collector`. It is a separate method, so that the garbage collector can free the page
+   * while the read awaits the next.
+   */
   #collectPage(
     request: ScanPageRequest,
     options: CallOptions | undefined,
@@ -302,8 +309,8 @@ export class RangeReads {
 
 /**
  * Lets a page's scan reserve memory through `hold`, the reservation of the whole range, which only the range
- * releases. Pages with values reserve early (`FREE_PAGE_BYTES`), because the range must discard a page for
- * which it then gets no memory.
+ * releases. A page with values reserves before it is loaded from as little as `FREE_PAGE_BYTES` on, because a
+ * loaded page that then gets no memory must be discarded.
  */
 function lend(hold: ResponseReservation, keysOnly: boolean, connection: object | undefined): ResponseMemory {
   return {
@@ -354,7 +361,7 @@ class Counting {
     this.#begun.counts.remember(rest, this.#begun.revision, count - firstRecords.length);
   }
 
-  /** Tells the cache that this read will report no count. Does nothing after `end`. */
+  /** Tells the cache of key counts not to expect this read's count. Does nothing after `end`. */
   abandon(): void {
     this.#report?.(undefined);
   }

@@ -32,7 +32,10 @@ export class ReadMemory implements ReadMeter {
   #hold: ResponseReservation | undefined;
   #reserved: Promise<void> | undefined;
 
-  /** @param freeBytes Up to this size, a read waits only if its connection's memory is exhausted. */
+  /**
+   * @param freeBytes A read up to this size reserves no memory in advance. It is counted afterwards, and
+   * waits only if the memory for responses is exhausted.
+   */
   constructor(replicator: Host, options: CallOptions, freeBytes: number) {
     this.#replicator = replicator;
     this.#options = options;
@@ -40,8 +43,9 @@ export class ReadMemory implements ReadMeter {
   }
 
   /**
-   * Reserves the largest size charged so far, not the sum, because a read does not keep the records that it
-   * skips.
+   * The engine calls this with the size of the data that it is about to load. Reserves response memory for
+   * the largest such size, not their sum, because a read does not keep the records that it skips.
+   * @throws `MUST_WAIT` if that memory is not free
    */
   charge(_keys: number, bytes: number): void {
     if (bytes > this.#freeBytes) this.#reserve(bytes);
@@ -57,7 +61,7 @@ export class ReadMemory implements ReadMeter {
     if (this.#reserved !== undefined) throw MUST_WAIT;
   }
 
-  /** Aborts the read although it has its memory, so that `restart` runs it again. */
+  /** Aborts the read even if it need not wait for memory, so that `restart` runs it again later. */
   unwind(): never {
     this.#reserved ??= Promise.resolve();
     throw MUST_WAIT;
@@ -67,8 +71,9 @@ export class ReadMemory implements ReadMeter {
   finish(sizeBytes: number): void {
     this.charge(0, sizeBytes);
     if (this.#hold === undefined && sizeBytes > UNCOUNTED_RESPONSE_BYTES) this.#countMedium(sizeBytes);
-    // Release the reservation later, not here. The listener charges a response only when it writes it, and
-    // all reads that shared a read index finish before that, so their responses would be uncounted meanwhile.
+    // Release the reservation later, not here. The listener counts a response against the memory budget only
+    // when it writes it to the socket. All reads that one read index unblocks finish before that, so their
+    // responses would meanwhile be counted nowhere.
     if (this.#hold !== undefined) this.#replicator.ports.timers.soon(() => this.release());
   }
 
@@ -108,16 +113,19 @@ export class ReadMemory implements ReadMeter {
   }
 }
 
-/** A listing up to this size is built without reserving memory first, and is counted afterwards. */
+/**
+ * A list response, such as all leases, up to this size is built without reserving memory first. It counts
+ * against the budget for responses afterwards.
+ */
 const FREE_LISTING_BYTES = 64 * 1024;
-/** Building a listing above this size blocks the event loop for tens of milliseconds. */
+/** Building a list response above this size blocks the event loop for tens of milliseconds. */
 const LONG_LISTING_BYTES = 2 * 1024 * 1024;
-/** The overhead of one item of a listing beyond its own bytes: its objects and its JSON text. */
+/** The memory that one item of a list response takes beyond its own bytes: its objects and its JSON text. */
 export const LISTED_ITEM_BYTES = 128;
 
 /**
- * Builds a listing, such as all leases, within the response budget. One read barrier releases many calls at
- * once, and each would otherwise build its own copy.
+ * Builds a listing, such as all leases, within the response budget. One read barrier can unblock many such
+ * calls at once, and their responses could together exhaust the memory.
  *
  * A long listing is built only after a short delay, and only if its client is still connected. Node.js
  * accepts one connection per turn, and notices only in a later turn that the client has disconnected. Without

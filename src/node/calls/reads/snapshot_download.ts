@@ -29,8 +29,8 @@ type Host = Uses<'engine' | 'health' | 'isSingleNode' | 'raft' | 'snapshots' | '
 export async function startDownload(host: Host, options: CallOptions | undefined): Promise<SnapshotStream> {
   host.checkOpen();
   const share = new AwaitedClaim(host.snapshots.chunkMemory, CHUNK_BYTES);
-  // Only remote callers reserve chunk memory. An in-process caller may abandon its stream without notice, and
-  // would never release the reservation.
+  // Only remote callers, which have `onLeaving`, reserve memory for the chunk being sent. An in-process
+  // caller may abandon its stream without notice, and would never release the reservation.
   const waiting = options?.onLeaving && share.acquire(() => waitLimit(host, options));
   let claimed: SnapshotClaim | undefined;
   let hasEnded = false;
@@ -69,8 +69,9 @@ function waitLimit({ timers, clock, deadline }: Host, options: CallOptions): Wai
 }
 
 /**
- * Claims a snapshot. That begins with a flush, which may never finish on a full or stalled disk. A cluster
- * member then fails with UNAVAILABLE, so that the client tries another node.
+ * Obtains a snapshot, and keeps it readable for this download. Making one begins with a flush, which may
+ * never finish on a full or stalled disk. A cluster member then fails with UNAVAILABLE, so that the client
+ * tries another node.
  */
 async function claimSnapshot(host: Host): ReturnType<Host['snapshots']['claim']> {
   const { snapshots, raft, engine, health, waiters } = host;

@@ -26,8 +26,8 @@ import type { ResponseMemory, ResponseReservation } from '../../../service/servi
  */
 export const TURN_BYTES = 4 * 1024 * 1024;
 /**
- * The minimum charge for a delivery, because even an empty one takes about as long as sending this many
- * bytes.
+ * Each delivery counts as at least this many bytes towards `TURN_BYTES`, the limit per turn, because even an
+ * empty one takes about as long as sending that many.
  */
 export const DELIVERY_BYTES = 2 * 1024;
 /**
@@ -38,28 +38,33 @@ const LARGE_BYTES = 1024 * 1024;
 
 export interface Recipient {
   readonly memory: ResponseMemory;
-  /** The memory that the budget has granted for the next batch. */
+  /** The memory that the node's budget for responses has reserved for this watcher's next batch of events. */
   grant: ResponseReservation | undefined;
-  /** Returns true if the connection is full. It then resumes the watcher when it has drained. */
+  /** Returns true if the connection has too much unsent data. It then resumes the watcher once it drains. */
   pauseIfFull(): boolean;
   resume(): void;
   fail(error: KvError): void;
 }
 
-/** The waiting watchers of one connection. */
+/** The watchers of one connection that wait to be sent their next batch of events. */
 interface Line {
   readonly memory: ResponseMemory;
   readonly recipients: LinkedMap<Recipient, true>;
-  /** Set while this connection waits for the response budget. It is not in `#ready` meanwhile. */
+  /**
+   * Set while one of the connection's watchers waits for memory from the budget for responses. The
+   * connection's other watchers are not served meanwhile.
+   */
   request: { readonly recipient: Recipient; readonly hold: ResponseReservation } | undefined;
 }
 
 export class WatchDeliveries {
   readonly #timers: Pick<Timers, 'afterIo'>;
   readonly #lines = new ChurnMap<ResponseMemory, Line>();
-  /** The connections whose watchers wait only for a later turn, in round-robin order. */
+  /**
+   * The connections whose watchers wait for a later turn, and not for memory. They are served round-robin.
+   */
   readonly #ready = new LinkedMap<Line, true>();
-  /** The bytes admitted since `#takeTurn` last began or ended. */
+  /** The bytes of events delivered towards `TURN_BYTES`. `#takeTurn` resets it when it begins and ends. */
   #spentBytes = 0;
   #served: Recipient | undefined;
   #isScheduled = false;
@@ -71,11 +76,12 @@ export class WatchDeliveries {
   /** Returns true if the batch may be delivered now. Otherwise the recipient is resumed later. */
   admit(recipient: Recipient, bytes: number, source: BatchSource): boolean {
     const isGranted = recipient.grant !== undefined;
-    // Releasing the granted memory here is safe: the delivery follows synchronously, before the budget can
-    // grant that memory to another request.
+    // `leave` releases the memory reserved for this batch. That is safe: the delivery follows synchronously,
+    // before the budget for responses can give that memory to another request.
     this.leave(recipient);
     if (recipient.pauseIfFull()) return false;
-    // History is not limited here, because watches.ts limits its own history reads per turn.
+    // Past events that are read from storage do not count towards `TURN_BYTES` here, because `Watches`
+    // already limits per turn how many it reads.
     const isPaced = source !== 'history';
     if (!isGranted) {
       const isDue = this.#spentBytes < TURN_BYTES && (bytes < LARGE_BYTES || this.#served === recipient);
@@ -86,7 +92,7 @@ export class WatchDeliveries {
     return true;
   }
 
-  /** Ends a recipient's wait, and releases what it was granted. */
+  /** Takes a watcher out of its connection's queue, and releases the memory reserved for its next batch. */
   leave(recipient: Recipient): void {
     recipient.grant?.release();
     recipient.grant = undefined;
@@ -99,7 +105,9 @@ export class WatchDeliveries {
     this.#place(line);
   }
 
-  /** Returns false if the recipient has to wait for the budget. */
+  /**
+   * Asks the budget for responses for `bytes`. If they are not free, queues the watcher and returns false.
+   */
   #reserve(recipient: Recipient, bytes: number): boolean {
     if (this.#lines.get(recipient.memory)?.request !== undefined) return this.#wait(recipient);
     const hold = recipient.memory.begin();
@@ -139,8 +147,8 @@ export class WatchDeliveries {
   }
 
   /**
-   * Puts a connection into `#ready` and schedules `#takeTurn`, unless the connection has no waiting watcher
-   * or waits for the budget.
+   * Schedules a connection's waiting watchers to be served in a later turn, unless it has none, or one of
+   * them waits for response memory.
    */
   #place(line: Line): void {
     const isEmpty = line.recipients.size === 0;
@@ -149,7 +157,7 @@ export class WatchDeliveries {
     this.#ready.set(line, true);
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    // Wait two turns, so that the responses to the writes are sent first.
+    // Wait two turns, so that the writes that caused these events are answered first.
     this.#timers.afterIo(() => this.#timers.afterIo(() => this.#takeTurn()));
   }
 

@@ -38,27 +38,30 @@ import { DELIVERY_BYTES, TURN_BYTES, WatchDeliveries } from './watch_deliveries.
 const MAX_HISTORY_BYTES = 1024 * 1024;
 const MAX_PAGE_BYTES = 1024 * 1024;
 /**
- * The previous values (`prevKv`) of one revision's events may always take this much, even if `maxRangeBytes`
- * is lower.
+ * The previous values (`prevKv`) of one revision's events may take this many bytes, or `maxRangeBytes` if
+ * that is higher. Beyond that, a watch that is catching up fails.
  */
 const MIN_PREVIOUS_BYTES = Math.max(64 * 1024 * 1024, heapShareBytes('previousValues'));
 const PAGE_RECORDS = 1_000;
 /** If a history read stays within its byte limit, the next one covers this many times as many revisions. */
 const PASS_GROWTH = 16;
 /**
- * Each history read is charged this much against `TURN_BYTES`, because it takes at least as long as
- * delivering that many bytes.
+ * Each read of past events counts as this many bytes towards `TURN_BYTES`, the limit on work per turn,
+ * because it takes at least as long as delivering that many.
  */
 const PASS_BYTES = 32 * 1024;
 const PROGRESS_INTERVAL_MS = 5_000;
-/** Total queue limit across all watchers, as a multiple of the per-watcher limit. */
+/** The events queued for all watchers together may take this many times `maxWatchQueueBytes`. */
 export const TOTAL_QUEUE_FACTOR = 16;
 
 interface WatchesOptions {
   readonly engine: Pick<Engine, 'versions' | 'get'>;
   readonly stateMachine: StateMachine;
   readonly config: NodeConfig;
-  /** Limits the events queued for all watchers together, if one full queue fits in it. */
+  /**
+   * Limits the bytes of events queued for all watchers together. A value below one watcher's limit
+   * (`maxWatchQueueBytes`) is raised to that.
+   */
   readonly maxQueuedBytes?: number;
   readonly timers: Timers;
   /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
@@ -86,8 +89,8 @@ export class Watches {
   /** Sends periodic progress notifications. Runs only while there are watches. */
   #progressTimer: TimerHandle | undefined;
   /**
-   * The number of rounds of progress notifications that are running or due, at most 2. With many watches, a
-   * round takes several turns.
+   * How many passes that send every watch a progress notification are running or waiting: at most one of
+   * each. With many watches, a pass takes several turns.
    */
   #progressRounds = 0;
   /** The work that history reads have done since they last yielded, counted in bytes. */
@@ -96,7 +99,7 @@ export class Watches {
   #closed = false;
   /** Number of snapshot restores so far. */
   #restores = 0;
-  /** The revision of the last round of progress notifications. */
+  /** The store's revision when progress notifications were last sent to all watches. */
   #progressRevision = 0;
 
   constructor(options: WatchesOptions) {
@@ -193,7 +196,7 @@ export class Watches {
     this.#hub.endAll(reason?.(false) ?? stopping);
   }
 
-  /** Logs an error by throwing it in a guarded timer (timer_boundary.ts), away from the caller's stack. */
+  /** Logs an error without disturbing the caller: the node's timers catch and log what a callback throws. */
   #report(error: unknown): void {
     this.#options.timers.soon(() => {
       throw error;
@@ -260,8 +263,8 @@ export class Watches {
   }
 
   /**
-   * Charges the work of a history read to this turn. Returns a promise for the next turn once `TURN_BYTES`
-   * are used up.
+   * Counts `bytes` of work on past events towards the limit per turn, `TURN_BYTES`. Once that is used up,
+   * returns a promise for the next turn.
    */
   #spend(bytes: number): Promise<void> | undefined {
     this.#spentBytes += bytes;
@@ -315,15 +318,15 @@ export class Watches {
     const batches = new SharedBatches();
     const bytes = Math.max(DELIVERY_BYTES, batches.of(completeUpTo, events, watcher.prevKv).bytes);
     for (let at = first; ; ) {
-      // After a restore, the pages may mix two states or lack history that the snapshot had compacted. Read
-      // them again.
+      // If a snapshot was installed meanwhile, the events that were read may mix two states, or lack history
+      // that the snapshot had compacted. End this pass, so that they are read again.
       if (this.#closed || restores !== this.#restores) return lagging.length;
       const { id } = lagging[at]!;
       const served = this.#open.get(id);
       if (served !== undefined) served.passRevisions = nextPassRevisions;
       const state = this.#hub.catchUp(id, completeUpTo, events, batches);
-      // Fail the watch only when no earlier events are left to deliver, so that the error cannot overtake
-      // them in the listener's queue.
+      // The next revision's previous values (`prevKv`) are too large to send. Fail the watch only when no
+      // earlier events are left to deliver, so that the error cannot reach the client before them.
       if (isNextTooLarge && state === 'lagging' && events.length === 0)
         this.#hub.fail(id, previousTooLarge(completeUpTo + 1));
       const turn = this.#spend(bytes);

@@ -16,8 +16,8 @@ import { readLatest } from '../reads/latest_read.ts';
 import { waitUpTo } from './reclaim_job.ts';
 
 /**
- * How long to wait for the next deletion. An election timeout is added, because a new leader gives lease
- * owners that long to renew.
+ * How long a reclaim waits for the leader to delete the next expired key or lease. An election timeout is
+ * added, because a new leader gives lease owners that long to renew.
  */
 const PATIENCE_MS = 30_000;
 const PAGE_BYTES = 1024 * 1024;
@@ -70,7 +70,7 @@ export async function awaitExpiry(replicator: Host, dueMs: number): Promise<void
     const [lease] = stateMachine.leases.due(dueMs, 1);
     const row = await firstRow(replicator, { start, end });
     if (row === undefined && lease === undefined) return;
-    // Start the next scan at this row, to skip the tombstones of the rows before it.
+    // Start the next scan of the expiry index at this row, to skip the tombstones of the rows before it.
     if (row !== undefined) start = new Uint8Array(row.key);
     const position = `${lease?.id} ${row?.key}`;
     const atMs = clock.monotonicMs();

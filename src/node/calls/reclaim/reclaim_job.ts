@@ -36,7 +36,10 @@ import { directoryBytes, removeEntries, setAsideEntries } from './directory_file
 
 /** How long a job waits without progress, such as for apply or for a follower, before it gives up. */
 const PATIENCE_MS = 30_000;
-/** Replaces `PATIENCE_MS` for the scope `space`, because `etcdctl defrag` times out after five seconds. */
+/**
+ * Replaces `PATIENCE_MS` in a reclaim that only frees disk space (scope `space`). That serves
+ * `etcdctl defrag`, which times out after five seconds.
+ */
 const SHORT_PATIENCE_MS = 1_000;
 const FULL_DISK_MS = 10_000;
 /** A continuous backup polls the members one after another, each for up to this long. */
@@ -70,7 +73,8 @@ export interface JobParts {
 
 /**
  * Waits until `isDone` returns true, or `position` has not changed for `limitMs`. Returns the last result of
- * `isDone`. The wait keeps an idle embedded node from slowing its timers.
+ * `isDone`. Unlike a plain timer, this wait keeps an embedded node from counting as idle and slowing its
+ * timers.
  * @throws KvError UNAVAILABLE when the node stops
  */
 export async function waitUpTo(
@@ -116,8 +120,8 @@ export class ReclaimJob {
   }
 
   /**
-   * Whether a successful job must run again, because the node has since installed a snapshot. Its sender may
-   * not have been reclaimed yet, so the snapshot may have brought history back.
+   * Whether a successful job must run again, because the node has since installed a snapshot. The sender may
+   * not have erased its own history yet, so the snapshot may have brought that history back.
    */
   get isOutdated(): boolean {
     return this.hasEnded && this.status.problem === '' && this.#hasInstalled;
@@ -244,8 +248,8 @@ export class ReclaimJob {
 
   async #rewriteTables(): Promise<void> {
     const { engine, stateMachine, snapshots } = this.#replicator;
-    // The scope `space` keeps the events at the compact revision, so that a watch from that revision still
-    // works, as after etcd's defragmentation.
+    // A reclaim that only frees disk space, as for etcd's defragmentation, keeps the events at the compact
+    // revision, so that a watch from that revision still works.
     const revision = this.#erases ? stateMachine.compactRevision : stateMachine.oldestWatchable - 1;
     await this.#checkpoint();
     const rewriting = engine.reclaim(revision, {
@@ -253,8 +257,9 @@ export class ReclaimJob {
     });
     stateMachine.onCompacted?.();
     const isRewritten = await this.#watch(rewriting, SNAPSHOT_CHECK_MS, () => {
-      // Old tables cannot be deleted while an outgoing snapshot reads them. Drop the snapshots that are not
-      // being read, and report if the job waits only for the others.
+      // Old tables cannot be deleted while an outgoing snapshot uses them. Drop the snapshots that nobody is
+      // reading. If others remain and all tables are rewritten, show in the status that the job waits for
+      // them.
       if (snapshots.dropUnread() && this.status.leftBytes === 0)
         this.status = { ...this.status, step: 'snapshots' };
     });
@@ -336,8 +341,8 @@ export class ReclaimJob {
   async #awaitBackups(index: number): Promise<void> {
     const { hold, submitter } = this.#parts;
     this.#update({ step: 'backup' });
-    // A backup keeps the log from the last command that it has archived on. Log a no-op, so that this command
-    // lies after `index`.
+    // The log is retained for a backup starting at the last command that the backup has archived. Log a no-op
+    // for it to archive, so that the entries up to `index` can go.
     const nothing = { type: 'closeSession', session: 0 } as const;
     throwIfFailed(await submitter.submitInternal(nothing, { identity: INTERNAL_IDENTITY }));
     const goneMs = 2 * BACKUP_VISIT_MS * this.#replicator.applier.appliedConfiguration.members.length;

@@ -42,8 +42,8 @@ import { type JobParts, ReclaimJob, waitUpTo } from './reclaim_job.ts';
 const POLL_MS = 1_000;
 const PEER_TIMEOUT_MS = 3_000;
 /**
- * How long `begin` waits before it closes sessions. An active client acknowledges its results within this
- * time, and so keeps its session.
+ * How long a reclaim waits before it closes the sessions whose cached write results contain keys or values.
+ * An active client acknowledges its results within this time, which drops them, and so keeps its session.
  */
 const ACKNOWLEDGE_MS = 1_000;
 const CLOSES_AT_ONCE = 256;
@@ -184,7 +184,7 @@ export class ReclaimService {
     }
   }
 
-  /** Handles a poll that a peer has authorized. */
+  /** Answers a client's request for this node's reclaim progress, which a peer has authorized and relayed. */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     return encodeJson({ reclaim: await this.#pollHere(parsePeerJson(querySchema(), body).reclaim) });
   }
