@@ -17,20 +17,23 @@ import type { Facts } from '../condition/facts.ts';
 import type { Uses } from '../replication/replicator.ts';
 
 /**
- * A flush counts as a wait only beyond this time. It consists of many disk operations, and delays no write
- * until all memtables are full.
+ * A flush counts as a wait for the disk, and so towards a stall, only beyond this time. It consists of many
+ * disk operations, and delays no write until all memtables are full.
  */
 const FLUSH_GRACE_MS = 30_000;
 /**
- * How long samples are kept. Equally slow disks are slow at different moments, so nodes compare whole periods
- * instead of single samples.
+ * How long samples of disk and timer delays are kept. Equally slow disks are slow at different moments, so
+ * nodes compare their delays over this period instead of single samples.
  */
 const MEMORY_MS = 10_000;
-/** `leastDelayMs` ignores this many of the longest samples, so that a single pause does not raise it. */
+/**
+ * The lower bound on this node's delay of a write (`leastDelayMs`) ignores this many of the longest samples,
+ * so that a single pause does not raise it.
+ */
 const OUTLIERS = 2;
 /**
- * This multiple of the timers' lateness is subtracted from a measured sync, to leave the disk's share. A busy
- * event loop adds up to two turns to a sync, and makes a timer half a turn late on average.
+ * To get the disk's share of a measured log sync, this multiple of how late timers fire is subtracted. A busy
+ * event loop adds up to two turns to a sync and makes a timer half a turn late on average: a ratio of four.
  */
 const LATENESS_FACTOR = 4;
 /** A write waits for the event loop twice: when it arrives, and when it is acknowledged. */
@@ -39,9 +42,9 @@ const READ_PROBE_MS = 1_000;
 
 const NEVER = Number.NEGATIVE_INFINITY;
 /**
- * The initial state of `#timeRead` in each term. `atMs` is when the last timed read began, and `tookMs` is
- * how long the last finished one took. `lostAtMs` and `regainedAtMs` are when the node last knew no leader,
- * and when it knew one again.
+ * The state, at the start of each term, of the linearizable reads that a follower times to measure its lag.
+ * `atMs` is when the last one began, and `tookMs` is how long the last finished one took. `lostAtMs` and
+ * `regainedAtMs` are when the node last knew no leader, and when it knew one again.
  */
 const NO_READ = { term: 0, atMs: 0, tookMs: 0, isRunning: false, lostAtMs: NEVER, regainedAtMs: NEVER };
 
@@ -49,12 +52,15 @@ type Host = Uses<
   'applier' | 'engine' | 'health' | 'log' | 'logRoom' | 'pendingInstall' | 'raft' | 'reads' | 'readyLoop'
 >;
 
-/** Measures how long one kind of work has been at the same step. */
+/** Measures how long one kind of work, such as log syncs or flushes, has made no progress. */
 class Wait {
   #step: unknown;
   ms = 0;
 
-  /** @param step Identifies what is awaited, or is undefined if nothing is. */
+  /**
+   * Returns for how long successive calls have passed the same `step`.
+   * @param step Identifies the awaited operation, such as one log sync. Undefined if none is awaited.
+   */
   sample(step: unknown, elapsedMs: number): number {
     this.ms = step !== undefined && step === this.#step ? this.ms + elapsedMs : 0;
     this.#step = step;
@@ -136,8 +142,9 @@ export class Delays {
   }
 
   /**
-   * Returns a lower and an upper bound on the delay of a write. assess.ts compares this node's lower bound
-   * with its peers' upper bounds, so that measurement error never moves the leadership.
+   * Returns a lower and an upper bound on the time that this node's disk and processor add to a write. A
+   * leader steps down as too slow only if its lower bound far exceeds its peers' upper bounds, so measurement
+   * error never causes that.
    */
   #delays(nowMs: number, gapMs: number, earlierSyncMs: number): Pick<Facts, 'leastDelayMs' | 'mostDelayMs'> {
     const { log, options, config, readyLoop } = this.#host;
@@ -148,14 +155,14 @@ export class Delays {
     // Only with `fsync` does a write wait for a sync.
     const hasSynced = now.syncs > before.syncs && config.storage.durability === 'fsync';
     const syncMs = Math.max(earlierSyncMs, (now.syncMs - before.syncMs) / (now.syncs - before.syncs));
-    // Also use the gaps between Raft's ticks, which are more frequent. The sampling timer alone may fall in
-    // step with the period of a CPU limit, and then never fires late.
+    // Measure how late timers fire, by Raft's frequent ticks as well as by the sampling timer. The latter
+    // alone may fall in step with the period of a container's CPU limit, and then never fires late.
     const lateMs = Math.max(0, gapMs - this.#intervalMs, readyLoop.longestTickGapMs - config.raft.tickMs);
     readyLoop.longestTickGapMs = 0;
     const syncs = this.#recent.syncs.add(nowMs, hasSynced ? syncMs : undefined);
     const late = this.#typical(this.#recent.late.add(nowMs, lateMs));
-    // Count only the lateness that this process's own CPU use does not explain. That part shows a CPU limit
-    // or an overloaded machine.
+    // Count only the timers' lateness that this process's own CPU use does not explain. That part shows a CPU
+    // limit or an overloaded machine, whereas the node's own load would slow any other leader too.
     const cpuMs = now.cpuMs - before.cpuMs;
     const starved = this.#recent.starved.add(nowMs, cpuMs < gapMs / 4 ? lateMs : Math.max(0, lateMs - cpuMs));
     const diskMs = Math.max(0, this.#typical(syncs.slice(OUTLIERS)) - LATENESS_FACTOR * late);

@@ -26,11 +26,14 @@ import type { StoreClock } from '../replication/store_clock.ts';
 const MAX_EXPIRED_PER_COMMAND = 1_000;
 const SCAN_BYTES = 1024 * 1024;
 /**
- * `hasDue` examines at most this many expired keys to see whether one lies in a scan's range. If there are
- * more, it assumes that one does.
+ * Before a scan, `hasDue` examines at most this many expired but undeleted keys to see whether one lies in
+ * the scan's range. If there are more, it assumes that one does.
  */
 const MAX_EXAMINED_ROWS = 64;
-/** `hasDue` looks only this far ahead for the next expiry, which bounds the tombstones that it must skip. */
+/**
+ * `hasDue` searches the index of expiry times only this far into the future. That bounds the tombstones that
+ * it must skip there, which deleted or rewritten keys have left.
+ */
 const LOOKAHEAD_MS = 100;
 const ALL_KEYS: KeyRange = { start: new Uint8Array(0), end: undefined };
 
@@ -39,8 +42,8 @@ export interface KeyExpiryOptions {
   readonly stateMachine: StateMachine;
   readonly storeClock: StoreClock;
   /**
-   * Whether this is a single node. Without a peer to repair from, it must not log commands on unreadable
-   * keys.
+   * Whether this is a single node. Such a node must not log the expiry of a corrupt key: it could not apply
+   * that entry, and has no peer to repair from.
    */
   readonly isSingleNode: () => boolean;
   readonly propose: (command: Uint8Array) => Promise<CommandResult>;
@@ -51,7 +54,7 @@ export interface KeyExpiryOptions {
 export interface ExpiryBacklog {
   /** Resolves when the node has deleted those keys, or stops. Undefined if none is left. */
   readonly backlog: Promise<void> | undefined;
-  /** Deletes those of the keys that have expired, ahead of the rest. Resolves even if that fails. */
+  /** Deletes those of `keys` that have expired, without waiting for `backlog`. Never rejects. */
   expireIfDue(keys: readonly Uint8Array[]): Promise<void>;
 }
 
@@ -68,14 +71,20 @@ export class KeyExpiry implements ExpiryBacklog {
   readonly #options: KeyExpiryOptions;
   #onFullBatch: (() => void) | undefined;
   #round: Promise<void> | undefined;
-  /** Expiries before this time are already processed. Scans start here to skip their tombstones. */
+  /**
+   * Keys that expired before this time are processed. Scans of the index of expiry times start here, to skip
+   * the tombstones of those keys' rows.
+   */
   #expiredBeforeMs = 0;
 
   constructor(options: KeyExpiryOptions) {
     this.#options = options;
   }
 
-  /** Starts a round or joins the running one. Resolves when it ends, even if some keys were not deleted. */
+  /**
+   * Starts a round of deleting expired keys, or joins the running one. Resolves when it ends, even if some
+   * keys were not deleted.
+   */
   run(): Promise<void> {
     this.#round ??= this.#expire()
       .catch(this.#warn)
@@ -92,7 +101,7 @@ export class KeyExpiry implements ExpiryBacklog {
     await this.run();
   }
 
-  /** Whether a key of the range may expire by `nowMs`, and is not yet deleted. */
+  /** Whether `range` may hold a key that expires by `nowMs` and is not yet deleted. Errs towards true. */
   hasDue(nowMs: number, range: KeyRange = ALL_KEYS): MaybePromise<boolean> {
     return nowMs >= this.#options.stateMachine.writer.nextExpiryMs && this.#findDue(nowMs, range);
   }
@@ -141,7 +150,9 @@ export class KeyExpiry implements ExpiryBacklog {
     }
   }
 
-  /** Like `expireAllDue`, but resolves after the first batch. The rest becomes the `backlog`. */
+  /**
+   * Starts deleting all expired keys, but resolves after the first batch. `backlog` resolves after the rest.
+   */
   expireFirstBatch(): Promise<void> {
     return new Promise((resolve) => {
       this.#onFullBatch = resolve;
@@ -210,14 +221,15 @@ export class KeyExpiry implements ExpiryBacklog {
   /** Deletes one batch of keys that have expired by `nowMs`. Returns true if there may be more. */
   async #expireBatch(nowMs: number): Promise<boolean> {
     const { stateMachine, propose, isSingleNode } = this.#options;
-    // Future writes expire after the store's current time, so no new expiry can precede this.
+    // Later scans for expired keys may start at this time: any future write expires after the applied store
+    // time.
     const watermarkMs = Math.min(nowMs, stateMachine.timeMs);
     const page = await this.#dueRows(nowMs, MAX_EXPIRED_PER_COMMAND);
     const due = page.records.flatMap((record) => parseExpiryRow(record.key)?.key ?? []);
     const keys = isSingleNode() ? await this.#readableKeys(due) : due;
     if (keys.length > 0) {
       const { type } = await propose(encodeCommand({ type: 'expire', keys }));
-      // An alarm was raised meanwhile. The keys are retried after it is cleared.
+      // An alarm raised meanwhile has rejected the command. Its keys are retried once the alarm is cleared.
       if (type === 'failed') return false;
     }
     if (page.more) return keys.length > 0 && stateMachine.timeMs >= nowMs;
@@ -227,7 +239,7 @@ export class KeyExpiry implements ExpiryBacklog {
 }
 
 const MAX_LEASES_PER_ROUND = 1_000;
-/** Soft limit on keys deleted per round. The last lease may exceed it. */
+/** Soft limit on the keys that one batch of expired leases deletes. Its last lease may exceed the limit. */
 const MAX_KEYS_PER_ROUND = 10_000;
 
 export interface LeaseExpiryOptions extends KeyExpiryOptions {
@@ -296,7 +308,8 @@ export class LeaseExpiry {
       await Promise.all(
         commandsOf(batch).map((leases) => propose(encodeCommand({ type: 'leaseExpire', leases }))),
       );
-      // Apply skipped some expired leases. Leave them for the next round.
+      // A lease that still exists unchanged was skipped when its command was applied. Leave it to the next
+      // `run`, or this loop would propose it again at once.
       if (batch.some(({ id, expiresAtMs }) => stateMachine.leases.get(id)?.expiresAtMs === expiresAtMs))
         return;
     }

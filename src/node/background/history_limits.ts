@@ -17,18 +17,25 @@ import type { Command } from '../../kv/model/command.ts';
 import type { Caller } from '../../service/caller.ts';
 
 export class HistoryLimits {
-  /** History is dropped only if it exceeds all of these, and never if there are none. */
+  /**
+   * The sets of limits on revision history that now apply: the store's own, and perhaps those of a guest
+   * process. History is dropped only if it exceeds every set, and never while the list is empty.
+   */
   inForce: readonly CompactionRules[];
   /**
-   * Whether the next writer can still change `inForce`. A field instead of a getter, because every write
-   * reads it.
+   * Whether the next caller that writes can still change which history limits apply (`inForce`). A field
+   * instead of a getter, because every write reads it.
    */
   followsWriters: boolean;
   readonly #own: CompactionRules;
   readonly #leases: LeaseTable;
   readonly #onFirstWrite: () => void;
 
-  /** @param onFirstWrite Called when a writer lets the store drop history that it has kept so far. */
+  /**
+   * @param own The history limits that this store was opened with.
+   * @param onFirstWrite Called at the first write to an embedded store that was opened without chosen limits.
+   * Such a store drops no history until then.
+   */
   constructor(own: CompactionRules, isEmbedded: boolean, leases: LeaseTable, onFirstWrite: () => void) {
     this.#onFirstWrite = onFirstWrite;
     this.#own = own;
@@ -38,16 +45,17 @@ export class HistoryLimits {
   }
 
   /**
-   * Notes the caller if the command writes keys. Call this before the command waits for disk space, because
-   * dropping history may be the only way to free that space.
+   * If the command writes keys, applies its caller's history limits. Call this before the command waits for
+   * disk space, because dropping history may be the only way to free that space.
    */
   noteCommand(command: Command, caller: Caller | undefined): void {
     if (this.#writesKeys(command)) this.noteWriter(caller);
   }
 
   /**
-   * Puts the limits for this writer in force. A caller that sends no limits is the owner's own program or a
-   * guest of an earlier release, and makes the owner's limits final.
+   * Applies the history limits that a writing guest process has sent, together with the store's own. A caller
+   * that sends none is the program that owns the directory, or a guest of an earlier release. After its
+   * write, the store's own limits apply for good.
    */
   noteWriter(caller: Caller | undefined): void {
     if (!this.followsWriters) return;

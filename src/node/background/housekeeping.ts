@@ -28,34 +28,50 @@ import type { Applier } from '../replication/applier.ts';
 import type { Health } from '../replication/health.ts';
 import { LogSamples } from './log_samples.ts';
 
-/** The log may always grow to this size for a follower, unless disk space is low. */
+/**
+ * The log may grow to this size to keep the entries that a lagging follower needs, unless disk space is low.
+ */
 const FOLLOWER_LOG_BYTES = 1024 * 1024 * 1024;
 /**
- * For a follower, the log may also grow to this multiple of the tree's size. The time to create, send and
- * install a snapshot grows with the tree, and under full load about as much is logged meanwhile as the
- * snapshot holds.
+ * To keep the entries that a lagging follower needs, the log may grow to this multiple of the LSM tree's
+ * size, if that exceeds `FOLLOWER_LOG_BYTES`. The time to transfer a snapshot grows with the tree, and under
+ * full load about as much is logged meanwhile as the snapshot holds.
  */
 const FOLLOWER_LOG_TREE_FACTOR = 3;
-/** Beyond `FOLLOWER_LOG_BYTES`, the log may take at most the disk space available to it divided by this. */
+/**
+ * A log that grows beyond `FOLLOWER_LOG_BYTES` for a lagging follower may take at most the disk space
+ * available to it divided by this.
+ */
 const FOLLOWER_LOG_SPACE_DIVISOR = 3;
-/** Force a flush when it would let merges drop this many memtables' worth of compacted history. */
+/**
+ * A flush is forced once it would let merges drop this many memtables' worth of old revisions. Merges can
+ * drop them only after the history compaction that gave them up has been flushed.
+ */
 const FREED_MEMTABLES = 2;
-/** A node is quiet once it has applied nothing for this long. */
+/**
+ * A single node that has applied nothing for this long may flush and drop its log. It is also the least time
+ * between two flushes that are made early only to keep the log small.
+ */
 const QUIET_MS = 10_000;
-/** `shrink` ignores less log than this, because replaying it at startup is faster than flushing it. */
+/**
+ * A quiet or closing single node does not flush just to drop less log than this, because replaying it at
+ * startup is faster.
+ */
 const MIN_SHRINK_BYTES = 256 * 1024;
 /**
- * `shrink` is worthwhile once it frees the tree's size divided by this. Small flushes cost a large tree many
- * merges, and without the log a replica that was away must load the whole tree.
+ * A quiet or closing single node flushes and drops its log once that frees the LSM tree's size divided by
+ * this. Doing so sooner would cost a large tree many merges, and make a replica that was away load the whole
+ * tree instead of the log.
  */
 const TREE_DIVISOR = 8;
-/** `shrink` makes a checkpoint for this many unflushed bytes, however large the tree is. */
+/** A quiet or closing single node flushes once this many bytes are unflushed, however large its tree is. */
 const AMPLE_CHECKPOINT_BYTES = 4 * 1024 * 1024;
 
 /**
- * A single node with slow writes flushes early once its unflushed log exceeds both the tree's size and the
- * memtable's size, each divided by its divisor here. Smaller flushes would fill level 0 before their history
- * has expired, and a merge would copy all of it.
+ * A single node that is written to rarely flushes before its memtable is full, to keep its log small: once
+ * the unflushed log exceeds both the tree's size and the memtable's size, each divided by its divisor here.
+ * Smaller flushes would fill level 0 while their old revisions must still be kept, and a merge would copy
+ * them all.
  */
 const SLOW_TREE_DIVISOR = 3;
 const SLOW_MEMTABLE_DIVISOR = 4;
@@ -80,11 +96,14 @@ export interface HousekeepingOptions {
   /** Returns the lowest match index among active followers, or undefined if none depends on this log. */
   readonly followersNeedAfter: () => number | undefined;
   /**
-   * Returns the lowest index archived by a continuous backup, or undefined if no hold applies. Not called
-   * when disk space is low.
+   * Returns the index up to which every continuous backup has copied the log, or undefined if no backup needs
+   * the log kept. Ignored when disk space is low.
    */
   readonly archivedUpTo?: () => number | undefined;
-  /** With replicas, a single node retains `logRetainBytes`, as the members of a cluster do. */
+  /**
+   * Whether replicas follow this node. A single node then keeps the last `logRetainBytes` of its log for
+   * them, as the members of a cluster do for followers.
+   */
   readonly hasReplicas?: () => boolean;
   /** Called before the entries through `index` are truncated. `applied` is the tree's durable state. */
   readonly beforeCut?: (index: number, applied: AppliedState) => Promise<void>;
@@ -94,17 +113,20 @@ export interface HousekeepingOptions {
 export class Housekeeping {
   readonly #options: HousekeepingOptions;
   readonly #samples: LogSamples;
-  /** Cumulative applied bytes when `#durableIndex` last changed. */
+  /** The applier's total of applied bytes when the last flush was noticed (`#durableIndex` changed). */
   #durableBytes = 0;
   #durableIndex: number;
   #durableSinceMs: number;
-  /** Whether the log has begun a new segment for the next checkpoint. */
+  /**
+   * Whether the log has begun a new segment so that the old one can be deleted after a flush. The next `run`
+   * then starts that flush.
+   */
   #hasRolled = false;
   readonly #roll = new SingleRoll();
   #currentRound: Promise<void> | undefined;
   #currentCheckpoint: Promise<void> | undefined;
   #shrinking: Promise<void> | undefined;
-  /** The applied index of the last round, and when a round first saw it. */
+  /** The applied index at the last `run`, and since when it has been unchanged. */
   #seen = { index: -1, sinceMs: 0 };
 
   constructor(options: HousekeepingOptions) {
@@ -114,7 +136,9 @@ export class Housekeeping {
     this.#durableSinceMs = options.clock.monotonicMs();
   }
 
-  /** Starts a round unless one is running. Called about once a second. */
+  /**
+   * Flushes and truncates the log as needed, unless the last run is still at it. Called about once a second.
+   */
   run(): void {
     this.#currentRound ??= this.#round()
       .catch(this.#options.onFailure)
@@ -123,7 +147,10 @@ export class Housekeeping {
       });
   }
 
-  /** True if a single node has flushed since the last round, and can free segments for recycling. */
+  /**
+   * Whether `run` should be called ahead of its interval: a single node has flushed since the last run, so
+   * log segments can be freed for reuse.
+   */
   get isDueEarly(): boolean {
     return this.#isSingleNode && (this.#options.engine.durable?.index ?? 0) !== this.#durableIndex;
   }
@@ -133,12 +160,14 @@ export class Housekeeping {
     return applier.appliedConfiguration.members.length <= 1 && hasReplicas?.() !== true;
   }
 
-  /** Resolves when the current round and checkpoint, if any, have finished. */
+  /** Resolves when the log truncation and the flush that this class has started, if any, have finished. */
   async idle(): Promise<void> {
     await Promise.all([this.#currentRound, this.#currentCheckpoint, this.#shrinking]);
   }
 
-  /** Whether `shrink` has anything to do. */
+  /**
+   * Whether this is a single node with ample disk space, and enough log or old history for `shrink` to free.
+   */
   get canShrink(): boolean {
     const { engine, log, applier, health } = this.#options;
     if (!this.#isSingleNode || !health.policy.spendsSpace) return false;
@@ -165,8 +194,8 @@ export class Housekeeping {
 
   /**
    * Whether more than a segment of the log is both flushed and archived by a continuous backup, and so can be
-   * truncated. This needs its own test: a backup always retains the last entries, which fails `#mayDropLog`,
-   * and the backup's snapshot may have left nothing to flush.
+   * truncated. The other tests of `canShrink` miss this case: a backup always retains the last entries, so
+   * the whole log cannot be dropped, and the backup's snapshot may have left nothing to flush.
    */
   get #hasSpentSegment(): boolean {
     const { engine, log, config, archivedUpTo } = this.#options;
@@ -182,7 +211,10 @@ export class Housekeeping {
     );
   }
 
-  /** Makes a checkpoint, and drops the log if it is large for the store. Never rejects. */
+  /**
+   * Flushes the memtable and truncates the log: all of it, if it is large compared with the tree. Never
+   * rejects.
+   */
   shrink(): Promise<void> {
     this.#shrinking ??= this.#shrink()
       .catch(this.#options.onFailure)
@@ -214,15 +246,15 @@ export class Housekeeping {
       this.#durableSinceMs = nowMs;
       this.#hasRolled = false;
     }
-    // Deletes and new compact revisions free no space until they are flushed.
+    // On a low disk, flush at once: deletes and history compactions free no space until they are flushed.
     const isUrgent =
       this.#options.health.policy.freesSpace && applier.appliedIndex > durableIndex && this.#mayFlushFit;
     const isDue = this.#hasRolled || bytes - this.#durableBytes > config.checkpointLogBytes;
     if (isUrgent || isDue || engine.history.unflushedBytes > FREED_MEMTABLES * config.memtableSizeBytes)
       this.#startCheckpoint();
     else if (nowMs - this.#durableSinceMs >= QUIET_MS && this.#isLogLargeForTree) {
-      // Start a new segment now. The next round's checkpoint then covers the whole old segment, which can
-      // therefore be deleted.
+      // Start a new log segment now. The flush that the next `run` starts then covers the whole old segment,
+      // which can therefore be deleted.
       this.#hasRolled = true;
       await log.roll();
     }
@@ -248,7 +280,7 @@ export class Housekeeping {
     return liveBytes <= roomBytes || config.compression !== 'none';
   }
 
-  /** A later round truncates the entries that the checkpoint covers. */
+  /** Starts a flush of the memtable, full or not. A later `run` truncates the log entries that it covers. */
   #startCheckpoint(): void {
     const { engine, applier, onFailure } = this.#options;
     this.#currentCheckpoint ??= engine
@@ -283,7 +315,10 @@ export class Housekeeping {
     return Math.max(FOLLOWER_LOG_BYTES, Math.min(wantedBytes, affordableBytes));
   }
 
-  /** Returns the newest index with at least `logRetainBytes` applied after it. */
+  /**
+   * Returns the index up to which the log may be truncated so that `logRetainBytes` remain for followers that
+   * return. A single node without replicas, or a node that is low on space, retains nothing.
+   */
   #retainedFrom(): number {
     const { applier, health } = this.#options;
     if (this.#isSingleNode || health.policy.freesSpace) {
@@ -294,7 +329,7 @@ export class Housekeeping {
   }
 }
 
-/** The entries of a follower that has been silent for longer are no longer retained. */
+/** The leader no longer keeps log entries for a follower that has been silent for longer than this. */
 const MAX_SILENCE_MS = 5_000;
 
 /**

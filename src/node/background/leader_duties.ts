@@ -31,7 +31,10 @@ import type { HistoryLimits } from './history_limits.ts';
 import { OverdueExpiry, type OverdueExpiryOptions } from './overdue_expiry.ts';
 
 const PIN_GRACE_MS = 5_000;
-/** While the store clock lags, `#catchUpClock` searches for keys with a TTL at most this often. */
+/**
+ * A store clock that lags behind the wall clock may jump forward only if no key has a TTL. The leader
+ * searches for such keys at most this often.
+ */
 const CATCH_UP_PAUSE_MS = 5_000;
 
 export interface LeaderDutiesOptions extends OverdueExpiryOptions {
@@ -141,7 +144,7 @@ export class LeaderDuties {
 const DEFAULT_BYTES = 128 * 1024 * 1024;
 const RECENT_BYTES = 1024 * 1024 * 1024;
 const DELETE_GRACE_MS = 3_600_000;
-/** History may use at most the free space divided by this. */
+/** Revision history may use at most the spare disk space divided by this. */
 const FREE_SPACE_DIVISOR = 3;
 
 /**
@@ -187,7 +190,7 @@ function liveBytes(engine: Engine, historyBytes: number): number {
   return Math.max(0, versionBytes(tree) + memtableBytes - historyBytes);
 }
 
-/** Returns the disk space of all versions, old and new. */
+/** Returns the size of the tables without their garbage: the current versions and the readable history. */
 function versionBytes({ sizeBytes, garbageBytes = 0 }: TreeStats): number {
   return sizeBytes - garbageBytes;
 }

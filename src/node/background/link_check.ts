@@ -26,13 +26,19 @@ import type { Uses } from '../replication/replicator.ts';
 const TIMEOUT_MS = 30_000;
 const FRESH_MS = 3_000;
 /**
- * The number of recent round trips to the leader that are kept. More than a third of them must be slow, so
- * that a single pause causes no complaint.
+ * How many timed round trips to the leader a follower keeps. It reports the link as slow only if more than a
+ * third of them are, so that a single pause causes no report.
  */
 const TRIPS = 20;
-/** A `Period` of slow reads ends after this long without a slow read. */
+/**
+ * A follower stops timing its link to the leader, and forgets the results, after this long without a slow
+ * read.
+ */
 const FORGET_MS = 10_000;
-/** The sizes of the probes. The largest exceeds the burst that a network's rate limit lets through. */
+/**
+ * The sizes of the padded queries with which a follower times its links to the other voters. The largest
+ * exceeds the burst that a network's rate limit lets through.
+ */
 const PROBE_BYTES = [4, 16, 64, 256, 1024].map((kib) => kib * 1024);
 
 const querySchema = lazy(() => {
@@ -47,13 +53,18 @@ const querySchema = lazy(() => {
   return z.object({ link: z.union([z.string(), z.object(complaint)]) });
 });
 
-/** A time in which this follower's reads are slow. */
+/**
+ * A stretch of time in which this follower's linearizable reads are slow, and the link timings taken in it.
+ */
 interface Period {
   readonly leader: NodeId;
   slowAtMs: number;
   /** The last queries to the leader, oldest first. */
   trips: { readonly atMs: number; tookMs?: number }[];
-  /** Undefined before the measurement, and null while it runs. */
+  /**
+   * The timing of this follower's links to the other voters. Undefined before it starts, and null while it
+   * runs.
+   */
   probe?: Pick<Complaint, 'probeMs' | 'probeBytes'> | null;
 }
 
@@ -83,15 +94,18 @@ export class LinkCheck {
     return encodeJson({ link: true });
   }
 
-  /** Call it five times a second. */
+  /**
+   * On a follower whose reads are slow, times a query to the leader, and tells the leader if the link is
+   * slow. Call it five times a second.
+   */
   run(): void {
     const { raft, health, clock } = this.#host;
     const { leader, id } = raft;
     const { priority, mostDelayMs, readMs } = health.facts;
     const nowMs = clock.monotonicMs();
     const { leader: before, slowAtMs = 0 } = this.#period ?? {};
-    // Keep the period while no leader is known. A slow link delays heartbeats too, so this follower may have
-    // timed out on the very leader that it must complain to.
+    // Keep the timings while no leader is known. A slow link delays heartbeats too, so this follower may have
+    // timed out on the very leader that it must tell about the link.
     if (nowMs - slowAtMs > FORGET_MS || (leader !== 0 && leader !== before)) this.#period = undefined;
     if (readMs >= SLOW_MS && leader !== 0 && leader !== id)
       this.#period = Object.assign(this.#period ?? { leader, trips: [] }, { slowAtMs: nowMs });
@@ -112,8 +126,9 @@ export class LinkCheck {
   }
 
   /**
-   * Measures how long this node would need to replicate to a majority without the leader. The probes grow
-   * until one takes a quarter of `tripMs`, or the largest has been sent.
+   * Measures how long this node would need to replicate to a majority without the leader. It sends the other
+   * voters ever larger queries, until one takes a quarter of `tripMs` (the round trip to the leader) or the
+   * largest has been sent.
    */
   async #measure(period: Period, tripMs: number): Promise<void> {
     const { raft, health, clock } = this.#host;
@@ -133,8 +148,9 @@ export class LinkCheck {
   }
 
   /**
-   * Sends one query, and resolves with whether the peer answered. An older release does not know the query,
-   * but its reply is still good for timing.
+   * Sends a peer one query that times the link, and resolves with whether the peer answered. `link` is
+   * padding, or a report of a slow link to the leader. An older release does not know the query, but its
+   * reply is still good for timing.
    */
   #ask(peer: NodeId, link: string | (Complaint & { id: NodeId })): Promise<boolean> {
     return askPeer(this.#rpc, peer, { link }, z.unknown(), TIMEOUT_MS).then(

@@ -27,7 +27,7 @@ export class LogSamples {
     return this.#samples.length;
   }
 
-  /** @param bytes All bytes applied up to `index`. */
+  /** Records that `bytes` were applied in total up to `index`, unless the last sample is too close. */
   add(index: number, bytes: number): void {
     const last = this.#samples.at(-1);
     if (last !== undefined && (index === last.index || bytes - last.bytes < this.#retainBytes / STEPS))

@@ -31,7 +31,9 @@ import type { Uses } from '../replication/replicator.ts';
 
 /** A member must be silent for longer than this to count as unresponsive. */
 const UNRESPONSIVE_AFTER_MS = 3_000;
-/** Minimum uptime of a spare, so that a flapping node is not promoted. */
+/**
+ * Minimum uptime of a learner that replaces an unresponsive voter, so that a flapping node is not promoted.
+ */
 const MIN_SPARE_UPTIME_MS = 10_000;
 const RETRY_MS = 10_000;
 const WARN_INTERVAL_MS = 60_000;
@@ -40,7 +42,9 @@ const isSound = (condition: Condition): boolean =>
   isHealthy(condition.pace === 'slow' ? { ...condition, pace: 'prompt' } : condition);
 
 type Host = Uses<'health' | 'raft' | 'stateMachine'>;
-/** Proposes the replacement immediately. Resolves when it is committed. */
+/**
+ * Proposes at once to remove the voter `id` and promote the learner `by`. Resolves when that is committed.
+ */
 type Replace = (id: NodeId, by: NodeId) => Promise<void>;
 
 export class MemberReplacement {
@@ -56,7 +60,10 @@ export class MemberReplacement {
     this.#propose = propose;
   }
 
-  /** Returns the conditions of unresponsive members and of spares. Empty unless this node is leader. */
+  /**
+   * Lists the unresponsive members, and the learners that are ready to replace a voter. Empty unless this
+   * node is leader.
+   */
   memberConditions(): MemberHealth[] {
     const { isLeader, peers, configuration } = this.#host.health.facts;
     if (!isLeader) return [];
@@ -68,7 +75,10 @@ export class MemberReplacement {
     return [...silent, ...(isReplacing ? this.#spares().map(({ id }) => ({ id, isSpare: true })) : [])];
   }
 
-  /** The leader calls this right after it has sampled the facts. */
+  /**
+   * Replaces a voter that has been silent for too long with a learner, if that is safe. The leader calls this
+   * right after it has updated `health.facts`.
+   */
   run(): Promise<void> | undefined {
     const { health, clock, config } = this.#host;
     if (config.membership.replaceAfterMs === 0) return undefined;
@@ -129,8 +139,9 @@ export class MemberReplacement {
   }
 
   /**
-   * Returns '' if a majority of the new voters reports intact data, and otherwise the problem. Being caught
-   * up does not prove that, because a node in repair may still acknowledge entries.
+   * Returns '' if a majority of the voters after the replacement reports intact data, and otherwise the
+   * problem. Being caught up does not prove intact data, because a node in repair may still acknowledge
+   * entries.
    */
   #dataProblem(dead: Member, spare: Member): string {
     const { health, raft, stateMachine } = this.#host;
@@ -145,7 +156,7 @@ export class MemberReplacement {
     return `only ${intact.length} of the ${voters.length} new voters report intact data`;
   }
 
-  /** Logs a rate-limited warning, because an operator may need to intervene. */
+  /** Warns, at a limited rate, that an unresponsive voter cannot be replaced. An operator may need to act. */
   #warnBlocked({ id, peerAddress }: Member, problem: string): void {
     const nowMs = this.#host.clock.monotonicMs();
     if (problem === '' || problem === this.#lastProblem || nowMs - this.#lastWarnedMs < WARN_INTERVAL_MS)

@@ -116,7 +116,9 @@ export class Monitor {
     host.health.onAssessed = (before) => this.#carryOut(before);
   }
 
-  /** Call it every `SAMPLE_MS`. */
+  /**
+   * Samples this node's delays, polls its peers, and transfers leadership if due. Call it every `SAMPLE_MS`.
+   */
   run(): void {
     const { clock, health, raft, readyLoop, logger } = this.#host;
     const gapMs = clock.monotonicMs() - this.#sampledAtMs;
@@ -134,7 +136,7 @@ export class Monitor {
     readyLoop.schedule();
   }
 
-  /** Brings the facts about the cluster up to date, between two samples. */
+  /** Updates the role, configuration and peers in `health.facts` now, without measuring delays. */
   refresh(): void {
     this.#host.health.note(this.#cluster(0));
   }

@@ -39,8 +39,9 @@ export class OverdueExpiry implements ExpiryBacklog {
   }
 
   /**
-   * Resolves when the overdue keys and leases are deleted, or is undefined if there are none. Reading it runs
-   * `check` if the timers have missed it.
+   * Resolves when the keys and leases that expired while the store was closed or its timers stood still are
+   * deleted. Undefined if there are none. The getter itself looks for them if the wall clock has jumped since
+   * the last `check`, because a call may arrive before any timer fires.
    */
   get backlog(): Promise<void> | undefined {
     if (Math.abs(this.#options.clock.wallMs() - this.#checkedWallMs) > OVERDUE_MS) this.check();
@@ -57,7 +58,10 @@ export class OverdueExpiry implements ExpiryBacklog {
     await this.#keys.expireIfDue(copies);
   }
 
-  /** As `KeyExpiry.hasDue`. During a round it is true, because any key may belong to an expired lease. */
+  /**
+   * Whether `range` may hold an expired key that is not yet deleted. Always true while overdue keys and
+   * leases are being deleted, because any key may belong to an expired lease.
+   */
   hasDue(nowMs: number, range: KeyRange): MaybePromise<boolean> {
     return (this.backlog !== undefined && this.#round !== undefined) || this.#keys.hasDue(nowMs, range);
   }
@@ -66,7 +70,10 @@ export class OverdueExpiry implements ExpiryBacklog {
     await Promise.all([this.#round?.leases, this.#keys.expireAllDue()]);
   }
 
-  /** Called several times a second on the leader. */
+  /**
+   * On a sole voter whose wall clock has jumped since the last call, as after a sleep of the machine, starts
+   * deleting what has expired. Called several times a second on the leader.
+   */
   check(): void {
     const { clock, storeClock, stateMachine, soleVoterTerm } = this.#options;
     const beforeMs = this.#checkedWallMs;

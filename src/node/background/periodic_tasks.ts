@@ -16,7 +16,10 @@ import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports, TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 
-/** A shorter sleep saves too little. */
+/**
+ * An idle node suspends its normal timers only if it can do so for this long. Less would save too few
+ * wake-ups.
+ */
 const MIN_SLEEP_MS = 1_000;
 
 export interface Job {
@@ -25,9 +28,11 @@ export interface Job {
   readonly run: () => unknown;
   /** The least time from the start of the node or the end of a run to the next run. */
   readonly restMs?: number;
-  /** Whether an exception leaves the process alive (`NodeOptions.guardedTimers`). */
+  /**
+   * Whether the job runs on `NodeOptions.guardedTimers`, so that an exception in it does not end the process.
+   */
   readonly isGuarded?: boolean;
-  /** The warning for a promise that rejects. */
+  /** The warning to log if the promise that `run` returns is rejected. */
   readonly failure?: string;
 }
 
@@ -76,11 +81,11 @@ function tasksOf(
 
 export interface Sleeper {
   /**
-   * Whether no work needs the tasks to run at their normal intervals, and no entry was applied since the last
-   * call.
+   * Whether the background jobs may run less often: no work is pending, and no entry was applied since the
+   * last call.
    */
   isIdle(): boolean;
-  /** Returns how long the node may sleep. Never rejects. */
+  /** Returns how long the background jobs may go without running, as until the next expiry. Never rejects. */
   sleepMs(): MaybePromise<number>;
   /** Registers `wake` to be called when work arrives. Undefined removes the callback. */
   notifyOfWork(wake: (() => void) | undefined): void;
@@ -91,10 +96,13 @@ export class PeriodicTasks {
   readonly #timers: Timers;
   readonly #sleeper: Sleeper | undefined;
   #handles: TimerHandle[] = [];
-  /** A token for the current sleep. A callback compares it to detect that the node has woken meanwhile. */
+  /**
+   * Identifies the current sleep, in which one slow timer runs all jobs. A callback compares it to detect
+   * that the node has woken meanwhile.
+   */
   #sleep: object | undefined;
 
-  /** Starts the tasks. Without `sleeper` they never sleep. */
+  /** Starts the jobs' timers. With a `sleeper`, one slow timer replaces them while the node is idle. */
   constructor(jobs: readonly Job[], host: Host, sleeper?: Sleeper) {
     this.#tasks = tasksOf(jobs, host);
     this.#timers = host.ports.timers;
@@ -117,8 +125,8 @@ export class PeriodicTasks {
   };
 
   /**
-   * Puts the node to sleep if it is idle, and otherwise calls `otherwise`. The running timers stay until the
-   * length of the sleep is known, which may take a disk read.
+   * If the node is idle, replaces the jobs' timers with one slow timer (a sleep). If not, calls `otherwise`.
+   * The running timers stay until the length of the sleep is known, which may take a disk read.
    */
   #trySleep(sleeper: Sleeper, otherwise?: () => void): void {
     if (!sleeper.isIdle()) return otherwise?.();

@@ -36,7 +36,10 @@ export class PinReports {
     this.#rpc = rpc;
   }
 
-  /** Call several times a second. Reports a lower pin or a change of leader at once. */
+  /**
+   * Tells the leader the oldest revision that this follower's scans still read: once a second, or at once if
+   * that revision has fallen or the leader has changed. Call several times a second.
+   */
   run(): void {
     const { pinnedRevisions: pins, raft, health, clock, logger } = this.#host;
     const leader = raft.role !== 'leader' && health.policy.pinsHistory ? raft.leader : 0;
@@ -51,7 +54,7 @@ export class PinReports {
     });
   }
 
-  /** Handles a follower's report. */
+  /** Protects the revision that a follower's scans still read from history compaction. */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     this.#host.pinnedRevisions.report(parsePeerJson(querySchema(), body).pin);
     return encodeJson({ pin: true });

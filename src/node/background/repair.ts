@@ -50,8 +50,8 @@ const SNAPSHOT_REQUEST_TIMEOUT_MS = 1_000;
 const POLL_MS = 200;
 const RETRY_MS = 1_000;
 /**
- * Maximum retry backoff. A snapshot pushed by the leader also repairs the store, so retries must not keep
- * interrupting it.
+ * The longest delay between two attempts at a repair. The delay grows this far so that the attempts do not
+ * keep interrupting a snapshot that the leader pushes, which also repairs the store.
  */
 const MAX_RETRY_MS = 10_000;
 const CHUNK_ATTEMPTS = 4;
@@ -95,7 +95,7 @@ export class Repair {
   #running = false;
   #closed = false;
   #stuckIndex = 0;
-  /** The longest request for a chunk in this download, answered or not. */
+  /** The longest time that a request for a snapshot chunk has taken in this download, answered or not. */
   #chunkMs = 0;
   /**
    * Whether every reported corruption lay in files that the tree lists as damaged. If so, a single node
@@ -175,11 +175,13 @@ export class Repair {
     const isSingleNode = hasNoPeers(raft.status().configuration, raft.id);
     if (isSingleNode && stuck)
       return this.#replicator.fail(error instanceof KvError ? withSalvageAdvice(error) : error);
-    // If apply is stuck, the snapshot must also cover the partly applied entry. The exception is a node that
-    // `markDataLost` has blocked before any repair runs: it has applied no part of that entry.
+    // If applying an entry has failed (`stuck`), the snapshot must also cover that partly applied entry. The
+    // exception is a node that has lost all its data (`markDataLost`) and runs no repair yet: it has applied
+    // no part of the entry.
     if (stuck && (this.#running || this.#blocked === undefined)) this.#stuckIndex = applier.appliedIndex + 1;
     if (stuck && this.#blocked === undefined) this.#block();
-    // An install resumes apply, which may hit new corruption before the repair has ended.
+    // From here on, only a later snapshot install counts as the repair. That holds during a repair too: an
+    // install resumes apply, which may hit new corruption before the repair has ended.
     if (stuck || !this.#running) this.#installsAtReport = this.#replicator.snapshots.installedCount;
     const isListed = !stuck && (this.#replicator.engine.stats().tree.damagedFiles ?? 0) > 0;
     this.#isInListedFiles = isListed && (this.#isInListedFiles || !this.#running);
@@ -218,7 +220,8 @@ export class Repair {
       return bytes;
     }
     const { minIndex } = parsePeerJson(snapshotRequestSchema(), body);
-    // An install may delete the tables, so the peer must not count this copy (other_copies.ts).
+    // The asking peer may take a snapshot as proof that this node has the data, and delete its own copy. So
+    // refuse during an install, which may delete this node's tables.
     if (snapshots.installing && !this.#running)
       throw new KvError('UNAVAILABLE', 'cannot serve a snapshot for repair: this node is installing one');
     const latest = snapshots.latest();

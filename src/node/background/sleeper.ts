@@ -11,12 +11,15 @@ import type { Uses } from '../replication/replicator.ts';
 import type { KeyExpiry } from './expiry.ts';
 import type { Sleeper } from './periodic_tasks.ts';
 
-/** A sleeping node still looks at its disk, its history and its memory this often. */
+/**
+ * An idle node that has slowed its background jobs still runs them this often, to check its disk, history and
+ * memory.
+ */
 const MAX_SLEEP_MS = 10_000;
 /**
- * The longest sleep while a watch is open. Timers stand still while a machine is suspended, so keys may be
- * overdue when it resumes. A call detects that by itself (overdue_expiry.ts), but a watch or a waiting queue
- * worker learns of an expiry only when a timer fires.
+ * The longest time between an idle node's background runs while a watch is open. Timers stand still while a
+ * machine is suspended, so keys may be overdue when it resumes. A call detects that by itself, but a watch or
+ * a waiting queue worker learns of an expiry only when a timer fires.
  */
 const MAX_WATCHED_SLEEP_MS = 2_000;
 

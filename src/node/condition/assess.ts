@@ -18,17 +18,24 @@ import type { Complaint, Facts, PeerFacts, PeerReport, SpaceReading } from './fa
 
 const MIB = 1024 * 1024;
 /**
- * After space has run short, writes resume only once this fraction of `neededBytes` (facts.ts) is writable.
- * Without that margin, each new table would stop them again.
+ * After disk space has run short, writes resume only once this fraction of `neededBytes` (the free space
+ * needed to recover from a full disk) is writable. Without that margin, each new table would stop them again.
  */
 const RESUME_SHARE = 0.25;
-/** Throttling starts when the space beyond `neededBytes` drops below this multiple of it. */
+/**
+ * Writes are throttled when the disk space beyond `neededBytes` (what a recovery from a full disk needs)
+ * drops below this multiple of `neededBytes`.
+ */
 const THROTTLE_FACTOR = 2;
-/** This share of `neededBytes` must be free at all times, for the log and a flush. */
+/**
+ * This share of `neededBytes` (the space that a recovery from a full disk needs) must be free at all times,
+ * for the log and a flush.
+ */
 const HEADROOM_SHARE = 2 / 3;
 /**
- * The state `reclaiming` becomes `full` when free space has not grown for this long: the first if no flush or
- * merge is pending, and the second even if one is.
+ * A node that is freeing disk space (`reclaiming`) counts as `full` once it has neither gained space nor had
+ * a flush, merge or history compaction pending for `IDLE_FREEING_MS`. With such work pending, it counts as
+ * `full` after `BUSY_FREEING_MS` without a gain.
  */
 const IDLE_FREEING_MS = 1_000;
 const BUSY_FREEING_MS = 10_000;
@@ -48,7 +55,10 @@ const STALL_FACTOR = 3;
  */
 export const SLOW_MS = 50;
 const SLOW_FACTOR = 4;
-/** A 0.6.0 node reports only sampled disk waits, which may understate its delay by up to this much. */
+/**
+ * A peer of release 0.6.0 reports only its longest sampled wait for the disk. That may understate how long it
+ * delays a write by up to this much.
+ */
 const SAMPLING_ERROR_MS = 450;
 /**
  * A follower is behind once its linearizable reads have been taking at least `PROMPT_MS` for this long. An
@@ -56,7 +66,10 @@ const SAMPLING_ERROR_MS = 450;
  */
 const BEHIND_MS = 2_000;
 
-/** What the node has concluded about its disk space. The byte counts change only with a new reading. */
+/**
+ * What the node has concluded about its disk space. The byte counts change only when the disk is measured
+ * again.
+ */
 export interface SpaceAccount {
   readonly state: Condition['space'];
   readonly reading: SpaceReading | undefined;
@@ -79,7 +92,10 @@ export interface SpaceAccount {
 export interface Assessment {
   readonly condition: Condition;
   readonly space: SpaceAccount;
-  /** On a leader, the best state of `space` that a majority of voters has. Silent ones count as ample. */
+  /**
+   * On a leader, the best state of disk space that a majority of voters has. A voter that has not reported
+   * its status counts as `ample`.
+   */
   readonly majoritySpace: 'ample' | 'reclaiming' | 'full';
   /** Whether this node may be slower than its peers. The monitor then polls their status to find out. */
   readonly isSuspect: boolean;
@@ -125,7 +141,7 @@ export function assess(facts: Facts, previous: Assessment): Assessment {
   const currentAtMs = facts.readMs < PROMPT_MS ? nowMs : previous.currentAtMs;
   const isBehind = nowMs - currentAtMs >= BEHIND_MS;
   // The second case covers a node that has stepped down because its disk stalls. It may know no leader, and
-  // then cannot time a read, so `isBehind` would miss it.
+  // `isBehind` would then miss it, because that relies on timing linearizable reads.
   const isStuck =
     (isBehind && facts.sinceApplyMs >= STALL_MS) || (isAside && isStalled && facts.blockedMs >= PROMPT_MS);
 
@@ -160,9 +176,9 @@ function hasQuorum({ configuration, peers }: Facts, test: (peer: PeerFacts) => b
 }
 
 /**
- * Whether a peer is healthy and `SLOW_FACTOR` times quicker than this node. A slow node still serves, so it
- * steps down only for healthy peers. A peer that is merely `behind` counts as healthy, because this node's
- * slowness may be the cause.
+ * Whether a peer is healthy and delays writes `SLOW_FACTOR` times less than this node. A slow node still
+ * serves, so it steps down only for healthy peers. A peer that merely lags (`behind`) counts as healthy,
+ * because this node's slowness may be the cause.
  */
 function isQuicker({ condition, mostDelayMs, longestWaitMs }: PeerReport, ownDelayMs: number): boolean {
   const delayMs = mostDelayMs ?? (longestWaitMs ?? Number.POSITIVE_INFINITY) + SAMPLING_ERROR_MS;
@@ -171,11 +187,11 @@ function isQuicker({ condition, mostDelayMs, longestWaitMs }: PeerReport, ownDel
 }
 
 /**
- * Whether a follower's complaint shows that it would replicate this leader's load much faster.
+ * Whether a follower's link timings show that it would replicate this leader's load much faster.
  *
- * The round trip must far exceed this leader's own delay, because a busy leader answers late even over a fast
- * link. It must reach `PROMPT_MS` if this leader has the higher priority: the operator may want a distant
- * leader.
+ * Its round trip to this leader must far exceed the leader's own delay of a write, because a busy leader
+ * answers late even over a fast link. The trip must reach `PROMPT_MS` if this leader has the higher
+ * configured priority: the operator may want a distant leader.
  */
 function hasFasterLinks({ priority, tripMs, probeMs, probeBytes }: Complaint, own: Facts): boolean {
   const leastMs = Math.max(priority < own.priority ? PROMPT_MS : SLOW_MS, 2 * SLOW_FACTOR * own.mostDelayMs);
@@ -189,8 +205,8 @@ function waitsLess(
 ): boolean {
   // Add the report's age, because the peer's disk may have stalled since it answered.
   if (longestWaitMs !== undefined) return STALL_FACTOR * (longestWaitMs + ageMs) < ownWaitMs;
-  // Releases before 0.6.0 report no waits. They apply only entries that are on their disk, so a peer that has
-  // applied this node's last entry from the start of the stall has a working disk.
+  // Releases before 0.6.0 report no disk waits. They apply only entries that are on their disk, so such a
+  // peer's disk works if it has applied `index`, which was this node's last index when its stall began.
   return appliedIndex >= index && STALL_FACTOR * STALL_MS < ownWaitMs;
 }
 
@@ -227,7 +243,10 @@ function assessSpace({ space: reading, mayFreeAtMs }: Facts, before: SpaceAccoun
   return { ...account, progress, state: isInVain ? 'full' : 'reclaiming' };
 }
 
-/** A leader that hears from no other voter considers only its own disk. */
+/**
+ * Returns the best state of disk space that a majority of voters has. A leader that hears from no other voter
+ * considers only its own disk.
+ */
 function majoritySpaceOf(
   { configuration: { voters }, peers }: Facts,
   isFull: boolean,

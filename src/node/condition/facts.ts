@@ -40,8 +40,8 @@ export interface PeerReport {
   readonly appliedIndex: number;
   readonly commitIndex: number;
   /**
-   * The peer's own `Facts` of the same names. Releases before 0.6.0 report neither, and 0.6.0 reports only
-   * `longestWaitMs`.
+   * The peer's longest recent wait for its disk, and the upper bound on what it adds to a write's latency.
+   * Releases before 0.6.0 report neither, and 0.6.0 reports only `longestWaitMs`.
    */
   readonly longestWaitMs: number | undefined;
   readonly mostDelayMs: number | undefined;
@@ -77,7 +77,8 @@ export interface Facts {
   readonly priority: number;
   readonly electionTimeoutMs: number;
   /**
-   * The monitor's clock, which advances with each sample. A pause of the process adds at most half a second.
+   * The time as the sum of the gaps between the monitor's samples. Each gap counts for at most half a second,
+   * so that a pause of the process is not blamed on the disk or the peers.
    */
   readonly nowMs: number;
 
@@ -92,8 +93,8 @@ export interface Facts {
 
   readonly space: SpaceReading | undefined;
   /**
-   * When a first write allowed the store to drop its history (history_limits.ts), on the clock of
-   * `SpaceReading.atMs`. A store that was `full` then tries again to free space.
+   * When the first write arrived at an embedded store that drops no history until it is written to. A store
+   * whose disk was `full` then tries again to free space. On the same clock as `SpaceReading.atMs`.
    */
   readonly mayFreeAtMs: number;
   readonly hasRefusedWrite: boolean;
@@ -105,7 +106,7 @@ export interface Facts {
    */
   readonly waitMs: number;
   readonly blockedMs: number;
-  /** The longest wait or flush of the last ten seconds. */
+  /** The largest `waitMs`, or the longest running time of a flush, in the last ten seconds. */
   readonly longestWaitMs: number;
   /** Bounds on what this node's disk and processor add to a typical write (background/delays.ts). */
   readonly leastDelayMs: number;

@@ -23,8 +23,8 @@ const FULL_RETRY_MS = 3_000;
 const MIN_TENURE_MS = 30_000;
 const MAX_TENURE_MS = 16 * MIN_TENURE_MS;
 /**
- * The minimum uptime of a voter that gets the leadership for its priority. A node that has just restarted may
- * fail again.
+ * The minimum uptime of a voter to which the leader hands over because of its higher configured priority. A
+ * node that has just restarted may fail again.
  */
 const MIN_UPTIME_MS = 30_000;
 
@@ -35,25 +35,31 @@ export interface Policy {
    */
   readonly growingWrites: 'admit' | 'wait' | 'refuse';
   /**
-   * Whether the node expects its log writes to succeed. Only then may a write take the synchronous path
-   * (single_node_writer.ts). It also lets a write wait briefly on a full disk (log_room.ts).
+   * Whether the node expects its log writes to succeed. Only then may an embedded write be logged and applied
+   * synchronously. If the disk turns out to be full, a write then waits briefly for space before it fails.
    */
   readonly expectsRoom: boolean;
   /** Whether space is ample, so that the node may spend some on optional work, such as an early flush. */
   readonly spendsSpace: boolean;
   /** Whether the node empties its reserve file. */
   readonly spendsReserve: boolean;
-  /** Whether the node drops its snapshots, and the log that it retains for followers and backups. */
+  /**
+   * Whether disk space is so short that the node drops its snapshots, and the log that it retains for
+   * followers and backups.
+   */
   readonly freesSpace: boolean;
   /** Whether a leader compacts the revision history to free space. Until it does, deletes free nothing. */
   readonly dropsHistory: boolean;
   readonly raisesSpaceAlarm: boolean;
   /**
-   * Whether the node tells its clients to use other nodes, and answers forwarded writes before it applies
-   * them.
+   * Whether the node tells its clients to use other nodes, because it lags, is slow or lacks its data. It
+   * then also answers a write that it has forwarded to the leader without waiting to apply it.
    */
   readonly divertsClients: boolean;
-  /** Whether the node ends its watches and refuses calls that require a leader. */
+  /**
+   * Whether the node lags and has stopped applying entries. It then ends its watches and refuses calls that
+   * require a leader.
+   */
   readonly isLeftBehind: boolean;
   /**
    * Whether watches get progress notifications. A lagging node sends none, because a client takes one as

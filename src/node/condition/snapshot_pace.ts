@@ -20,22 +20,31 @@ import type { PeerFacts } from './facts.ts';
 /** The disk space assumed for each written byte: once in the log, once in a table, and doubled for safety. */
 const SPACE_FACTOR = 4;
 /**
- * The largest ratio of the write rate to the transfer rate. At this ratio, a follower catches up in twice the
- * time that it would need without writes.
+ * While a follower takes a snapshot, a leader that limits writes allows at most this fraction of the transfer
+ * rate. The follower then catches up in twice the time that it would need without writes.
  */
 const MAX_SHARE = 0.5;
-/** The lowest limit on the write rate, so that small writes never wait long. */
+/**
+ * The limit on the write rate during a snapshot transfer never falls below this, so that small writes never
+ * wait long.
+ */
 const MIN_BYTES_PER_MS = 16;
 const MAX_HELP_MS = 13_000;
 /**
- * For a follower with an intact copy, the leader spends `MAX_HELP_MS` only once the rest of the snapshot can
- * be sent in this fraction of the remaining help time. Writes are then limited to `BRIEF_SHARE`.
+ * A follower that needs a snapshot but has intact, older data may slow the leader's writes for `MAX_HELP_MS`
+ * in all. So that this time suffices, the leader slows them only once the rest of the snapshot can be sent in
+ * `SNAPSHOT_PART` of the time left. It then limits them to `BRIEF_SHARE` of the transfer rate.
  */
 const SNAPSHOT_PART = 2 / 3;
 const BRIEF_SHARE = 0.05;
-/** The limit on writes is lifted when nothing has reached the follower for this long. */
+/**
+ * The leader stops limiting writes for a follower that has received no snapshot or log bytes for this long.
+ */
 const MAX_IDLE_MS = 5_000;
-/** A follower gets a fresh `MAX_HELP_MS` after it has stayed caught up for this long. */
+/**
+ * Once a follower has stayed caught up for this long, the leader forgets how long it has slowed writes for
+ * it, so that its next snapshot may again slow them for `MAX_HELP_MS`.
+ */
 const FORGET_MS = 60_000;
 const UNLIMITED = Number.POSITIVE_INFINITY;
 
@@ -56,7 +65,7 @@ class Rescue {
   match = 0;
   isCaughtUp = false;
   caughtUpMs = 0;
-  /** Whether the follower had no complete copy while it waited for the snapshot. */
+  /** Whether the follower's data was deleted or corrupt, not just old, while it waited for the snapshot. */
   lackedData = false;
   needsHelp = false;
   helpedMs = 0;

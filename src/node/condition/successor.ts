@@ -8,10 +8,13 @@
 import { isHealthy } from '../../service/condition.ts';
 import type { Facts, PeerFacts } from './facts.ts';
 
-/** The lag that Raft allows when it promotes a learner (raft/leader.ts). */
+/** A peer that lacks at most this many entries counts as caught up, as when Raft promotes a learner. */
 const MAX_LAG_ENTRIES = 1_024;
 
-/** Best first. A `ready` voter is healthy and could take over without delay. */
+/**
+ * How fit a voter is to lead next, best first. A `ready` voter is healthy and could take over without delay.
+ * An `unknown` one has not reported its status.
+ */
 const FITNESS = ['ready', 'healthy', 'unknown', 'troubled'] as const;
 
 export interface Successor extends PeerFacts {

@@ -97,7 +97,7 @@ export class Applier {
   #term: number;
   #configuration: Configuration;
   #idleWaiters: (() => void)[] = [];
-  /** Ends the current wait for the engine. */
+  /** Ends the applier's current wait for flushes to catch up. */
   #interrupt: (() => void) | undefined;
   /** The duration of each synchronously applied batch of entries. */
   readonly runSeconds = new Histogram(APPLY_BOUNDS);
@@ -154,14 +154,14 @@ export class Applier {
 
   /**
    * Whether a proposed lease renewal is still unapplied and the engine can take one more memtable. Entries
-   * are then applied even though flushes are behind, because a late renewal loses its lease.
+   * are then applied even though flushes are behind, because the lease would expire if its renewal came late.
    */
   get #isUrgent(): boolean {
     const { proposals, engine } = this.#options;
     return this.#index < (proposals.renewalIndex ?? 0) && engine.hasHeadroom;
   }
 
-  /** True when an entry may be given to `applySync`. */
+  /** Whether nothing is queued, paused or waiting for a flush, so that `applySync` may apply an entry. */
   get idle(): boolean {
     return (
       !this.#busy &&
@@ -299,8 +299,8 @@ export class Applier {
       () => {
         this.#busy = false;
         for (const resolve of this.#idleWaiters.splice(0)) resolve();
-        // `#applyQueued` may have advanced the index inside the promise. Report it now: `#run` reports only
-        // its own progress.
+        // An entry that waited for disk reads was applied inside `done`. Report its index now, because `#run`
+        // reports only the entries that it applies itself.
         this.#loop.onApplied(this.#index);
         this.#run();
       },

@@ -19,18 +19,22 @@ import type { Facts, PeerFacts } from '../condition/facts.ts';
 
 const MAX_FACTOR = 3;
 const FACTOR_RISE_PER_S = 1;
-/** Smaller than the rise, because a follower acknowledges in bursts. */
+/**
+ * How fast the delay of writes falls, in commit times per second, once no follower needs it. It falls more
+ * slowly than it rises, because a follower acknowledges in bursts.
+ */
 const FACTOR_FALL_PER_S = 0.5;
 const MAX_DELAY_MS = 100;
 const SMOOTHING = 0.1;
 /**
- * A follower that has been silent for this long counts as returning. Shorter silences are normal, because
- * each of Raft's quorum checks marks all followers as inactive until they answer again.
+ * A follower that has been silent for this long counts as returning: the leader may delay writes until it has
+ * caught up. Shorter silences are normal, because each of Raft's quorum checks marks all followers as
+ * inactive until they answer again.
  */
 const AWAY_MS = 1_500;
 /**
- * A follower counts as returning until it has been caught up for this long, because it may still have entries
- * left to apply.
+ * The leader may delay writes for a follower that was away until it has been caught up for this long, because
+ * it may still have entries left to apply.
  */
 const CAUGHT_UP_MS = 10_000;
 /** The leader stops delaying writes for a follower whose lag has reached no new minimum for this long. */
@@ -80,7 +84,10 @@ export class CatchUpThrottle {
     this.#commitMs += SMOOTHING * (Math.min(ms, MAX_DELAY_MS) - this.#commitMs);
   }
 
-  /** Called about once a second, with the bytes applied since startup. */
+  /**
+   * Raises the delay of writes if a returning follower catches up too slowly, and otherwise lowers it. Called
+   * about once a second, with the bytes applied since startup.
+   */
   update(elapsedMs: number, appliedBytes: number, followers: Facts['peers']): void {
     const { raft, log } = this.#options;
     const { term, commitIndex: commit } = raft;

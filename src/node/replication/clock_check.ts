@@ -35,8 +35,8 @@ const FORMAT_VERSION = 1;
 const FILE = 'clock.json';
 const AGREED_OFFSET_MS = MAX_CLOCK_OFFSET_MS / 2;
 /**
- * Half the time that slewing needs to bring the offset from `MAX_CLOCK_OFFSET_MS` down to `AGREED_OFFSET_MS`.
- * If the clocks agree again sooner than this, one of them has jumped.
+ * If the store clock and the wall clock agree again sooner than this, one of them has jumped. It is half the
+ * time that slewing needs to bring their offset from `MAX_CLOCK_OFFSET_MS` down to `AGREED_OFFSET_MS`.
  */
 const JUMP_MS = (MAX_CLOCK_OFFSET_MS - AGREED_OFFSET_MS) / SLEW / 2;
 
@@ -65,9 +65,9 @@ export class ClockCheck {
   #state: Saved = { isOff: false, reliableFromMs: 0 };
   #saved = this.#state;
   #saving: Promise<void> | undefined;
-  /** When this process last saw the clocks disagree. */
+  /** When this process last saw the store clock and the wall clock disagree. */
   #offAt: Moment | undefined;
-  /** When the clocks began to disagree, by the monotonic clock. */
+  /** When the store clock and the wall clock began to disagree, by the monotonic clock. */
   #offSinceMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: ClockCheckOptions) {
@@ -79,10 +79,12 @@ export class ClockCheck {
   async load(): Promise<void> {
     const { disk, path, storeClock } = this.#options;
     if (!(await disk.exists(`${path}/${FILE}`))) return;
-    // Even a damaged file shows that the clocks once disagreed.
+    // The file is written only after the store clock and the wall clock have disagreed, so even a damaged one
+    // shows that they did.
     this.#state = parse(await disk.readFile(`${path}/${FILE}`)) ?? { isOff: true, reliableFromMs: 0 };
     this.#saved = this.#state;
-    // Without a saved lag, assume the largest: the store clock then continues from the last applied entry.
+    // If the file does not say how far the store clock lagged behind the wall clock, assume the largest lag:
+    // the store clock then continues from the time of the last applied entry.
     if (this.#state.isOff) storeClock.resume(this.#state.lagMs ?? Number.POSITIVE_INFINITY);
   }
 
@@ -93,29 +95,39 @@ export class ClockCheck {
     return { timeMs, offsetMs, isOff: isOff || Math.abs(offsetMs) > MAX_CLOCK_OFFSET_MS, reliableFromMs };
   }
 
-  /** Compares the clocks and saves a change. Called about once a second. */
+  /**
+   * Compares the store clock with the wall clock, and saves a changed result to clock.json. Called about once
+   * a second.
+   */
   run(): void {
     this.#compare();
     this.#startSaving();
   }
 
   /**
-   * Compares the clocks. If clock.json is being written, returns a promise for the end of that write. The
-   * promise never rejects.
+   * Compares the store clock with the wall clock. If a changed result is being written to clock.json, returns
+   * a promise for the end of that write. The promise never rejects.
    */
   whenSaved(): Promise<void> | undefined {
     this.#compare();
     return this.#saving;
   }
 
-  /** Compares a last time, because an embedded store may be open for less than a second. */
+  /**
+   * Compares the store clock with the wall clock a last time and saves the result, because an embedded store
+   * may close before the first periodic `run`.
+   */
   async close(): Promise<void> {
     await this.#saving;
     this.run();
     await this.#saving;
   }
 
-  /** @throws KvError INVALID_ARGUMENT, with the likely revisions, if `atTimeMs` cannot be mapped */
+  /**
+   * Checks that the wall-clock time `atTimeMs` can be mapped to a revision. It cannot if the store clock,
+   * which stamps the revisions, disagrees with the wall clock now or did so after that time.
+   * @throws KvError INVALID_ARGUMENT, which names the likely revisions
+   */
   assertReliable(atTimeMs: number): void {
     this.#compare();
     const { store } = this.#options;
@@ -159,8 +171,9 @@ export class ClockCheck {
   }
 
   /**
-   * Whether the disagreement has ended by a jump of the wall clock, or lasted only a moment. In both cases
-   * the store clock is taken to have been right, so reads at earlier times stay allowed.
+   * Whether the store clock and the wall clock agree again because the wall clock has jumped back, or
+   * disagreed only for a moment. In both cases the store clock is taken to have been right, so reads at
+   * earlier times stay allowed.
    */
   #hasJumpedBack(): boolean {
     if (this.#offAt === undefined) return false;

@@ -21,7 +21,8 @@ const MIN_UNIT_BYTES = MIB;
 const DATA_DIRECTORIES = ['log', 'tree/tables', 'snapshots'];
 
 /**
- * Returns the config with sizes scaled to the usable capacity: free space plus the store's existing files.
+ * Returns the config with its memtable, table and log sizes scaled down to fit a small disk. The store's
+ * existing files count as available space.
  */
 export async function fitToDisk(disk: Disk, path: string, config: Config): Promise<Config> {
   const { storage } = config;

@@ -15,7 +15,10 @@ export class Health {
   facts: Facts;
   assessment: Assessment = UNASSESSED;
   policy: Policy = policyOf(UNASSESSED);
-  /** Builds the error for aborted calls. Changes once, when the node fails. */
+  /**
+   * Builds the error for calls that the node aborts: one that says it is stopping or, after a failure, why it
+   * failed.
+   */
   endReason: StopReason = STOPPING;
   /** Called after each assessment, with the previous assessment. */
   onAssessed: ((before: Assessment) => void) | undefined;

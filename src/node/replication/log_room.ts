@@ -13,8 +13,8 @@ import type { NodeStorage } from '../directory/node_storage.ts';
 import type { Health } from './health.ts';
 
 /**
- * How long writes wait on a full disk. It exceeds the log's retry interval and `IDLE_FREEING_MS`
- * (condition/assess.ts), so that the node can try to free space before a write fails.
+ * How long writes wait for space on a full disk before they fail. It exceeds the log's retry interval and the
+ * time after which a node with nothing to free counts as full, so that the node can try to free space first.
  */
 const FULL_DISK_WAIT_MS = 3_000;
 /** An upper bound on the size of an entry excluding its commands. */
@@ -50,8 +50,8 @@ export class LogRoom {
   }
 
   /**
-   * The error for a write that is still waiting for space `REPLY_MS` before its deadline. It fails that early
-   * so that the client gets NO_SPACE instead of its own timeout.
+   * The error for a write that is still waiting for disk space shortly (`REPLY_MS`) before its deadline. It
+   * fails that early so that the client gets NO_SPACE instead of its own timeout.
    */
   readonly timeoutError = (): KvError =>
     this.spaceError('the disk is full, and the write timed out while the store was freeing space; try again');

@@ -26,8 +26,9 @@ import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
 /** Short, because this node's applier is paused while it waits for an answer. */
 const TIMEOUT_MS = 2_000;
 /**
- * Releases up to 0.5 are not asked for a snapshot, because they would write it to a file, which may not fit.
- * They never delete their tables to make space, so a healthy status is enough proof.
+ * Matches releases up to 0.5. Other voters prove that they have the data by creating a snapshot, but these
+ * would write it to a file, which may not fit. They never delete their tables to make space, so a healthy
+ * status is enough proof.
  */
 const WRITES_SNAPSHOT_FILES = /^0\.[0-5]\./;
 const INTACT = 'intact';
@@ -45,11 +46,14 @@ const statusSchema = lazy(() =>
 const snapshotSchema = lazy(() => z.object({ made: z.object({}).optional() }));
 
 export interface Copies {
-  /** How many more voters must prove their copy. At 0, this node may delete its own. */
+  /** How many more voters must prove that they have this node's data. At 0, this node may delete its copy. */
   readonly lackingCopies: number;
-  /** Whether a majority will be reached if the voters that are still verifying their tables succeed. */
+  /**
+   * Whether a majority will have proved that it has the data once the voters that are still reading their
+   * tables for that proof succeed.
+   */
   readonly isPending: boolean;
-  /** Why each of the other voters does not count. */
+  /** For each voter that was asked and has not proved that it has the data, the reason. */
   readonly reasons: readonly string[];
 }
 
@@ -94,7 +98,9 @@ export async function askForCopies(
   };
 }
 
-/** Returns `INTACT`, or why the peer does not count. */
+/**
+ * Returns `INTACT` if the peer proves that it has intact data up to `index`, and otherwise why it has not.
+ */
 async function askForCopy(rpc: PeerRpc, peer: NodeId, index: number): Promise<string> {
   try {
     const status = await rpc.call(peer, PEER_STATUS, new Uint8Array(0), TIMEOUT_MS);
@@ -108,7 +114,8 @@ async function askForCopy(rpc: PeerRpc, peer: NodeId, index: number): Promise<st
     if (WRITES_SNAPSHOT_FILES.test(version)) return INTACT;
     const answer = await rpc.call(peer, PEER_SNAPSHOT, encodeJson({ minIndex: index }), TIMEOUT_MS);
     if (parsePeerJson(snapshotSchema(), answer).made !== undefined) return INTACT;
-    // The peer must flush before it has a snapshot. On a full disk that may never end, so do not wait.
+    // The peer is still creating the snapshot that proves its copy, and must flush for that. On a full disk
+    // the flush may never end, so do not report such a peer as worth waiting for.
     return lacksSpace(condition) ? `its health is ${health}` : VERIFYING;
   } catch (error) {
     if (error instanceof KvError) return error.message;

@@ -9,7 +9,10 @@
  * cannot retain history forever.
  */
 const PIN_MS = 30_000;
-/** How long a follower's report pins a revision. The follower repeats the report every second. */
+/**
+ * How long a revision is kept from history compaction after a follower has reported that its scans read it.
+ * The follower repeats the report every second.
+ */
 const REPORT_MS = 10_000;
 const PERIOD_MS = 1_000;
 
@@ -38,8 +41,8 @@ export class PinnedRevisions {
   }
 
   /**
-   * Like `lowest`, but only for this node's own readers. A follower reports this value. If it included the
-   * reports that it has received, two nodes could keep renewing each other's pin.
+   * The lowest revision that this node's own readers use, which a follower reports to the leader. It excludes
+   * the revisions that other nodes have reported, or two nodes could keep renewing each other's pin.
    */
   lowestOwn(): number {
     return this.#own.lowest();
@@ -48,7 +51,7 @@ export class PinnedRevisions {
 
 /** The lowest of the revisions that were added within the last `lifeMs`. */
 class ExpiringMinimum {
-  /** The lowest revision that was added in each period, oldest period first. */
+  /** The lowest revision that was added in each span of `PERIOD_MS`, oldest first. */
   readonly #periods: { readonly startMs: number; lastUseMs: number; revision: number }[] = [];
   readonly #nowMs: () => number;
   readonly #lifeMs: number;

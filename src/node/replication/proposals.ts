@@ -73,7 +73,10 @@ export const MAX_ENTRY_COST_BYTES = 8 * 1024 * 1024;
 /** Placeholder for a command that is already in the log. */
 const NO_COMMAND = new Uint8Array(0);
 
-/** Smaller batches are not answered in two halves (`#endsLockstep`): the extra sync would not pay off. */
+/**
+ * A batch of at least this many commands may have half of its callers answered a turn later, so that one half
+ * works during the other's log sync. For smaller batches the extra sync would not pay off.
+ */
 const MIN_HALVED_COMMANDS = 64;
 
 /**
@@ -82,14 +85,14 @@ const MIN_HALVED_COMMANDS = 64;
  */
 const MAX_PACE_MS = 1_500;
 /**
- * The rate limit ends its delay early enough for the write to commit: `SPARED_MS` plus `SPARED_COMMITS` times
- * the duration of the last commit before the write's deadline.
+ * The write rate limit during a snapshot transfer releases a write early enough to commit. Before the write's
+ * deadline, it leaves `SPARED_MS` plus `SPARED_COMMITS` times the duration of the last commit.
  */
 const SPARED_MS = 500;
 const SPARED_COMMITS = 4;
 /**
- * The rate limit does not delay a queue that exceeds either of these. Behind such a backlog, further writes
- * could time out while they still wait in their client.
+ * The write rate limit during a snapshot transfer does not delay a queue of commands that exceeds either of
+ * these. Behind such a backlog, further writes could time out while they still wait in their client.
  */
 const MAX_PACED_COMMANDS = 256;
 const MAX_PACED_BYTES = 4 * 1024 * 1024;
@@ -100,12 +103,18 @@ interface ProposalsOptions {
   /** Encoded into each entry that contains a command which depends on these limits. */
   readonly limits: StateMachineLimits;
   readonly raft: Pick<RaftCore, 'propose'>;
-  /** Whether an entry is uncommitted in a cluster of several members. */
+  /**
+   * Whether the entry is uncommitted and this node has peers. A timeout's message then blames the lack of a
+   * majority.
+   */
   readonly isAwaitingPeers?: (index: number) => boolean;
   readonly logRoom: Pick<LogRoom, 'hasSpace' | 'stopsWrites' | 'isFull' | 'spaceError' | 'timeoutError'>;
   readonly clock: Clock;
   readonly slowWrites: SlowWrites;
-  /** Set only if the callers run on this thread, as in an embedded store. Enables `#endsLockstep`. */
+  /**
+   * Lets half of a large batch's callers be answered a turn later, so that they work during the next log
+   * sync. Set only if the callers run on this thread, as in an embedded store.
+   */
   readonly timers?: Pick<Timers, 'afterIo'> | undefined;
 }
 
@@ -116,7 +125,7 @@ export class Proposals {
   #stopReason: StopReason | undefined;
   /** When the first command since the last `flush` was queued: `add` reads the clock only for that one. */
   #turnMs = 0;
-  /** Keyed by log index, oldest first. */
+  /** The batches that are proposed but not yet applied, keyed by log index. */
   readonly #inFlight = new PendingMap<number, Batch>();
   #inFlightBytes = 0;
   /** True if the queue contains a traced write. */
@@ -125,7 +134,10 @@ export class Proposals {
   #tracedBatches = 0;
   #renewalQueued = false;
   #lastCommittedMs = Number.POSITIVE_INFINITY;
-  /** Resolves the callers in the second half of the last batch, which `#endsLockstep` has held back. */
+  /**
+   * Answers the second half of the last batch's callers, who wait one turn so that they work during the first
+   * half's next log sync.
+   */
   #heldHalf: (() => void) | undefined;
   /** The index of the last lease renewal that this node has proposed. */
   renewalIndex = 0;
@@ -141,7 +153,10 @@ export class Proposals {
    */
   committed = 0;
   failed = 0;
-  /** The limits attached to entries that this node proposes (entry_codec.ts). */
+  /**
+   * The state machine's limits, encoded for the entries that this node proposes, so that every node applies
+   * those entries under the same limits.
+   */
   readonly encodedLimits: Uint8Array;
   /** `encodedLimits` decoded again, so that a synchronous write applies the same limits as a log replay. */
   readonly decodedLimits: StateMachineLimits;
@@ -481,7 +496,8 @@ export class Proposals {
    */
   rejectUpToSnapshot(index: number): void {
     for (const [at, batch] of this.#inFlight) {
-      // The map is not sorted by index: overwritten batches keep their position in it.
+      // Skip instead of stopping, because the map is not sorted by index: a batch may have been proposed at a
+      // lower index after a leader change.
       if (at > index) continue;
       this.#removeBatch(at, batch);
       this.#rejectAll(
@@ -626,7 +642,8 @@ export class SlowWrites {
   }
 
   report(call: CallOptions | undefined, stages: WriteStages, endedMs: number): void {
-    // Options without a caller or request context may be shared by many calls, so do not mutate them.
+    // Hand the timings to the API that logs or traces the call. A `call` without a caller or request context
+    // may be an object that many calls share, so do not mutate it.
     if (call?.caller !== undefined || call?.request !== undefined) call.stages = stages;
     if (call?.caller !== undefined || endedMs - stages.queuedMs < this.#slowMs) return;
     this.#warnings.warn('slow write', {

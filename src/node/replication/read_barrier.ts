@@ -21,8 +21,8 @@ const MAX_ROUNDS = 2;
 const TIMEOUT_STEP_MS = 50;
 
 /**
- * The reads of a round whose timeouts round up to the same multiple of `TIMEOUT_STEP_MS`. They share one
- * promise and one deadline.
+ * The reads that share one ReadIndex request (a round), and whose timeouts round up to the same multiple of
+ * `TIMEOUT_STEP_MS`. They share one promise and one deadline.
  */
 interface Group {
   readonly promise: Promise<void>;
@@ -31,7 +31,7 @@ interface Group {
   readonly timeoutMs: number;
   /** Infinite while new reads may join. */
   deadlineMs: number;
-  /** How many of the reads have a longer timeout than the node's. */
+  /** How many of the reads have a longer timeout than the node's default request timeout. */
   longReads: number;
 }
 
@@ -54,11 +54,11 @@ interface ReadBarrierOptions {
 
 export class ReadBarrier {
   readonly #options: ReadBarrierOptions;
-  /** The groups of the next round. */
+  /** The groups of reads that wait for the next ReadIndex request. */
   #waiting: Group[] = [];
   /**
-   * The groups that new reads may still join: the first one here, and any others in `#otherOpen`, keyed by
-   * timeout. Most rounds have only one group, and so never use the map.
+   * The groups of reads that new reads may still join, one for each timeout: the first here, and any others
+   * in `#otherOpen`. Most reads have the same timeout, so the map is rarely used.
    */
   #firstOpen: Group | undefined;
   readonly #otherOpen = new Map<number, Group>();
@@ -89,7 +89,9 @@ export class ReadBarrier {
     return this.#waiting.length > 0 && this.#inFlight.size < MAX_ROUNDS;
   }
 
-  /** Starts a round for the waiting reads, unless too many rounds are in flight or there is no leader. */
+  /**
+   * Sends one ReadIndex request for all waiting reads, unless too many are in flight or there is no leader.
+   */
   poll(): void {
     if (!this.canStartRound || !this.#options.readIndex(++this.#lastContext)) return;
     const requestedMs = this.#options.nowMs();
@@ -115,7 +117,7 @@ export class ReadBarrier {
       if (this.#confirmed[i]!.index <= index) this.#resolve(this.#confirmed.splice(i, 1)[0]!);
   }
 
-  /** Rejects the reads that are past their deadlines, and retries the rounds whose request was lost. */
+  /** Rejects the reads that are past their deadlines, and retries those whose ReadIndex request was lost. */
   sweep(): void {
     const nowMs = this.#options.nowMs();
     this.#closeGroups(nowMs);

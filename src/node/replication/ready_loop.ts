@@ -54,19 +54,19 @@ import type { StoreClock } from './store_clock.ts';
  */
 const CYCLES_BETWEEN_IO = 128;
 /**
- * A write counts as one more cycle for each this many bytes. Large writes fill memtables quickly, so the loop
- * must yield more often to let the I/O of flushes run.
+ * A synchronous write counts as one more cycle towards `CYCLES_BETWEEN_IO` for each this many bytes. Large
+ * writes fill memtables quickly, so the loop must yield more often to let the I/O of flushes run.
  */
 const BYTES_PER_CYCLE = 8 * 1024;
 /** Reads yield to I/O after this many in a row, so that a loop of reads cannot starve timers. */
 const READS_BETWEEN_IO = 512;
 /**
- * After this follower has dropped an append for lack of log space, it counts as waiting for its disk for this
- * long (`awaitedSpace`). Each resend that it drops starts the time again.
+ * After this follower has dropped an append for lack of log space, the detection of stalls counts it as
+ * waiting for its disk for this long. Each resend that it drops starts the time again.
  */
 const REFUSAL_MS = 1_500;
 const FORGET_PEER_MS = 5_000;
-/** The maximum number of peers known only from their introduction, not from the configuration. */
+/** The maximum number of peers that have announced their address but are not in this node's configuration. */
 const MAX_UNLISTED_PEERS = 64;
 /**
  * The limit on `Ready`s that wait for a log write. At the limit, the responses of a `Ready` that writes
@@ -117,7 +117,7 @@ export class ReadyLoop {
   readonly #raft: RaftCore;
   #scheduled = false;
   #running = false;
-  /** Set while proposals wait for the engine or for space in the log. */
+  /** Set while proposals wait for flushes to catch up or for space in the log. */
   #writable: Promise<void> | undefined;
   /** The log's last index when this follower last dropped an append that the log could not take. */
   #refusedAtIndex: number | undefined;
@@ -172,7 +172,10 @@ export class ReadyLoop {
     return this.#appendsInFlight > 0 ? this.#appendsDone : undefined;
   }
 
-  /** Like `awaitedAppend`, but identifies the current wait of new entries for a flush or for log space. */
+  /**
+   * Identifies the current wait of new entries for a flush or for log space, or is undefined if there is
+   * none. If two samples see the same value, the wait has lasted from one to the other.
+   */
   get awaitedSpace(): object | number | undefined {
     const { log, clock } = this.#options;
     const isRefusing =
@@ -201,7 +204,10 @@ export class ReadyLoop {
     return result;
   }
 
-  /** True if the loop is live and has no cycle or append in progress (single_node_writer.ts). */
+  /**
+   * True if the loop has not stopped and has no cycle or append in progress, so a synchronous write may
+   * bypass it.
+   */
   get idle(): boolean {
     return !this.#running && !this.#failed && !this.#stopped && this.#appendsInFlight === 0;
   }
@@ -236,7 +242,10 @@ export class ReadyLoop {
     );
   }
 
-  /** If a read must yield, returns a promise that resolves after pending I/O. Otherwise returns undefined. */
+  /**
+   * Counts a read. After `READS_BETWEEN_IO` of them, returns a promise that resolves after pending I/O, so
+   * that a loop of reads cannot starve timers. Otherwise returns undefined.
+   */
   yieldIfNeeded(): Promise<void> | undefined {
     if (this.#options.batching === 'io' || this.#reads++ < READS_BETWEEN_IO) return undefined;
     this.#reads = 0;
@@ -255,7 +264,7 @@ export class ReadyLoop {
   readonly #tickRaft = (): void => this.#raft.tick();
 
   /**
-   * Handles a Raft message from a peer, without its prefix byte.
+   * Handles a Raft message from a peer. `payload` lacks the first byte, which marked it as a Raft message.
    * @throws KvError PROTOCOL for an invalid message, which the caller drops
    */
   onMessage(from: NodeId, payload: Uint8Array): void {
@@ -330,7 +339,7 @@ export class ReadyLoop {
     }
     reads.poll();
     while (this.#raft.hasReady() && !this.#failed) this.#process(this.#raft.ready());
-    // Reads that were blocked by the limit on in-flight rounds can start their round now.
+    // Reads that were blocked by the limit on ReadIndex requests in flight can send theirs now.
     if (reads.canStartRound) {
       reads.poll();
       while (this.#raft.hasReady() && !this.#failed) this.#process(this.#raft.ready());
@@ -343,7 +352,10 @@ export class ReadyLoop {
     if (this.#knownPeers.size > 0 || this.#unlistedPeers.size > 0) this.#options.transport.flush();
   }
 
-  /** Schedules a cycle once the throttle's delay is over, the engine has caught up or the log has space. */
+  /**
+   * Schedules a cycle for when the queued writes may go on: their delay for a lagging follower is over,
+   * flushes have caught up, or the log has space.
+   */
   #scheduleWhenWritable(): void {
     const { engine, log, proposals, timers } = this.#options;
     const { delayMs } = proposals;
@@ -376,8 +388,8 @@ export class ReadyLoop {
     if (ready.snapshotWanted > 0) snapshots.createInBackground();
     if (ready.snapshotChunks.length > 0) snapshots.installer.receive(ready.snapshotChunks);
     if (ready.committed.length > 0) {
-      // Entries from before the restart may raise the feature level, and the file that records the raise
-      // (level_mark.ts) may have been lost. `admits` writes that file again if needed.
+      // An entry from before the restart may raise the feature level, and the file that records this level
+      // for the next startup may have been lost. `admits` writes that file again if needed.
       if (ready.committed[0]!.index <= this.#lastIndexAtStart) storage.levelMark.admits(ready.committed);
       proposals.noteCommitted(ready.committed);
       applier.enqueue(ready.committed);
@@ -555,19 +567,26 @@ export class ReadyLoop {
 
 const LARGE_COMMIT_BYTES = 64 * 1024;
 const LARGE_COMMIT_DELAY_MS = 5;
-/** An append that follows a commit within this time extends the streak of back-to-back writes. */
+/**
+ * An append that follows a commit within this time counts as a back-to-back write. During a streak of those,
+ * the leader lets the next append tell followers the commit index.
+ */
 const STREAK_GAP_MS = 1;
 /**
- * The delay of a commit notice during a streak. It exceeds `STREAK_GAP_MS`, because a timer can fire up to a
- * millisecond early.
+ * How long the leader holds back a message that only carries the commit index, during back-to-back writes. It
+ * exceeds `STREAK_GAP_MS`, the longest gap between such writes, because a timer can fire a millisecond early.
  */
 const STREAK_DELAY_MS = 2;
 /**
- * Commit notices are delayed only after this many back-to-back writes. A client that waits to see each write
- * on a follower ends the streak when it meets a delay, so it meets one at most this often.
+ * Messages that only carry the commit index are delayed after this many back-to-back writes. A client that
+ * waits to see each write on a follower pauses at such a delay, which restarts the count. So at most one in
+ * this many of its writes is delayed.
  */
 const MIN_STREAK = 8;
-/** For this long after a peer's last request, the peer is assumed to be forwarding client calls. */
+/**
+ * For this long after a peer's last request, the peer is assumed to be forwarding client calls. It then
+ * learns each new commit index without delay, because its callers wait for that.
+ */
 const FORWARDING_MS = 1_000;
 
 /**
@@ -586,7 +605,9 @@ export class RaftOutbox {
   readonly #timers: Timers;
   readonly #delayed = new Map<NodeId, { readonly notice: Message; readonly timer: TimerHandle }>();
   readonly #lastRequestMs = new Map<NodeId, number>();
-  /** The time of the last commit, until an append follows it. */
+  /**
+   * The time of the last commit, to measure the gap to the next append. Undefined once that append is sent.
+   */
   #committedMs: number | undefined;
   #streak = 0;
 
@@ -623,7 +644,10 @@ export class RaftOutbox {
     this.#transmit(message);
   }
 
-  /** Records that a peer has sent a request, such as a forwarded write. */
+  /**
+   * Records that a peer has sent a request, such as a forwarded write. For `FORWARDING_MS`, it then learns
+   * each new commit index without delay.
+   */
   noteRequest(from: NodeId): void {
     this.#lastRequestMs.set(from, this.#clock.monotonicMs());
   }
@@ -634,7 +658,10 @@ export class RaftOutbox {
     return this.#clock.monotonicMs() - lastRequestMs >= FORWARDING_MS;
   }
 
-  /** A newer notice replaces an older one and keeps its timer. */
+  /**
+   * Holds back a message that only carries the commit index. It replaces an older one for the same peer, and
+   * keeps that one's timer.
+   */
   #delay(notice: Message, delayMs: number): void {
     const timer =
       this.#delayed.get(notice.to)?.timer ??
@@ -653,7 +680,7 @@ export class RaftOutbox {
     return delayed.notice;
   }
 
-  /** Drops the delayed notices. */
+  /** Drops the held-back messages that only carry the commit index. */
   close(): void {
     for (const peer of this.#delayed.keys()) this.#takeDelayed(peer);
   }

@@ -52,8 +52,8 @@ type ReplicatorListener = LoopListener & SnapshotListener;
 
 type Settings = 'options' | 'config' | 'electionTimeoutMs' | 'ports' | 'clock' | 'timers' | 'logger';
 /**
- * The view of the replicator that a call or job gets: the parts named in `Part`, plus the settings and three
- * helper functions that every user may have.
+ * The view of the replicator that a call or job gets: the parts named in `Part`, plus the settings, ports and
+ * three helper functions that all of them get.
  */
 export type Uses<Part extends keyof Replicator> = Pick<
   Replicator,

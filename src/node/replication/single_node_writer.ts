@@ -25,7 +25,7 @@ import type { Proposals } from './proposals.ts';
 import type { ReadyLoop } from './ready_loop.ts';
 import type { StoreClock } from './store_clock.ts';
 
-/** Larger entries gain nothing from being written within the call. */
+/** Larger entries go through the ready loop, because they gain nothing from being written synchronously. */
 const MAX_ENTRY_BYTES = 256 * 1024;
 
 interface SingleNodeWriterOptions {
@@ -51,7 +51,8 @@ export class SingleNodeWriter {
   }
 
   /**
-   * As `ReadyLoop.propose`, but within the call if the node is idle.
+   * Logs, commits and applies a command synchronously if the node is idle, and otherwise queues it in the
+   * ready loop.
    * @throws KvError UNAVAILABLE (maybeApplied) if the node fails
    */
   propose(

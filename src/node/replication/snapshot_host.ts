@@ -19,9 +19,12 @@ import type { Copies } from './other_copies.ts';
 
 export interface SnapshotListener {
   damaged(error: unknown, blocksApply: boolean): void;
-  /** While the local state is incomplete, returns a promise for the end of the repair. */
+  /**
+   * While the local data is lost or holds a partly applied entry, returns a promise for the end of the
+   * repair.
+   */
   pendingRepair(): Promise<void> | undefined;
-  /** Called before the tree is emptied to make space. The state is then incomplete. */
+  /** Called before the node deletes its tables to fit a snapshot. Reads must then wait for the install. */
   treeDiscarded(): void;
   /** Returns the lowest index of a snapshot that can repair the local state. */
   minRepairIndex(): number;

@@ -31,7 +31,10 @@ import { asStorageError } from '../stop_reason.ts';
 import type { SnapshotHost } from './snapshot_host.ts';
 import { SnapshotSpace } from './snapshot_space.ts';
 
-/** The delay before the leader may offer a snapshot again. */
+/**
+ * After a refused or failed install, this node waits this long before it asks the leader for the snapshot
+ * again.
+ */
 const RETRY_MS = 1_000;
 /** The delay before asking again for a chunk that the leader had not encoded yet. */
 const NOT_READY_RETRY_MS = 2;
@@ -39,8 +42,8 @@ const COMMIT_POLL_MS = 200;
 /** A transfer ends after this long without a chunk. */
 const MAX_IDLE_MS = 300_000;
 /**
- * A duplicate chunk is normally ignored. After this long without a chunk it is answered, because the leader
- * has probably not received the first answer.
+ * A snapshot chunk that arrives twice is normally ignored. After this long without any chunk it is
+ * acknowledged again, because the leader has probably not received the first acknowledgement.
  */
 const LOST_ANSWER_MS = 2_000;
 
@@ -49,7 +52,10 @@ type Fetch = (offset: number) => Promise<Uint8Array>;
 
 interface Transfer {
   readonly incoming: IncomingSnapshot;
-  /** Raft's term and last index when the leader began to push. Undefined for a repair. */
+  /**
+   * Raft's term and last index when the leader began to send the snapshot. Undefined if this node is fetching
+   * it for a repair.
+   */
   readonly pushedAt: { readonly term: number; readonly lastIndex: number } | undefined;
   /** Resolves with the error, or with undefined after the install. */
   readonly over: Promise<unknown>;
@@ -65,7 +71,10 @@ export class SnapshotInstaller {
   #isClosed = false;
   #transfer: Transfer | undefined;
   #switchover: { readonly over: Promise<void>; readonly end: () => void } | undefined;
-  /** The index of the last snapshot if the leader pushed it, or Infinity if a repair pulled it. */
+  /**
+   * The index of the last incoming snapshot if the leader sent it, or Infinity if a repair fetched it. Once
+   * the log is committed up to here, the node no longer needs space for that snapshot.
+   */
   #pushedIndex = Number.POSITIVE_INFINITY;
 
   constructor(host: SnapshotHost, unpinTables: () => void) {
@@ -78,17 +87,22 @@ export class SnapshotInstaller {
     return this.#transfer !== undefined;
   }
 
-  /** Set while the engine and the state machine may disagree. Resolves when they agree or the node fails. */
+  /**
+   * Set while the engine may hold a snapshot's data but the state machine still has its old state. Resolves
+   * when they agree again or the node fails.
+   */
   get pendingInstall(): Promise<void> | undefined {
     return this.#switchover?.over;
   }
 
   /**
-   * Whether this follower must drop the leader's entries. It does so during the switchover, and while its
-   * tree is emptied, so that the newest committed entry is always on a majority that has all data.
+   * Whether this follower must drop the leader's entries. It does so while it switches to a snapshot's
+   * tables, and while it has deleted its own to make space, so that the newest committed entry is always on a
+   * majority that has all data.
    *
-   * An emptied node does accept entries while the leader's commit index is below what the repair needs. Such
-   * a leader is new, and must commit an entry before it can send a recent enough snapshot.
+   * A node without tables does accept entries while the leader's commit index is below the lowest snapshot
+   * index that can repair it. Such a leader is new, and must commit an entry before it can send a recent
+   * enough snapshot.
    */
   refusesEntries(leaderCommit: number): boolean {
     const { engine, listener } = this.#host;
@@ -154,7 +168,10 @@ export class SnapshotInstaller {
     if (error !== undefined) throw error;
   }
 
-  /** Returns the offset to ask for next, or undefined if there is nothing to ask for. */
+  /**
+   * Passes a chunk of the leader's snapshot to the install. Returns the offset to ask the leader for next, or
+   * undefined if there is nothing to ask for.
+   */
   async #take({ snapshot, from, offset, data }: SnapshotChunk): Promise<number | undefined> {
     const { term, lastIndex } = this.#host.raft;
     const running = this.#transfer;
@@ -178,8 +195,9 @@ export class SnapshotInstaller {
       if (!incoming.isComplete && (await incoming.wantsMore())) return incoming.receivedBytes;
       if ((await transfer.over) === undefined) return undefined;
     }
-    // Add jitter after a refusal for too few copies. Two followers that ask each other for proof of a copy at
-    // the same moment both refuse (other_copies.ts), and must not retry in step.
+    // Add jitter if too few voters proved that they have the data that this node must delete to make space.
+    // Two followers that ask each other for that proof at the same moment both refuse, and must not retry in
+    // step.
     await this.#sleep(RETRY_MS * (this.space.lacksCopies ? 1 + this.#host.ports.random.next() : 1));
     // A leader of 0.5.0 or older answers a request for offset 0 with a whole chunk. While this node waits for
     // disk space, it asks such a leader for the last byte instead, to save traffic.
@@ -215,7 +233,10 @@ export class SnapshotInstaller {
     return this.#transfer;
   }
 
-  /** @param offered The configuration in the leader's offer. Undefined for a repair. */
+  /**
+   * @param offered The configuration that the leader sent with the snapshot. Undefined if a repair fetches
+   * it.
+   */
   async #install(
     incoming: IncomingSnapshot,
     from: NodeId,
@@ -236,8 +257,8 @@ export class SnapshotInstaller {
     const { configuration } = state;
     try {
       await this.space.free(neededBytes, incoming, configuration, this.#unpinTables);
-      // Start to buffer chunks only here. `free` may have queried the other voters, and on a slow link the
-      // chunks would have delayed their answers.
+      // Start to buffer chunks only here. `space.free` may have asked the other voters whether they have this
+      // node's data, and on a slow link the chunks would have delayed their answers.
       incoming.readAhead();
       await engine.install(
         applied,
@@ -347,7 +368,10 @@ function isRetryable(error: unknown): boolean {
   return hasCode(error, 'CORRUPT', 'NO_SPACE', 'CLOSED');
 }
 
-/** The engine installed the snapshot, but the rest of the node could not follow. */
+/**
+ * The engine has switched to the snapshot's tables, but resetting the log or restoring the state machine
+ * failed.
+ */
 class PartialInstallError extends Error {
   constructor(cause: unknown) {
     super('failed to finish installing a snapshot', { cause });

@@ -36,7 +36,10 @@ const TABLE_FACTOR = 1.05;
  */
 const MIN_GROWTH = 1.1;
 const MAX_GROWTH = 1.5;
-/** The upper bound on `#learnedFactor`. */
+/**
+ * The upper bound on the estimated ratio of table bytes to snapshot bytes, which grows when an install fills
+ * the disk.
+ */
 const MAX_TABLE_FACTOR = 3;
 /** Extra space for the manifest and the new log, in addition to the log's preallocation. */
 const MARGIN_BYTES = 256 * 1024;
@@ -46,7 +49,10 @@ const REPORT_MS = 60_000;
 const DELETION_POLL_MS = 50;
 const MAX_DELETION_POLLS = 200;
 const COPIES_POLL_MS = 200;
-/** After this many polls, the node reports that it waits for voters that are verifying their tables. */
+/**
+ * A node that must delete its data to fit a snapshot first waits for other voters to verify their copies.
+ * After polling them this many times, it logs that wait and shows it in its status.
+ */
 const SILENT_COPIES_POLLS = 25;
 
 export class SnapshotSpace {
@@ -70,8 +76,8 @@ export class SnapshotSpace {
   }
 
   /**
-   * Checks that the snapshot fits, at least after `free`, and returns the bytes that it needs. REQUIRES: the
-   * applier is paused.
+   * Checks that the snapshot fits on the disk, if need be after deleting old files or this node's tables, and
+   * returns the bytes that it needs. REQUIRES: the applier is paused.
    * @param configuration The snapshot's configuration, if it is known already.
    * @throws KvError NO_SPACE, CLOSED; DiskError
    */
@@ -170,12 +176,15 @@ export class SnapshotSpace {
     this.shortage = undefined;
   }
 
-  /** Raises the estimate after an admitted snapshot ran out of space, and its tables were deleted. */
+  /**
+   * Called after an install has filled the disk and its partial tables were deleted. Delays the next attempt,
+   * and raises the estimate of the space that it needs.
+   */
   async overflowed({ key, wantedBytes }: IncomingSnapshot, admittedBytes: number): Promise<void> {
     const freeBytes = await this.#freeBytes();
     this.#retryAtMs = this.#host.clock.monotonicMs() + backoffMs(RETRY_MS, MAX_RETRY_MS, this.#overflows++);
-    // The estimate was too low only if the admitted space is still free. Otherwise something else has taken
-    // the space, and the estimate may be right.
+    // The estimate (`admittedBytes`) was too low only if that much space is free again now. Otherwise
+    // something else has taken the space, and the estimate may be right.
     if (freeBytes >= admittedBytes) {
       const mostBytes = Math.max(freeBytes * MAX_GROWTH, key.sizeBytes * TABLE_FACTOR);
       const bytes = Math.min(mostBytes, freeBytes * Math.max(MIN_GROWTH, key.sizeBytes / wantedBytes));

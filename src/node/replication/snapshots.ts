@@ -32,7 +32,10 @@ const CHUNKS_SHARE = 1 / 8;
 
 export class Snapshots implements SnapshotSource {
   readonly installer: SnapshotInstaller;
-  /** Bounds the downloads of clients, each of which holds one chunk for as long as its client likes. */
+  /**
+   * The memory for clients' snapshot downloads, each of which holds one chunk for as long as its client
+   * likes.
+   */
   readonly chunkMemory: ByteSemaphore;
   readonly #host: SnapshotHost;
   readonly #claimMemory: ByteSemaphore;
@@ -106,7 +109,7 @@ export class Snapshots implements SnapshotSource {
     return this.find(index)?.readNow(offset, maxBytes);
   }
 
-  /** Unpins all tables. Readers must start again. */
+  /** Drops every outgoing snapshot, which releases the tables that it pins. Its readers must start again. */
   #dropAll(): void {
     for (const snapshot of this.#snapshots) snapshot.drop();
   }
@@ -116,7 +119,10 @@ export class Snapshots implements SnapshotSource {
     for (const snapshot of this.#snapshots) if (snapshot.keepsDeletedFiles) snapshot.drop();
   }
 
-  /** Like `freeSpace`, but spares the snapshots that are being read. Returns whether it has spared any. */
+  /**
+   * Drops the snapshots that pin tables which the tree has replaced, except those that are being read.
+   * Returns whether any such snapshot remains.
+   */
   dropUnread(): boolean {
     const costly = this.#snapshots.filter((one) => !one.isDropped && one.keepsDeletedFiles);
     for (const snapshot of costly) if (snapshot.isUnread) snapshot.drop();
@@ -138,7 +144,8 @@ export class Snapshots implements SnapshotSource {
     this.#create(this.#host.raft.role === 'leader').then(
       (snapshot) => snapshot.touch(),
       (error: unknown) => {
-        // The peer's next request retries.
+        // Lack of space or an unavailable snapshot does not stop the node: the peer's next request tries
+        // again. Corruption has been reported already.
         const isPassing = error instanceof KvError && ['NO_SPACE', 'UNAVAILABLE'].includes(error.code);
         if (!isPassing && !isCorruptionError(error)) this.#host.fail(error);
       },
@@ -146,8 +153,9 @@ export class Snapshots implements SnapshotSource {
   }
 
   /**
-   * Claims a snapshot of the current state, or the one in progress, for a reader in this process.
-   * @throws KvError UNAVAILABLE while the local state is incomplete; NO_SPACE, CORRUPT
+   * Takes a snapshot of the current state, or joins the one being created, and holds it for a reader in this
+   * process.
+   * @throws KvError UNAVAILABLE while this node installs a snapshot or waits for one; NO_SPACE, CORRUPT
    */
   async claim(): Promise<{ sizeBytes: number; state: Uint8Array; claim: SnapshotClaim }> {
     for (;;) {

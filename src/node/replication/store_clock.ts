@@ -30,17 +30,17 @@ import type { Clock } from '../../foundation/ports.ts';
 
 /** How much faster or slower than its monotonic clock a leader's time may run. */
 export const SLEW = 0.01;
-/** A small offset from the wall clock is corrected in about this time. */
+/** Slewing corrects a small offset of the store clock from the wall clock in about this time. */
 const SETTLE_MS = 1_000;
 /**
- * The length of a sampling window. A delayed message carries a stale time, so the least delayed sample of the
- * current and previous windows is used. The window is short because old samples overestimate the time of a
- * leader with a slow monotonic clock.
+ * A follower groups the times that the leader sends into windows of this length. A delayed message carries a
+ * stale time, so it uses the least delayed one of the current and previous windows. The window is short
+ * because old messages overestimate the time of a leader with a slow monotonic clock.
  */
 export const WINDOW_MS = 1_000;
 /**
- * The store clock drops a lag, or undoes a step, only for an offset above this. Slewing corrects smaller
- * ones. A sole voter's forward steps have no such minimum.
+ * The store clock jumps to catch up with the wall clock, or to undo a forward jump, only for an offset above
+ * this. Slewing corrects smaller ones. A sole voter follows a forward jump of its wall clock of any size.
  */
 const MIN_STEP_MS = 1_000;
 
@@ -54,9 +54,14 @@ export class StoreClock {
    * this lag, because existing TTLs were granted in the lagging time.
    */
   #lagMs = 0;
-  /** Whether this node began with the lag of an earlier run, and has followed no leader since. */
+  /**
+   * Whether this node has started with a saved lag behind the wall clock, and has followed no leader since.
+   */
   #hasResumed = false;
-  /** The sum of the forward steps since the applied store time became `#steppedFromMs`. */
+  /**
+   * How far the store clock has jumped forward since the last applied entry's time became `#steppedFromMs`.
+   * No applied entry has recorded these jumps, so they can be undone if the wall clock is set back.
+   */
   #steppedMs = 0;
   #steppedFromMs = 0;
   /** Store time = monotonic clock + this offset + the slew accumulated since `#sinceMs`. */
@@ -64,14 +69,15 @@ export class StoreClock {
   #sinceMs = 0;
   #rate = 1;
   /**
-   * The distance from the wall clock. It caps the accumulated slew, in case `adjust` is not called for a
-   * while, as in a suspended process.
+   * How far the store time was behind the wall clock at the last `adjust`. Slewing corrects no more than
+   * this, in case `adjust` is not called for a while, as in a suspended process.
    */
   #errorMs = 0;
   #lastMs = 0;
   /**
-   * The start of the current sampling window. `#maxOffsetMs` and `#previousMaxOffsetMs` hold the largest
-   * offsets of this window and the previous one, aged as if the leader had run at its slowest rate since.
+   * When the current window (`WINDOW_MS`) of times received from the leader began. `#maxOffsetMs` and
+   * `#previousMaxOffsetMs` hold the largest offset of such a time from the local monotonic clock, in this
+   * window and the previous one. Both shrink over time, as if the leader's clock ran at its slowest rate.
    */
   #windowStartMs = 0;
   #lastSampleMs = 0;
@@ -87,7 +93,8 @@ export class StoreClock {
   }
 
   /**
-   * Keeps the lag of an earlier run. With Infinity, time continues from the applied store time.
+   * Starts the store clock `lagMs` behind the wall clock, as it was before a restart. With Infinity, it
+   * continues from the time of the last applied entry.
    * REQUIRES: the time is not `known` yet.
    */
   resume(lagMs: number): void {
@@ -96,8 +103,9 @@ export class StoreClock {
   }
 
   /**
-   * Whether `catchUp` may drop the lag: on a sole voter, or on a node that has restarted with a saved lag and
-   * followed no leader since. A running cluster only slews, because its leader's wall clock may be wrong.
+   * Whether the store clock lags behind the wall clock and may jump forward to it: on a sole voter, or on a
+   * node that has restarted with a saved lag and followed no leader since. A running cluster only slews,
+   * because its leader's wall clock may be wrong.
    */
   get canCatchUp(): boolean {
     return this.#lagMs > MIN_STEP_MS && (this.#hasResumed || this.#isSoleVoter());
@@ -139,8 +147,8 @@ export class StoreClock {
   }
 
   /**
-   * Like `estimateMs`, but also promises that no later entry gets an earlier time: the forward steps made so
-   * far will not be undone. A continuous backup relies on that (log_pages.ts).
+   * Like `estimateMs`, but also promises that no later entry gets an earlier time, even if the wall clock is
+   * set back. A continuous backup relies on that (log_pages.ts).
    */
   promiseMs(): number {
     if (this.#known && this.#isSoleVoter()) this.adjust();
@@ -161,8 +169,8 @@ export class StoreClock {
       this.#maxOffsetMs = Number.NEGATIVE_INFINITY;
       this.#windowStartMs = monotonicMs;
     }
-    // Age older samples, because the leader may be slowing its clock. Otherwise this node could take over
-    // with a time that is ahead and expire leases early.
+    // Lower the offsets taken from the leader's earlier messages, because it may have been slowing its clock
+    // since. Otherwise this node could take over with a time that is ahead and expire leases early.
     const agedMs = SLEW * (monotonicMs - this.#lastSampleMs);
     this.#maxOffsetMs = Math.max(this.#maxOffsetMs - agedMs, timeMs - monotonicMs);
     this.#previousMaxOffsetMs -= agedMs;
@@ -176,7 +184,10 @@ export class StoreClock {
     this.#hasResumed = false;
   }
 
-  /** Adopts a time sent by a non-leader if none is known yet. It is more reliable than the wall clock. */
+  /**
+   * Adopts the store time that a non-leader has sent, if this node knows none yet. That is more reliable than
+   * starting from the local wall clock.
+   */
   hint(timeMs: number): void {
     if (this.#known) return;
     this.#set(timeMs, this.#clock.monotonicMs());
@@ -203,8 +214,9 @@ export class StoreClock {
   }
 
   /**
-   * Returns how far to step the store time when it is `behindMs` behind the wall clock. Only a sole voter
-   * steps: forward by the distance beyond its known lag, or back by at most `#unusedMs`.
+   * Returns how far the store time should jump when it is `behindMs` behind the wall clock. Only a sole
+   * voter's time jumps: forward by the distance beyond its known lag, or back to undo forward jumps that no
+   * applied entry has recorded.
    */
   #stepMs(behindMs: number): number {
     const jumpMs = Math.floor(behindMs - this.#lagMs);
@@ -212,7 +224,7 @@ export class StoreClock {
     return stepMs !== 0 && this.#isSoleVoter() ? stepMs : 0;
   }
 
-  /** Returns the sum of the steps that no applied entry has recorded. */
+  /** Returns how far the store clock has jumped forward without an applied entry recording it. */
   #unusedMs(): number {
     return this.#appliedMs() === this.#steppedFromMs ? this.#steppedMs : 0;
   }
