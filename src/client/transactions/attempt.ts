@@ -75,8 +75,8 @@ export class Attempt implements ReadSource, TransactionInternals {
   /** The revision of the commit. It stays 0 if nothing was written, or if the commit had `CommitGuard`s. */
   revision = 0;
   /**
-   * A collection takes part in this attempt. After a conflict, attempts.ts then checks whether the function
-   * itself causes the conflict, by writing to a collection without `tx`.
+   * True if the transaction's function uses a collection. After a conflict, the next attempt is then checked
+   * for writes that the function makes without `tx`, which would make every attempt conflict.
    */
   hasCollections = false;
   orderPrefix: string | undefined;
@@ -268,7 +268,7 @@ export class Attempt implements ReadSource, TransactionInternals {
 
   /**
    * Makes the commit require that a key has this `modRevision` (0 for a missing key), without reading the
-   * key. REQUIRES: the attempt reads nothing.
+   * key. REQUIRES: the attempt reads nothing from its snapshot, which could disagree with that revision.
    */
   assume(key: Uint8Array, modRevision: number): void {
     this.#readKeys.push(revisionCompare(key, modRevision));
@@ -400,7 +400,7 @@ export class Attempt implements ReadSource, TransactionInternals {
     return (keys.length > 0 ? keys : ranges).slice(0, MAX_NAMED_KEYS);
   }
 
-  /** Returns false after a conflict. REQUIRES: `end` was called. */
+  /** Sends the buffered writes, and returns false after a conflict. REQUIRES: `end` was called. */
   async commit(): Promise<boolean> {
     const { core } = this;
     if (this.#pendingCalls > 0)
@@ -413,8 +413,8 @@ export class Attempt implements ReadSource, TransactionInternals {
     if (this.writes.size === 0) return true;
     core.checkOpen();
     const reads = this.#distinctReads();
-    // If `latest` and another read have seen different revisions of one key, the key has changed during the
-    // attempt, which is a conflict.
+    // `latest` reads past the snapshot. If it and another read have seen different revisions of one key, the
+    // key has changed during the attempt, which is a conflict.
     if (
       this.#hasReadLatest &&
       this.#readKeys.some(({ key, number }) => reads.get(nameOf(key))!.number !== number)
@@ -474,9 +474,9 @@ export class Attempt implements ReadSource, TransactionInternals {
 }
 
 /**
- * Returns the read that shows whether a guard is broken: the count is 0 if its key was deleted, and a record
- * is returned only if the key was created again. The result is kept this small because a client session
- * stores only small results for retries.
+ * Returns the read that shows whether a guard's key has lost its create revision: the count is 0 if the key
+ * was deleted, and a record is returned only if it was created again. The result is kept this small because a
+ * client session stores only small results for retries.
  */
 function readOfGuard({ key, createRevision }: CommitGuard): RangeOp {
   const selection = {

@@ -40,20 +40,22 @@ const MAX_PAUSE_MS = 500;
  */
 const MAX_COMPACTED_ATTEMPTS = 3;
 /**
- * How many conflicts under a lock an embedded store retries at once, before it starts to back off. These
- * retries need no timer, so they also work when an application's test fakes the timers.
+ * How often an embedded store retries at once, without a backoff, when a transaction conflicts although it
+ * has locked its keys. These retries need no timer, so they also work when an application's test fakes the
+ * timers.
  */
 const PROMPT_ATTEMPTS = 8;
 /**
- * An attempt holds its lock for at most `LOCK_MS` plus `LOCK_FACTOR` times the duration of the first attempt.
- * The limit breaks a deadlock that no ticket shows: the function may await a transaction that was started
- * elsewhere, and that waits for this lock.
+ * A retry of a transaction keeps its keys locked for at most `LOCK_MS` plus `LOCK_FACTOR` times the duration
+ * of the first attempt. The limit breaks a deadlock that the store cannot detect: the transaction's function
+ * may await a transaction that was started elsewhere, and that waits for these keys.
  */
 const LOCK_MS = 250;
 const LOCK_FACTOR = 4;
 
 /**
- * @param call The caller's ticket, if it has one.
+ * Runs `work`, the function of a transaction, again and again until an attempt commits without a conflict.
+ * @param call The caller's place in the order of the store's writes, if it has one already.
  * @throws KvError CONFLICT, COMPACTED, TIMEOUT, CANCELLED, any error of a write, or what `work` throws
  */
 export async function runAttempts<T>(
@@ -73,7 +75,9 @@ export async function runAttempts<T>(
   };
   let lock: KeyLock | undefined;
   let lockMs: number | undefined;
-  /** The keys of the last attempt, if the next attempt must take a guard on them. */
+  /**
+   * The keys of the last attempt, if the next one must also take the stricter lock of `takeGuard` on them.
+   */
   let guarded: Footprint | undefined;
   let mayPass = true;
   for (let attempts = 1, compacted = 0, losses = 0; ; attempts++) {
@@ -129,8 +133,8 @@ export async function runAttempts<T>(
     const isLast = attempts + 1 >= maxAttempts;
     if (call.hasFunction && (!gaveWay || isLast)) mayPass = false;
     guarded = !mayPass && (lock !== undefined || isLast) ? footprint : undefined;
-    // The attempt has lost despite its lock, which holds back neither other processes nor plain writes. Only
-    // a random backoff helps against those.
+    // The attempt has conflicted although it had locked its keys: the lock holds back neither other processes
+    // nor plain writes. Only a random backoff helps against those.
     if (lock !== undefined && ++losses > (core.isRemote ? 0 : PROMPT_ATTEMPTS)) {
       const pauseMs = backoffMs(1, MAX_PAUSE_MS, attempts) * random.next();
       const delayMs = Math.min(pauseMs, callOptions().timeoutMs ?? pauseMs);
@@ -142,8 +146,9 @@ export async function runAttempts<T>(
 }
 
 /**
- * Takes a guard: a lock that even hurried calls wait for. An attempt that must not lose again takes one. So
- * does a commit that may have passed ordinary locks, so that it cannot make such an attempt conflict.
+ * Takes a "guard": a second, stricter lock on the keys. A call that has waited too long may ignore an
+ * ordinary lock, but still waits for a guard. An attempt that must not conflict again takes one. So does a
+ * commit that may have ignored ordinary locks, so that it cannot make such an attempt conflict.
  */
 async function takeGuard(
   core: StoreCore,

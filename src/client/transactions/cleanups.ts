@@ -28,7 +28,10 @@ export function mayNotFit(writes: readonly Operation[], limits: StoreLimits): bo
   return writes.length > limits.maxTxnOperations || bytes > limits.maxCommandBytes / 2;
 }
 
-/** Drops the cleanups of missing keys, and those of expiring keys if too many operations would remain. */
+/**
+ * Returns the writes without needless "cleanups": deletes, made just in case, of keys that seldom exist. It
+ * drops those of missing keys, and if too many operations remain, also those of keys that will expire anyway.
+ */
 export async function withNeededCleanups(
   snapshot: Snapshot,
   writes: readonly Write[],

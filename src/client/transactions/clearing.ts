@@ -15,20 +15,30 @@ import type { CallOptions } from '../types/store_types.ts';
 import type { Ticket } from './ticket.ts';
 import { contains, type NameRange, type Scope } from './write_scope.ts';
 
-/** Bounds the set of swept keys. Once it is full, a write to any further key waits for the clear to end. */
+/**
+ * The most keys that a running `clear` deletes out of order, and remembers, so that later writes to them can
+ * proceed. Beyond that, a write to any further key waits for the clear to end.
+ */
 export const MAX_SWEPT_KEYS = 250_000;
 
-/** The deletes of a clear, which each layer implements for its own data. Keys are named by `nameOf`. */
+/** The deletes of a `clear`, which each layer implements for its own data. Keys are Latin-1 strings. */
 export interface ClearSteps {
-  /** Deletes those of the keys that exist, and are not `isNew`. */
+  /**
+   * Deletes these keys now, because a later write waits for them. Skips keys created since the clear began.
+   */
   sweep(keys: readonly string[], ticket: Ticket): Promise<unknown>;
-  /** Calls `beginAt`, and then deletes all keys that are neither `isNew` nor `isSwept`. */
+  /**
+   * Deletes the bulk of the keys, in batches, after it has passed its first read's revision to `beginAt`. It
+   * skips keys that were created since (`isNew`), and keys that later calls write (`isSwept`).
+   */
   batches(left: CallOptions, ticket: Ticket): Promise<unknown>;
 }
 
 export class Clearing {
   readonly ranges: readonly NameRange[];
-  /** Settles when the batches and all sweeps have ended. */
+  /**
+   * Settles when all of the clear's deletes have ended: its batches, and those made early for later writes.
+   */
   ended: Promise<void> | undefined;
   readonly #steps: ClearSteps;
   /** Resolves when reads see the plain writes that precede the clear. */
@@ -36,7 +46,7 @@ export class Clearing {
   #signal: AbortSignal | undefined;
   readonly #swept = new Set<string>();
   #revision = Number.POSITIVE_INFINITY;
-  /** Resolves when all sweeps so far have ended. */
+  /** Resolves when the deletes that `sweep` has started so far, each for a later write's keys, have ended. */
   #sweeps: Promise<unknown> | undefined;
   #failure: { readonly error: unknown } | undefined;
 
@@ -62,20 +72,21 @@ export class Clearing {
     return this.#swept.size >= MAX_SWEPT_KEYS;
   }
 
-  /** Returns the keys of a later call that the batches might still delete. */
+  /** Returns those keys of a call made after the clear that the clear might still delete. */
   keysAtRisk({ keys = [], kind }: Scope): string[] {
     if (kind === 'new' && Number.isFinite(this.#revision)) return [];
     return keys.filter((key) => this.ranges.some((range) => contains(range, key)) && !this.isSwept(key));
   }
 
-  /** Makes the batches skip these keys. */
+  /** Makes the clear's batches of deletes skip these keys, because a later call writes them. */
   spare(keys: readonly string[]): void {
     for (const key of keys) this.#swept.add(key);
   }
 
   /**
-   * Deletes the keys ahead of the batches. If that fails, the clear fails, and not the write that waits.
-   * @param inOrder Runs its argument under a ticket on the keys.
+   * Deletes the keys now, so that a later write to them need not wait for the whole clear. If the delete
+   * fails, the clear fails, and not that write.
+   * @param inOrder Runs its argument after the store's earlier calls on these keys.
    */
   sweep(
     keys: readonly string[],
@@ -91,9 +102,9 @@ export class Clearing {
   }
 
   /**
-   * Runs the batches, and resolves when they and all sweeps have ended.
-   * @param inOrder Runs its argument under the clear's ticket. No sweep is added once that ticket has ended.
-   * @throws the error of a batch or of a sweep
+   * Deletes the clear's keys in batches, and resolves when those and the early deletes of `sweep` have ended.
+   * @param inOrder Runs its argument under the clear's ticket. `sweep` is not called once that has ended.
+   * @throws the error of any of these deletes
    */
   run(
     earlierWrites: Promise<void>,

@@ -27,21 +27,22 @@ import type { Ticket } from './ticket.ts';
 
 const PATIENCE_MS = 1_000;
 /**
- * How long `close` waits for an asynchronous schema. The limit exists because a function may itself await
- * `close`. A schema hardly ever does, so it gets longer than the `PATIENCE_MS` of other functions.
+ * How long the store's `close` waits for a collection's asynchronous schema to validate a record. There is a
+ * limit because the application's code may itself await `close`. A schema hardly ever does, so it gets longer
+ * than an update's function (`PATIENCE_MS`).
  */
 export const SCHEMA_CLOSE_MS = 5_000;
 /**
- * The interval of the timer that measures waits. Each tick adds this much to a wait, so a blocked event loop
- * counts as one tick however long it lasts. The number is prime, so that the ticks do not always fall between
- * two functions that each sleep for a round time.
+ * The interval of the timer that measures how long calls wait for the application's functions. Each tick adds
+ * this much to a wait, so a blocked event loop counts as one tick however long it lasts. The number is prime,
+ * so that the ticks do not always fall between two functions that each sleep for a round time.
  */
 const STEP_MS = 23;
 const NONE: readonly never[] = [];
 const warnings = new Warnings('KVORUM_WRITE_ORDER');
 
 export interface TicketOwner {
-  /** Lets the later calls start. */
+  /** Lets the calls that are queued behind this ticket start, even if its own call still runs. */
   endTicket(ticket: Ticket): void;
   /** Ends the ticket, and also stops `close` from waiting for the call. */
   endCall(ticket: Ticket): void;
@@ -56,11 +57,11 @@ export class FunctionWaits {
    */
   #context: AsyncLocalStorage<Ticket | undefined> | undefined;
   #running = 0;
-  /** The calls that await their function, and for how much longer `close` waits for each. */
+  /** The calls that await a function of the application, each with the ms that `close` still waits for it. */
   readonly #inFunction = new Map<Ticket, number>();
-  /** The calls that wait for key locks, and thus for the functions of other calls. */
+  /** The calls that wait for keys that other transactions have locked while their functions run. */
   readonly #atLocks = new Set<Ticket>();
-  /** The calls that the next `#review` checks, because they may have to give way. */
+  /** The calls for which the next `#review` decides whether the writes queued behind them may go first. */
   readonly #suspects = new Set<Ticket>();
   #waits = 0;
   #sampler: TimerHandle | undefined;
@@ -86,7 +87,7 @@ export class FunctionWaits {
     else this.#context!.run(undefined, start);
   }
 
-  /** Runs code of the application, whose calls then have `ticket` as their enclosing one. */
+  /** Runs code of the application, and attributes the store calls that it makes to `ticket` (`enclosing`). */
   follow<T>(ticket: Ticket, run: () => MaybePromise<T>): MaybePromise<T> {
     this.#context ??= new (process.getBuiltinModule('node:async_hooks').AsyncLocalStorage)();
     const leave = (): void => {
@@ -105,7 +106,10 @@ export class FunctionWaits {
     }
   }
 
-  /** Runs the function of an update. If it returns a promise, the update may give way until that settles. */
+  /**
+   * Runs the function of an update. If it returns a promise, the writes queued behind the update may be
+   * allowed to go first until that settles, in case the function is slow or awaits them.
+   */
   callOut<T>(ticket: Ticket, run: () => MaybePromise<T>): MaybePromise<T> {
     ticket.hasFunction = true;
     const result = this.follow(ticket, run);
@@ -113,8 +117,9 @@ export class FunctionWaits {
   }
 
   /**
-   * Awaits the result of a function or an asynchronous schema. Meanwhile the call may have to give way.
-   * @param closeMs How long `close` waits for the result.
+   * Awaits the result of an application's function or asynchronous schema. Meanwhile the writes queued behind
+   * the call may go first, if they have waited too long or would deadlock.
+   * @param closeMs How long the store's `close` waits for the result.
    */
   async awaitFunction<T>(ticket: Ticket, result: Promise<T>, closeMs: number): Promise<T> {
     this.#inFunction.set(ticket, closeMs);
@@ -128,9 +133,10 @@ export class FunctionWaits {
 
   /**
    * Waits for the key locks of other transactions.
-   * @param mayPass If true, the call stops waiting and ignores the locks as soon as it is hurried. If false,
-   *   a call with a function keeps waiting, but gives way when it is urged. A call without a function cannot
-   *   give way, so it ignores the locks once a call behind it nears its timeout (`isDue`).
+   * @param mayPass If true, the call ignores the locks once it, or a call queued behind it, has waited too
+   *   long. If false, a call that runs an application's function keeps waiting, but then lets the calls
+   *   behind it go first. Any other call must stay ahead of those, so it ignores the locks once one of them
+   *   has used up half of its timeout.
    */
   async awaitLocks(ticket: Ticket, locks: Promise<unknown>, mayPass: boolean): Promise<void> {
     const passes = (): boolean => (mayPass ? ticket.isHurried : ticket.isDue && !ticket.hasFunction);
@@ -155,7 +161,8 @@ export class FunctionWaits {
       ancestor.releaseLock?.();
       this.#suspect(ancestor);
     }
-    // The call is hurried after half of its timeout, which leaves the other half for its own work.
+    // After half of the call's timeout, the slow calls ahead of it are asked to let it go first. That leaves
+    // the other half for its own work.
     const timer =
       timeoutMs === undefined
         ? undefined
@@ -172,8 +179,8 @@ export class FunctionWaits {
   }
 
   /**
-   * Like `beginWait`, for `close`. A function may itself await `close`, so from here on `#sample` counts down
-   * how long `close` still waits for each function.
+   * Registers that the store's `close` waits for the pending calls, and returns the function that ends the
+   * wait. An application's function may itself await `close`, so from now on each one has a time limit.
    */
   beginClose(closing: Ticket): () => void {
     this.#isClosing = true;
@@ -181,8 +188,8 @@ export class FunctionWaits {
   }
 
   #nextSample(): TimerHandle {
-    // The samples break deadlocks between calls, so they must also run when an application's test fakes the
-    // timers.
+    // `#sample` breaks deadlocks between calls, so its timer must also fire when an application's test fakes
+    // the timers.
     const { afterRealTime } = this.#timers;
     return afterRealTime?.(STEP_MS, this.#sample) ?? this.#timers.after(STEP_MS, this.#sample);
   }
@@ -204,7 +211,11 @@ export class FunctionWaits {
     this.#review();
   };
 
-  /** Marks a call as hurried, and all calls that it waits for, directly or not, as hurried and urged. */
+  /**
+   * Marks a call that has waited too long, and all calls that it waits for, directly or not, as `isHurried`:
+   * they may ignore key locks. The latter also become `isUrged`: if their function is slow, they must let the
+   * calls behind them go first.
+   */
   #hurry(first: Ticket, isDue = false): void {
     const tickets = [first];
     for (const ticket of tickets) {
@@ -221,8 +232,9 @@ export class FunctionWaits {
   }
 
   /**
-   * Schedules a check of whether the call must give way. The check runs after pending I/O. By then a function
-   * that awaits neither I/O nor a queued write has returned, and its call keeps its ticket.
+   * Schedules a check of whether the calls queued behind this one may go first. The check runs after pending
+   * I/O. By then an application's function that awaits neither I/O nor a queued write has returned, so a
+   * quick call keeps its place.
    */
   #suspect(ticket: Ticket): void {
     if (this.#suspects.size === 0) this.#timers.afterIo(this.#review);
@@ -232,8 +244,9 @@ export class FunctionWaits {
   readonly #review = (): void => {
     for (const ticket of this.#suspects) {
       this.#suspects.delete(ticket);
-      // At a key lock, only a call with a function gives way, because its retry builds on the newer value.
-      // Any other call keeps its ticket, or its retry might overwrite a later write.
+      // A call that waits for a key lock lets later writes go first only if it runs an application's
+      // function, which then builds on the newer value. Any other call keeps its place, or it might overwrite
+      // them.
       const isSlow = this.#inFunction.has(ticket) || (ticket.hasFunction && this.#atLocks.has(ticket));
       if (ticket.later === undefined || !isSlow) continue;
       if (ticket.isUrged)

@@ -15,7 +15,7 @@ import { rangeContains } from '../../kv/model/keyspace.ts';
 import type { StoredRange } from '../requests/key_range.ts';
 import { nameOf } from './write_buffer.ts';
 
-/** What an attempt has read and written. Keys are named by `nameOf`. */
+/** What one attempt of a transaction has read and written. `reads` holds keys as Latin-1 strings. */
 export interface Footprint {
   readonly reads: readonly string[];
   readonly ranges: readonly StoredRange[];
@@ -43,7 +43,7 @@ interface Holders {
  */
 const MAX_RANGES = 64;
 
-/** Names a range. The separator is above the byte range, so the result differs from every key's name. */
+/** Returns a range's key in the map of locks. Its separator is no byte, so it differs from any real key. */
 const rangeName = ({ start, end }: StoredRange): string => `${nameOf(start)}\u0100${nameOf(end)}`;
 const contains = ({ start, end }: StoredRange, keys: readonly Uint8Array[]): boolean =>
   keys.some((key) => rangeContains(start, end, key));

@@ -21,7 +21,7 @@ import { KeyRequest } from '../store_reads.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 
 export const LATEST: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
-/** Adds a signal and the remaining time to the options of one read. */
+/** Adds the transaction's abort signal and remaining timeout to the options of one read. */
 export type CallOptionsOf = (own?: ChannelOptions) => ChannelOptions;
 
 export class Snapshot {

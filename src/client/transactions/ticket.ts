@@ -19,13 +19,17 @@ export class Ticket {
   /** The ticket of the call whose function has made this call, as when an update's function calls `put`. */
   enclosing: Ticket | undefined;
   hasStarted = false;
-  /** Later calls no longer wait for this ticket. Its call may still be running, if it has given way. */
+  /**
+   * Later calls no longer wait for this ticket. Its call may still be running, if it has let them go first.
+   */
   hasEnded = false;
   /** The call is a plain write that waits or may be retried, so all later calls wait for it, on any key. */
   isHeld = false;
   /** The call has not finished, so the store's `close` waits for it. */
   isPending = false;
-  /** The direct predecessors. Each stays in the set until it and all its own predecessors have ended. */
+  /**
+   * The tickets that this one directly waits for. Each stays until it and all tickets before it have ended.
+   */
   earlier: Set<Ticket> | undefined;
   /** The direct successors: the tickets that have this one in `earlier`. */
   later: Ticket[] | undefined;
@@ -38,15 +42,15 @@ export class Ticket {
 
   /** The call runs a function of the application, so a retry may be slow. */
   hasFunction = false;
-  /** The newest held plain write that this call's function has made. */
+  /** The newest plain write made by this call's function that had to wait or may be retried (`isHeld`). */
   lastHeld: Ticket | undefined;
   /** How many runs of this call's function are in progress. */
   runs = 0;
   /** How long this call has waited for the functions of other calls, in total. */
   waitedMs = 0;
-  /** This call, or one queued behind it, has waited too long for the functions of other calls. */
+  /** This call, or one queued behind it, has waited too long, so this call may ignore ordinary key locks. */
   isHurried = false;
-  /** A call queued behind this one is hurried, so this call must give way if its own function is slow. */
+  /** A call queued behind this one has waited too long, and goes first if this call's function is slow. */
   isUrged = false;
   /** A call queued behind this one has spent half of its `timeoutMs` waiting. */
   isDue = false;
@@ -69,7 +73,10 @@ export class Ticket {
     this.enclosing = enclosing;
   }
 
-  /** Whether a successor must still wait for this ticket. Within a group, it waits only for the start. */
+  /**
+   * Whether the given later ticket must still wait for this one. If both have the same `group`, as two plain
+   * writes do, it waits only until this one has started.
+   */
   blocks({ scope: { group } }: Ticket): boolean {
     return !this.hasStarted || group === undefined || group !== this.scope.group;
   }

@@ -325,9 +325,9 @@ function rewrite(
     ignoreLease: false,
   } as const;
   if (!keepTtl || old === undefined) return put;
-  // A cluster accepts `keepTtl` only from a certain feature level on, so a key without an expiry omits it.
+  // The key has no expiry to keep, so omit `keepTtl`, which a cluster at an old feature level would reject.
   if (old.expiresAtMs === 0) return { ...put, ttlMs: 0 };
-  // The node uses `ttlMs` only if the key expires just before the commit. With 1 ms, the rewritten value then
-  // expires at once, instead of living for ever.
+  // With `keepTtl`, the node uses `ttlMs` only if the key expires just before the commit. With 1 ms, the
+  // rewritten value then expires at once, instead of living for ever.
   return { ...put, keepTtl, ttlMs: 1 };
 }

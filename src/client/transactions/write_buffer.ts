@@ -44,7 +44,7 @@ export function mergedRanges(ranges: readonly StoredRange[]): StoredRange[] {
 export class WriteBuffer {
   readonly #writes = new Map<string, Write>();
   readonly #deletedRanges: StoredRange[] = [];
-  /** Puts whose keys will end in the commit's revision. Reads cannot see them. */
+  /** Puts to whose keys the node appends the commit's revision. The transaction's reads cannot see them. */
   readonly #appended: PutOp[] = [];
   #cleanups = 0;
 
@@ -52,7 +52,7 @@ export class WriteBuffer {
     return this.#writes.size + this.#deletedRanges.length + this.#appended.length;
   }
 
-  /** The size without the deletes that the commit may drop (cleanups.ts). */
+  /** The number of writes, without the just-in-case deletes (`isCleanup`) that a large commit may drop. */
   get requiredSize(): number {
     return this.size - this.#cleanups;
   }

@@ -34,8 +34,9 @@ import { Ticket } from './ticket.ts';
 import { contains, covers, type NameRange, overlap, PLAIN, type Scope } from './write_scope.ts';
 
 /**
- * The most running clears that sweep (delete ahead of their batches) the keys of one later write. The write
- * waits for any further clear to end. Otherwise N clears and M puts would cause N * M sweeps.
+ * A running `clear` deletes the keys of a later write at once, so that the write need not wait for all of it.
+ * At most this many clears do so for one write, which waits for any further clear to end. Otherwise N clears
+ * and M puts would cause N * M extra deletes.
  */
 const MAX_SWEEPS = 4;
 const NONE: readonly never[] = [];
@@ -68,16 +69,17 @@ export class WriteOrder {
   readonly #lastOfKey = new ChurnMap<string, Ticket>();
   readonly #lastOfRange = new Map<NameRange, Ticket>();
   /**
-   * The held plain writes, for which every new call waits. A held write is left out once a newer held write
-   * waits for it, because waiting for the newer one covers both.
+   * The plain writes that are queued or may be retried. Every new call waits for them, whatever its keys, so
+   * that plain writes keep their order. One is left out once a newer one waits for it, which covers both.
    */
   readonly #held = new Set<Ticket>();
   /** The clears that have not ended, in the order of their calls. */
   readonly #clears = new Map<Ticket, Clearing>();
   #pending = 0;
   /**
-   * A ticket that was taken while the store was idle, and is not in the maps yet. It is added only when a
-   * second call looks for earlier tickets, so a program that awaits each write never pays for hashing keys.
+   * A ticket that was taken while the store was idle, and is not yet in `#lastOfKey` or `#lastOfRange`. It is
+   * added only when a second call looks for earlier tickets, so a program that awaits each write never pays
+   * for hashing keys.
    */
   #unlisted: Ticket | undefined;
   #onDrained: (() => void) | undefined;
@@ -96,7 +98,7 @@ export class WriteOrder {
     return this.#lastOfKey.size + this.#lastOfRange.size + this.#clears.size + this.#held.size;
   }
 
-  /** The number of calls and sweeps that have not ended. */
+  /** The number of unfinished calls, including the deletes that a `clear` makes early for later writes. */
   get pending(): number {
     return this.#pending;
   }
@@ -129,7 +131,7 @@ export class WriteOrder {
 
   /**
    * Runs a clear after the earlier calls in its ranges. A later call on an overlapping range waits for the
-   * clear to end. A later call on single keys normally does not (clearing.ts).
+   * clear to end. A later call on single keys normally waits only until the clear has deleted those keys.
    */
   clear(clearing: Clearing, options: CallOptions): Promise<void> {
     const scope = { ranges: clearing.ranges };
@@ -171,7 +173,7 @@ export class WriteOrder {
   after<O extends CallOptions>(scope: Scope, options: O, place = this.placeOfCall()): MaybePromise<O> {
     const { sequence } = place;
     const found = this.#earlierThan({ ...scope, kind: 'inner' }, sequence);
-    // The maps hold only the newest ticket of a key. If that is newer than `place`, follow its edges back.
+    // Only the newest ticket of each key was found. If it is newer than `place`, add those that it waits for.
     for (const ticket of found)
       if (ticket.sequence > sequence) for (const one of ticket.earlier ?? NONE) found.add(one);
     for (const held of place.earlier ?? NONE) if (!held.hasEnded || held.earlier?.size) found.add(held);
@@ -199,7 +201,7 @@ export class WriteOrder {
     if (this.lastPlainWrite === last) this.lastPlainWrite = undefined;
   }
 
-  /** Resolves to whether the plain write had already ended at this call. */
+  /** Resolves to whether the plain write had already settled when this method was called. */
   async hasEnded(write: Promise<unknown>): Promise<boolean> {
     // `write` wins the race only if it has already settled. Its error goes to its own caller.
     const hasEnded = (await Promise.race([write, NONE]).catch(() => undefined)) !== NONE;
@@ -215,8 +217,8 @@ export class WriteOrder {
 
   /**
    * Returns the tickets that a new call on `scope` must wait for. If a running clear might still delete some
-   * of the call's keys, this first queues a sweep of those keys (clearing.ts), so that the call waits for the
-   * sweep instead of the whole clear.
+   * of the call's keys, this first queues a "sweep", a delete of just those keys, so that the call waits for
+   * that instead of the whole clear.
    * @param sequence Clears that were called after this sequence number are ignored.
    * @throws KvError CLOSED
    */
@@ -226,8 +228,8 @@ export class WriteOrder {
     let sweeps = 0;
     for (const [clear, clearing] of this.#clears) {
       if (clear.sequence > sequence || clear.hasEnded) continue;
-      // A range call that was made after the clear waits for the whole clear. The new call waits for that
-      // range call on the keys in its range, so those keys need no sweep.
+      // A call on a range that was made after the clear waits for the whole clear. On the keys in that range,
+      // the new call waits for that call anyway, so the clear need not delete them early.
       const behind = [...this.#lastOfRange].filter(([, ticket]) => ticket.sequence > clear.sequence);
       const keys = clearing
         .keysAtRisk(scope)
@@ -248,8 +250,8 @@ export class WriteOrder {
   }
 
   /**
-   * Returns the direct predecessors of a new ticket: the newest ticket on each of its keys, the tickets on
-   * overlapping ranges, and the held plain writes.
+   * Returns the tickets that a new one directly waits for: the newest on each of its keys, those on
+   * overlapping ranges, and those of plain writes on any key that are queued or may be retried.
    */
   #lastOf({ keys = NONE, ranges = NONE, kind }: Scope): Set<Ticket> {
     if (this.#unlisted !== undefined) this.#list(this.#unlisted);
@@ -271,11 +273,14 @@ export class WriteOrder {
     return found;
   }
 
-  /** Enters a ticket in the maps, where later calls find it, and marks a waiting plain write as held. */
+  /**
+   * Records a ticket under its keys and ranges, where later calls find it. A plain write that is queued or
+   * may be retried also becomes "held": all later calls wait for it, whatever their keys.
+   */
   #list(ticket: Ticket): void {
     const { keys = NONE, ranges = NONE, group, kind } = ticket.scope;
     for (const range of ranges) {
-      // The new ticket waits for the entries within its range, so later calls need to find only the new one.
+      // The new ticket waits for all tickets within its range, so later calls need to find only the new one.
       for (const key of keysIn(this.#lastOfKey, range)) this.#lastOfKey.delete(key);
       for (const other of this.#lastOfRange.keys()) if (covers(range, other)) this.#lastOfRange.delete(other);
       this.#lastOfRange.set(range, ticket);
@@ -289,11 +294,12 @@ export class WriteOrder {
   }
 
   /**
-   * Returns the held plain writes that a new call must wait for. Normally that is all of them.
+   * Returns the "held" plain writes (those that are queued or may be retried) that a new call must wait for.
+   * Normally that is all of them.
    *
-   * The exception is a call from the function of an update that other calls wait for. In
-   * `update('a', f); put('a', 1)`, the put is held until `f` returns. If `f` awaits `put('log', 1)`, and that
-   * write waited for the held put, they would deadlock. So it waits only for the held writes of `f` itself.
+   * The exception is a call from the function of an update that other calls wait for. In `update('a', f);
+   * put('a', 1)`, the put is held until `f` returns. If `f` awaits `put('log', 1)`, and that write waited for
+   * the held put, they would deadlock. So it waits only for the held writes of `f` itself.
    */
   #heldBefore(): Ticket[] {
     const { enclosing } = this.functions;

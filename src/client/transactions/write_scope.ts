@@ -24,18 +24,19 @@ export interface Scope {
    */
   readonly group?: string | object | undefined;
   /**
+   * Changes what the call waits for, or what waits for it:
    * - `retried`: a plain write that may need several commands, so all later calls wait for its end.
-   * - `new`: its keys were just generated, so no clear has to delete them first.
-   * - `inner`: a step of a call that already has its place, so it skips the held plain writes of other keys.
+   * - `new`: its keys were just generated, so a running `clear` need not delete them before it writes.
+   * - `inner`: a step of a call that is under way, so it does not wait for queued plain writes of other keys.
    */
   readonly kind?: 'retried' | 'new' | 'inner' | undefined;
 }
 
-/** The group of the plain writes, which send one command as they start. */
+/** The `Scope.group` of plain writes. Each sends its command as it starts, so the next need not await it. */
 export const PLAIN = 'plain';
 /**
- * A character above the byte range, so no key's name contains it. A name that begins with it cannot collide
- * with a real key. Collections use such names to order the calls within one transaction.
+ * A character above the byte range, so a string that begins with it cannot collide with a real key.
+ * Collections queue the calls within one transaction on such strings, so that they wait only for each other.
  */
 export const NO_KEY = '\u0100';
 

@@ -12,32 +12,34 @@ import type { StandardSchema } from '../types.ts';
 import type { Cell } from './cells.ts';
 import type { Stamps } from './stamps.ts';
 
-/** What to do with a cell: store the schema's output, keep the stored value, or fail the write. */
+/**
+ * What to do with one part of a record: store the schema's output, keep the stored value, or fail the write.
+ */
 export type Verdict = 'take' | 'keep' | 'refuse';
 
 export interface Case {
   readonly schema: StandardSchema;
   readonly root: Cell;
-  /** The cells that are not divided further. Verdicts are given on these. */
+  /** The parts of the record that are not divided further. Each gets a `Verdict` of its own. */
   readonly leaves: readonly Cell[];
-  /** The objects and lists that were divided into smaller cells. */
+  /** The record's objects and lists whose fields or items are judged one by one. */
   readonly branches: readonly Cell[];
-  /** Runs the schema. With `runsInParts`, unchanged stored parts skip their transforms (zod_parts.ts). */
+  /** Runs the schema. If `runsInParts` (zod 4), fields that equal the stored ones skip their transforms. */
   readonly run: Run;
   /** Runs the schema in the ordinary way, with every transform. */
   readonly whole: Run;
   readonly runsInParts: boolean;
-  /** The output of `whole` for the stored record. */
+  /** The schema's output for the stored record, with every transform applied. */
   readonly wholeAgain: unknown;
   /**
    * The paths (by `keyOf`) of the stored values that a migration converts for the first time, such as text
-   * that the schema turns into a `Date`. Only a run in parts finds them.
+   * that the schema turns into a `Date`. Empty unless the schema can be run field by field (zod 4).
    */
   readonly converted: ReadonlySet<string>;
   readonly stamps: Stamps;
   /**
-   * There is no usable pass over the stored record, usually because the schema rejects it. Without that
-   * baseline, no comparison shows which cells the function's change affects.
+   * There is no usable output of the schema for the stored record, usually because the schema rejects it.
+   * Without that baseline, no comparison shows which fields are affected by what the update has changed.
    */
   readonly isBlind: boolean;
   readonly isMigration: boolean;
@@ -48,7 +50,10 @@ export const hasSameType = (cell: Cell): boolean => typeName(cell.output) === ty
 export const passOver = async ({ run }: Case, value: unknown): Promise<unknown> =>
   outputOf(await tryRun(run, value));
 
-/** Runs the schema on the input with `cells` replaced by `valueFor`. Undefined if the schema rejects that. */
+/**
+ * Runs the schema on the record that the update's function has returned, with the parts `cells` replaced by
+ * `valueFor`. Returns the output, or undefined if the schema rejects that record.
+ */
 export function passWith(
   given: Case,
   cells: readonly Cell[],

@@ -29,20 +29,24 @@ import { outputOf, type Run, tryRun } from '../schema_runs.ts';
 import { sourcesOf } from './sources.ts';
 
 /**
- * One part of a record. Its values come from four passes, which ran in this order: `again`, `output`,
- * `laterAgain`, `laterOutput`. The later two repeat the first two, to expose values from the clock or from
- * chance. The last pass is skipped if the schema reproduces the stored record.
+ * One part of a record that is being updated, with its values in four runs of the schema: on the stored
+ * record (`again`), on the new one (`output`), and then on each once more (`laterAgain`, `laterOutput`), to
+ * expose values from the clock or from chance. The last run is skipped if the schema leaves the stored record
+ * as it is.
  */
 export interface Cell {
   readonly path: Path;
-  /** The part's path in the stored record, which differs if its item has moved. Undefined in a new item. */
+  /**
+   * The part's path in the stored record. It differs if the update has moved the list item that holds the
+   * part, and is undefined if the update has added that item.
+   */
   readonly storedPath: Path | undefined;
   readonly stored: unknown;
-  /** What the function returned. */
+  /** The part's value in the record that the function of `update` or `migrate` has returned. */
   readonly input: unknown;
   /** The schema's result for the stored record. */
   readonly again: unknown;
-  /** The schema's result for the input. */
+  /** The schema's result for the new record, which the update's function has returned. */
   readonly output: unknown;
   readonly laterAgain: unknown;
   readonly laterOutput: unknown;
@@ -54,8 +58,10 @@ export const isReproduced = ({ stored, again, laterAgain }: Cell): boolean =>
   isSame(stored, again) && isSame(stored, laterAgain);
 
 /**
- * Returns the cells that are not divided further (`leaves`), and those that are (`branches`).
- * @param isBlind There is no usable pass over the stored record, so `again` is another pass over the input.
+ * Divides a record into parts, and returns those that are not divided further (`leaves`), and the objects and
+ * lists that are (`branches`).
+ * @param isBlind The schema has no usable output for the stored record, so each part's `again` comes from
+ *   another run on the new record.
  */
 export async function cellsOf(
   run: Run,
@@ -122,8 +128,8 @@ function rotated(list: unknown): unknown {
 }
 
 /**
- * Whether `found` equals `first` wherever `first` equals `last`. Those two are passes over the same input, so
- * the parts in which they differ come from the clock or from chance, and are ignored.
+ * Whether `found` equals `first` wherever `first` equals `last`. Those two are the schema's outputs for the
+ * same input, so the parts in which they differ come from the clock or from chance, and are ignored.
  */
 export function fits(found: unknown, first: unknown, last: unknown): boolean {
   if (!isAlike(first, last)) return !isSame(first, last) || isSame(found, first);

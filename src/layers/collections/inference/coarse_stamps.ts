@@ -23,9 +23,15 @@ const DAY_MS = 86_400_000;
 const YEAR_MS = 365.25 * DAY_MS;
 /** A time this close to now counts as the present. Two days cover today's date in any time zone. */
 const NEAR_MS = 2 * DAY_MS;
-/** How far the test moves dates back. A multiple of four, so that February 29 stays a valid date. */
+/**
+ * How far a record's dates are moved back, to see whether a time in the schema's output follows them or the
+ * clock. A multiple of four, so that February 29 stays a valid date.
+ */
 const YEARS_BACK = 12;
-/** The test divides numbers by this. `timeOf` accepts a span of a factor of 10, so no time stays one. */
+/**
+ * A record's numbers are divided by this, to see whether a time in the schema's output follows them or the
+ * clock. It exceeds 10, so a number that looked like a Unix time (1e9 to 1e10 seconds) no longer does.
+ */
 const DIVISOR = 16;
 
 /**
@@ -59,7 +65,10 @@ function isRounded(atMs: number, nowMs: number): boolean {
   return [atMs, localMs].some((ms) => [0, 1, 1_000].some((restMs) => (ms + restMs) % unitMs === 0));
 }
 
-/** The coarse stamps of one changed record. */
+/**
+ * Guesses which times in one record the schema takes from the clock in coarse units, such as seconds or days.
+ * Two runs in a row give the same value for those, as they do for a value derived from other fields.
+ */
 export class CoarseStamps {
   readonly #given: Case;
   readonly #derived = new Map<string, boolean>();
@@ -70,9 +79,10 @@ export class CoarseStamps {
   }
 
   /**
-   * Whether the schema's output for a cell holds a later time than the stored one, which may be a stamp.
-   * @param isChanged The function's change may be what has moved the time. Then only a time near the present
-   *   counts as renewed.
+   * Whether the schema's output for a part of the record holds a later time than the stored one, and may have
+   * taken it from the clock.
+   * @param isChanged The update's own change may be what has moved the time. Then this is true only for a
+   *   time near the present.
    */
   async isRenewed(cell: Pick<Cell, 'stored' | 'output' | 'path'>, isChanged: boolean): Promise<boolean> {
     const { stored, output, path } = cell;
@@ -88,7 +98,7 @@ export class CoarseStamps {
     return false;
   }
 
-  /** Whether a value of the schema's output that looks like a time may be a stamp. */
+  /** Whether the schema may have taken `value`, which looks like a time, from the clock. */
   async mayBeAt(path: Path, value: unknown): Promise<boolean> {
     const { stamps, root } = this.#given;
     const [pattern, atMs, nowMs] = [patternOf(path), timeOf(value), stamps.nowMs()];
@@ -101,8 +111,9 @@ export class CoarseStamps {
   }
 
   /**
-   * Whether a field's times move years back when the record's other values shrink. Within a list, the values
-   * are sorted before they are compared, because the schema may reorder the items.
+   * Whether the schema derives a field's times from the record and not from the clock: they move years back
+   * when the record's other numbers shrink and its dates move back. Within a list, the values are sorted
+   * before they are compared, because the schema may reorder the items.
    */
   async #isDerived(pattern: string): Promise<boolean> {
     const { root, run, stamps } = this.#given;

@@ -14,8 +14,9 @@ import { fieldsRead } from './fields_read.ts';
 import { sourcesOf } from './sources.ts';
 
 /**
- * Returns the paths of such changes. A changed value is a suspect if it has the stored value's type, and is a
- * `Date` or yields the same output as the stored value. It is confirmed if the schema accepts anything there.
+ * Returns the paths of the values that an update has changed, and that the schema would silently replace by a
+ * fallback, as zod's `catch` does. A value is suspect if it has the stored value's type, and is a `Date` or
+ * yields the same output as the stored value. It is reported if the schema rejects nothing at its path.
  */
 export async function changesLostToFallbacks({
   root,

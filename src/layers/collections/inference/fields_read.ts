@@ -21,7 +21,7 @@ import {
 import { outputOf, tryRun, validate } from '../schema_runs.ts';
 import type { StandardSchema } from '../types.ts';
 
-/** Returns the paths of the fields that a schema asks for, present or not, by their `keyOf`. */
+/** Returns the paths of the fields that a schema reads from `value`, present or not, keyed by `keyOf`. */
 export async function fieldsRead(schema: StandardSchema, value: unknown): Promise<Map<string, Path>> {
   const read = new Map<string, Path>();
   function watched(part: unknown, path: Path): unknown {
@@ -53,9 +53,9 @@ export async function fieldsRead(schema: StandardSchema, value: unknown): Promis
           return watched(Reflect.get(target, name), [...path, String(name)]);
         },
         ownKeys(target) {
-          // A schema that lists the keys after it has asked for named fields is a loose object copying the
-          // rest, and those reads do not count. One that lists them first, like `z.record`, validates them
-          // all.
+          // A schema that lists the keys after it has read named fields is only copying the undeclared ones,
+          // so its further reads of them are not recorded. One that lists the keys first, like `z.record`,
+          // validates them all.
           isCopying = hasNames;
           return Reflect.ownKeys(target);
         },
@@ -68,9 +68,9 @@ export async function fieldsRead(schema: StandardSchema, value: unknown): Promis
 }
 
 /**
- * Corrects `read` from the schema's definition, for the fields below a preprocess. A preprocess may copy an
- * object. The proxy then sees every field being read, and none of the reads that the next stage makes on the
- * copy.
+ * Corrects `read`, the fields that a proxy saw the schema read, from the schema's definition wherever it has
+ * a step like `z.preprocess`. Such a step may copy an object. The proxy then sees every field being read, and
+ * none of the reads that the next step makes on the copy.
  */
 function correctBelowPreprocess(
   read: Map<string, Path>,

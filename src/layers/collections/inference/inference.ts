@@ -59,9 +59,10 @@ export class Inference {
   }
 
   /**
-   * Corrects the result of an ordinary pass over the input, which has transformed the unchanged fields a
-   * second time. Warns once per collection that it needs the option `stored`.
-   * @param plain The outcome of that ordinary pass.
+   * Corrects the schema's output for an updated record, in which the unchanged fields, already transformed
+   * when they were stored, have been transformed again. Warns once that the collection needs the option
+   * `stored`.
+   * @param plain The uncorrected outcome of running the schema on the updated record.
    */
   async revise(plain: Outcome, change: Change): Promise<Outcome> {
     if (await onlyAddsOrStrips(this.#schema, plain.run, change)) return plain;
@@ -101,8 +102,8 @@ export class Inference {
       isSorted: false,
     };
     const root = isReproduced(first) ? first : { ...first, laterOutput: await pass(input) };
-    // The schema consumes a field of the stored record, and again one of its own output. So it renames keys
-    // on every pass, and its fields cannot be matched with the stored ones.
+    // The schema validates and then drops a field of the stored record, and does so again with its own
+    // output. So it renames fields on every run, and they cannot be matched with the stored ones.
     if ((await consumes(run, stored, again)) && (await consumes(run, output, await pass(output))))
       return { issues: [{ message: UNDECIDED }] };
 
@@ -127,8 +128,8 @@ export class Inference {
 }
 
 /**
- * Whether the schema validates a field of `value` and then omits it from `output`, as a rename does. An
- * unknown field does not count, because the schema strips it without validating it.
+ * Whether the schema validates a field of `value` and then omits it from `output`, as a rename does. Fields
+ * that the schema does not declare are ignored, because it strips them without validating them.
  */
 async function consumes(run: Run, value: unknown, output: unknown): Promise<boolean> {
   const stripped = strippedFields(value, output);
@@ -136,8 +137,8 @@ async function consumes(run: Run, value: unknown, output: unknown): Promise<bool
 }
 
 /**
- * Whether the schema does no more to the stored record than add defaults and strip unknown fields. An
- * ordinary pass is then correct, and nothing has to be inferred.
+ * Whether the schema does no more to the stored record than add defaults and strip undeclared fields. Running
+ * it on the updated record then transforms nothing twice, so its output needs no correction.
  */
 async function onlyAddsOrStrips(
   schema: StandardSchema,

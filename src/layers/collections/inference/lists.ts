@@ -35,9 +35,9 @@ import { isRespelt, leavesIn, timeOf } from './values.ts';
 export type BareLists = ReadonlyMap<Cell, Readonly<Record<'before' | 'after', unknown>>>;
 
 /**
- * Runs the schema on the stored record without the fields that it strips. Such a field, like the old name of
- * a renamed one, changes its item only once. Leaving it out keeps that change from looking like a second
- * transform.
+ * Runs the schema on the stored record without the fields that it strips, and returns each list before and
+ * after that run. Such a field, like the old name of a renamed one, changes its item only once. Leaving it
+ * out keeps that change from looking like a transform that repeats on every run.
  */
 export async function bareListsOf(given: Case, cells: readonly Cell[]): Promise<BareLists> {
   const { root, isBlind } = given;
@@ -55,9 +55,9 @@ export async function bareListsOf(given: Case, cells: readonly Cell[]): Promise<
 }
 
 /**
- * Returns the lists that the schema only tidies: a further pass changes nothing, and each remaining item
- * keeps its values, apart from their spelling (`isRespelt`) and from derived numbers. A list of strings has
- * to meet only the first condition.
+ * Returns the lists that the schema only sorts or filters, so that its output is safe to store. A further run
+ * must change nothing, and each remaining item must keep its values, apart from letter case, outer spaces,
+ * type ('5' and 5) and numbers that the schema derives. A list of strings needs only the first condition.
  */
 export async function tidiedLists(
   given: Case,
@@ -94,16 +94,17 @@ export async function tidiedLists(
       );
     const [old, items] = [itemsOf(before), itemsOf(after)];
     if (old.every((item) => typeof item === 'string')) return true;
-    // The schema has emptied a nested list of numbers. The test with ones below covers only the outermost
-    // lists, so a second transform cannot be ruled out here.
+    // The schema has emptied a nested list of numbers, perhaps by scaling them a second time and then
+    // filtering them. The check for that below covers only the outermost lists, so assume the worst.
     if (!given.runsInParts && items.length === 0 && typeof old[0] === 'number' && !outermost.has(keyOf(path)))
       return false;
     return originsOf(items, old, true).every(
       (from, at) => from !== undefined && isTidied(old[from], items[at], [...path, at]),
     );
   }
-  // A list that comes out empty has no item to compare. Its numbers may have been scaled a second time, and
-  // then dropped by a filter. So run the schema with every number set to 1, and see if that changes.
+  // A list that comes out empty has no item to compare. The schema may have scaled its stored numbers a
+  // second time, and then filtered them out. So run it with every number set to 1, and see if it changes the
+  // ones.
   const emptied = given.runsInParts ? [] : lists.filter(({ again }) => itemsOf(again).length === 0);
   const small = await passWith(given, emptied, ({ stored }) => withOnes(stored));
   const converted = new Set(

@@ -65,7 +65,10 @@ export async function lostInputs(run: Run, value: unknown, read: ReadonlyMap<str
   return absent.filter((path) => !returned.has(patternOf(path)));
 }
 
-/** A sample value for each lost input, by `patternOf`. An input that accepts no sample has no entry. */
+/**
+ * A sample value for each field that the schema reads but does not store, keyed by its path without list
+ * positions. A field for which the schema accepts no sample has no entry.
+ */
 type Filling = ReadonlyMap<string, unknown>;
 
 const filled = (value: unknown, lost: readonly Path[], filling: Filling): unknown =>
@@ -77,7 +80,8 @@ const filled = (value: unknown, lost: readonly Path[], filling: Filling): unknow
   );
 
 /**
- * Returns several sets of sample values that the schema accepts for the lost inputs.
+ * Returns several sets of sample values that the schema accepts for `lost`, the fields that it reads but does
+ * not store.
  * @param own Stored values, which are tried as samples too. If a field was only renamed, its stored value is
  *   a valid sample for its old name.
  */
@@ -90,7 +94,7 @@ async function fillingsOf(
   const fitting = new Map<string, unknown[]>();
   const examples = new Map(lost.map((path) => [patternOf(path), `${keyOf(path)}\0`]));
   for (const sample of [...SAMPLES, ...own]) {
-    // Try no further string once every input has a sample, because the schema may hash it, which is slow.
+    // Try no further string once every field has a sample, because the schema may hash it, which is slow.
     if (typeof sample === 'string' && fitting.size === examples.size) break;
     const result = await tryRun(
       run,
@@ -112,9 +116,10 @@ async function fillingsOf(
 }
 
 /**
- * Whether another pass over a stored list preserves every value of its items that depends on a lost input.
- * @param again The schema's output for the stored list without its stripped fields.
- * @param tried The schema's outputs for the new list, with samples for the lost inputs.
+ * Whether running the schema on a stored list again preserves every value that it once derived from a field
+ * that is not stored.
+ * @param again The schema's output for the stored list, without the fields that the schema strips.
+ * @param tried The schema's outputs for the new list, with sample values for the fields that are not stored.
  */
 function keepsDependentValues({ stored, output }: Cell, again: unknown, tried: readonly unknown[]): boolean {
   if (!isList(again) || tried.some((list) => itemsOf(list).length !== itemsOf(output).length)) return false;
@@ -132,8 +137,9 @@ function keepsDependentValues({ stored, output }: Cell, again: unknown, tried: r
 }
 
 /**
- * Returns verdicts for the cells that depend on a lost input. Such a cell keeps its stored value if the
- * function's change affects it under none of the samples. Otherwise the write is refused.
+ * Decides on the parts of a record that the schema derives from a field that it does not store, such as a
+ * total from a discount. Such a part keeps its stored value if the update does not affect it, whichever
+ * sample value stands in for that field. Otherwise the write is refused.
  */
 export async function verdictsOnLostInputs(
   given: Case,
@@ -176,8 +182,8 @@ export async function verdictsOnLostInputs(
     if (!mayDepend && trials.every((trial) => isSteady(partAt(trial.output, path)))) continue;
     const tried = trials.map((trial) => partAt(trial.output, path));
     if (isComplete && keepsDependentValues(cell, bare.get(cell)?.after, tried)) continue;
-    // The function has left this cell out and returned a valid input, as for a put. So nothing stored has to
-    // be preserved here, and the schema derives the cell anew.
+    // The update's function has left this part out and returned a valid input of the schema, as for a put. So
+    // nothing stored has to be preserved here, and the schema derives the part anew.
     if (cell.input === undefined && isValidInput) continue;
     const isIndependent = (trial: (typeof trials)[number]): boolean =>
       fits(partAt(trial.again, storedPath!), partAt(trial.output, path), partAt(trial.later, path));

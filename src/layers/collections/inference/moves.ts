@@ -26,8 +26,9 @@ interface Transformed {
 }
 
 /**
- * Lists the objects within `value` that have a field whose value the schema has changed in `output`. A change
- * of spelling (`isRespelt`) does not count, nor does a change deeper within the field.
+ * Lists the objects within `value` that have a field whose value the schema has changed in `output`. It
+ * ignores a change of only letter case, outer spaces or type ('5' to 5). A change within a nested object
+ * lists only that object.
  */
 function transformedIn(value: unknown, output: unknown, path: Path = []): Transformed[] {
   if (value === output || !isAlike(value, output)) return [];
@@ -40,7 +41,8 @@ function transformedIn(value: unknown, output: unknown, path: Path = []): Transf
 }
 
 /**
- * Returns the paths of the moved objects that `result` has transformed a second time.
+ * Returns the paths of the stored objects that an update has moved to another field, where the schema has
+ * taken them for new input and transformed them a second time in `result`.
  * @param again The schema's output for `stored`.
  */
 export function movedAndRedone(stored: unknown, again: unknown, input: unknown, result: unknown): Path[] {

@@ -11,14 +11,16 @@ import { isPlain } from '../../../client/rich_codec.ts';
 import { digestOf, fieldsOf, isContainer, isSame, listOf, type Name, positionsBy } from '../record_parts.ts';
 
 /**
- * For each field of an edited item, the most stored items with the same value that are tried as its source.
+ * Bounds the search for the stored list item that an edited item comes from: for each of its fields, at most
+ * this many stored items with the same value in that field are compared.
  */
 const MAX_CANDIDATES = 16;
 
 /**
- * Returns a function that maps the name or position of a part of `given` to that of its source in `old`, or
- * to undefined for a new item. An item's source is an equal stored item, or else the unmatched stored item
- * that shares the most field values with it, or else the unmatched one at the same position.
+ * Returns a function that tells which field or item of `old`, the stored value, a field or item of `given`
+ * comes from, or undefined for a new item. A field is matched by name. An item is matched with an equal
+ * stored item, or else the unmatched one that shares the most field values with it, or else the unmatched one
+ * at the same position.
  *
  * Returns undefined unless both values are containers of the same kind.
  */
@@ -37,8 +39,8 @@ export function sourcesOf(given: unknown, old: unknown): ((name: Name) => Name |
     const alike = sources[at] === undefined ? (equals.get(digestOf(item)) ?? []) : [];
     while (alike.length > 1 && taken.has(alike.at(-1))) alike.pop();
     const from = alike.findLast((one) => isSame(item, stored[one]));
-    // Several equal objects may share one source, because they are almost surely copies of it. A repeated
-    // number or string may well be new input, so it needs a source of its own.
+    // Several equal objects may match one stored item, because they are almost surely copies of it. A
+    // repeated number or string may well be new input, so each needs a stored item of its own.
     if (from !== undefined && (!taken.has(from) || isContainer(item))) take(at, from);
   }
   const digestsOf = (item: unknown): string[] =>

@@ -16,16 +16,17 @@ import type { Cell } from './cells.ts';
 import { timeOf } from './values.ts';
 
 /**
- * The most event loop turns to wait for the clock to tick. It never does if an application's test fakes it.
+ * The most event loop turns to wait for the wall clock's next millisecond. That never comes if an
+ * application's test fakes the clock.
  */
 const MAX_TURNS = 20_000;
 const MAX_PASS_MS = 60_000;
 const MAX_REMEMBERED = 1_000;
 
 /**
- * Whether the schema's output for a cell differs because of the function's change, and not because of the
- * clock or chance. If the cell differs in all four passes, it counts only if it is a time outside the
- * interval between the two passes over the stored record, where a reading of the clock would lie.
+ * Whether the schema's output for a part of the record differs because of what the update has changed, and
+ * not because of the clock or chance. If the part differs in every run of the schema, this is true only for a
+ * time outside the interval between the two runs on the stored record, where a clock reading would lie.
  */
 export function isAffected({ again, output, laterAgain, laterOutput }: Cell): boolean {
   if (isSame(output, again) || isSame(output, laterAgain)) return false;
@@ -36,7 +37,10 @@ export function isAffected({ again, output, laterAgain, laterOutput }: Cell): bo
 
 export class Stamps {
   readonly #ports: Pick<Ports, 'clock' | 'timers'>;
-  /** Caches which fields are stamps, so that a migration does not wait for the clock at every record. */
+  /**
+   * Caches whether the schema takes a field from the clock or from chance, so that a migration does not wait
+   * for the clock at every record.
+   */
   readonly #known = new Map<string, boolean>();
   readonly #slow = new Map<string, Promise<boolean>>();
 
@@ -45,8 +49,9 @@ export class Stamps {
   }
 
   /**
-   * Returns the cells whose output differs in each of three passes, run in different milliseconds. Two passes
-   * would not do: a time in whole seconds differs between them if the second happens to roll over.
+   * Returns the parts of a record that the schema takes from the clock or from chance: those that differ in
+   * each of three runs, made in different milliseconds. Two runs would not do: a time in whole seconds
+   * differs between them if the second happens to roll over.
    */
   async among(cells: readonly Cell[], pass: () => Promise<unknown>): Promise<Set<Cell>> {
     const nameOf = ({ path, output }: Cell): string =>
@@ -68,9 +73,9 @@ export class Stamps {
   }
 
   /**
-   * Whether a field's output changes over one second, which this waits for once per field. If the clock
-   * stands still, the answer is true, because a stamp cannot be ruled out.
-   * @param pattern The field's `patternOf`.
+   * Whether the schema's output for a field changes over one second, which this waits for once per field. If
+   * the clock stands still, the answer is true, because the value may still come from the clock.
+   * @param pattern The field's path without list positions.
    * @param pass Runs the schema, and returns the field's values.
    */
   changesWithinSecond(pattern: string, pass: () => Promise<unknown>): Promise<boolean> {

@@ -22,15 +22,16 @@ const FIRST_SECOND = 1e9;
 const LAST_SECOND = 1e10;
 
 /**
- * Whether a pass has turned a truthy value into 0, '', false, null or undefined, as a fallback or a second
- * rounding does.
+ * Whether a run of the schema has turned a truthy value into 0, '', false, null or undefined, as zod's
+ * `catch` may, or scaling and rounding a stored number once more.
  */
 export const isErased = (before: unknown, after: unknown): boolean =>
   Boolean(before) && !after && (after === null || after === undefined || typeof after === typeof before);
 
 /**
- * Returns 1 or '1', in the type of `like`, as a probe for why a value was erased. A harmless transform such
- * as trimming or a lower bound leaves the probe unchanged, and a change of unit does not.
+ * Returns 1 or '1', in the type of `like`, as a probe for why the schema has turned a value into 0 or ''. A
+ * harmless transform such as trimming or a lower bound leaves the probe unchanged, and a change of unit does
+ * not.
  */
 export const unitOf = (like: unknown): unknown =>
   typeof like === 'number' ? 1 : typeof like === 'string' ? '1' : like;
@@ -61,12 +62,12 @@ export const leavesIn = (value: unknown, path: Path = []): { path: Path; value: 
     ? partsOf(value).flatMap(([name, part]) => leavesIn(part, [...path, name]))
     : [{ path, value }];
 
-/** Groups the leaves of a value by `patternOf`, so that the `price` of all items of a list is one column. */
+/** Groups a value's leaves by their path without list positions, so all items' `price` form one column. */
 export const columnsOf = (value: unknown) => groupsOf(leavesIn(value), ({ path }) => patternOf(path));
 
 /**
- * Whether the outputs of two passes are equal, except for times that differ because the clock has advanced.
- * @param later The output of the same pass as `b`, repeated after `a`. A time from the clock differs between
+ * Whether two outputs of a schema are equal, except for times that differ because the clock has advanced.
+ * @param later The output for the same input as `b`, made after `a`. A time from the clock differs between
  *   `b` and `later`. An amount that only looks like a time does not, so it must be equal in `a` too.
  */
 export function isSameButForTimes(a: unknown, b: unknown, later: unknown): boolean {
@@ -78,7 +79,7 @@ export function isSameButForTimes(a: unknown, b: unknown, later: unknown): boole
   );
 }
 
-/** Returns the paths of the times that a pass has moved forward. */
+/** Returns the paths of the times that are later in `after`, a schema's output, than in `before`. */
 export function renewedTimes(before: unknown, after: unknown, path: Path = []): Path[] {
   if (!isAlike(before, after)) return timeOf(after) > timeOf(before) ? [path] : [];
   return partsOf(before).flatMap(([name, part]) => renewedTimes(part, partOf(after, name), [...path, name]));

@@ -43,9 +43,9 @@ export async function verdictsOn(given: Case): Promise<{ kept: Cell[]; refused: 
 
   const kept = disturbed.filter((cell) => verdicts.get(cell) === 'keep');
   const redone = kept.filter((cell) => read.has(keyOf(cell.path)));
-  // The feedback test misses some second transforms: a fallback, a value erased to 0 or a tidied list comes
-  // out the same on every further pass. A value derived from such a cell then settles although it may be
-  // wrong.
+  // `settles` detects a value that is transformed twice by feeding the schema its own output. But a fallback,
+  // a value rounded to 0, or a sorted or filtered list comes out the same on every further run. A value
+  // derived from one of those then passes that test although it may be wrong.
   const hasHiddenErrors = redone.some(
     (cell) =>
       facts.settles(cell) &&
@@ -80,14 +80,15 @@ async function factsAbout(
   const stripped = new Set(dropped.map(({ path }) => keyOf(path)));
   const named = alone.filter((cell) => isRead(cell) && !isConverted(cell) && !stripped.has(keyOf(cell.path)));
   const ignored = new Set(await uncheckedAmong(run, root.input, named));
-  // If the field's own schema accepts the stored value unchanged, its fallback did not cause the change. A
-  // transform of an enclosing object has overwritten the cell.
+  // These fields accept any value, as if they had a fallback (`catch`). But if a field's own schema leaves
+  // the stored value unchanged, no fallback has replaced it: a transform of an enclosing object has.
   const overwritten = new Set<Cell>();
   for (const cell of ignored)
     if (await passesUnchanged(given.schema, cell.path, cell.stored)) overwritten.add(cell);
   const feeding = alone.filter((cell) => ignored.has(cell) || (hasSameType(cell) && !isConverted(cell)));
-  // A cell with a fallback is fed its stored value as text, because only a valid input avoids the fallback,
-  // and most such fields parse text.
+  // The next run feeds the schema its own output, to see what changes again. A field with a fallback
+  // (`catch`) gets its stored value as text instead: only a valid input avoids the fallback, and most parse
+  // text.
   const feedOf = (cell: Cell): unknown => (ignored.has(cell) ? textOf(cell.stored) : cell.output);
   const fed = await passWith(given, feeding, feedOf);
   const unaided = dropped.length > 0 ? await passOver(given, withoutFields(root.input, dropped)) : undefined;
@@ -101,9 +102,8 @@ async function factsAbout(
   );
   const isWholeList = (cell: Cell): boolean =>
     isRead(cell) && !ignored.has(cell) && [cell.stored, cell.input, cell.output].every(isList);
-  // Whether lists that the function left alone are stored as the schema sorts or filters them. The schema
-  // derives values from the tidied lists, so the lists and the derived values must change together or not at
-  // all.
+  // Whether lists that the update has not changed are stored as the schema sorts or filters them. The schema
+  // derives other values from the sorted or filtered lists, so both must change together or not at all.
   const tidies =
     given.isMigration ||
     cells.some((cell) => isWholeList(cell) && !isUntouched(cell)) ||
@@ -115,14 +115,18 @@ async function factsAbout(
   const coarse = new CoarseStamps(given);
   const followsLists = tidies && cells.some(isWholeList);
   return {
-    /** Whether the schema reads the cell as input. If not, the cell is derived, or a stamp (stamps.ts). */
+    /**
+     * Whether the schema reads this part as input. If not, it derives the part, or generates it like an id.
+     */
     isRead,
     isConverted,
-    /** The function has added a field that the schema reads but does not store, such as a password. */
+    /** The update has added a field that the schema reads but does not store, such as a password. */
     hasNewInputs,
-    /** Comparing passes cannot show which cells the function's change affects. */
+    /**
+     * Comparing the schema's outputs for the stored and the new record cannot show what the update affects.
+     */
     isChangeHidden,
-    /** A cell may need a new value even if the function's change does not seem to affect it. */
+    /** A part of the record may need a new value even if the update does not seem to affect it. */
     mayRenew,
     isWholeList,
     tidies,
@@ -138,7 +142,7 @@ async function factsAbout(
     settles: (cell: Cell): boolean =>
       fed !== undefined && fits(partAt(fed, cell.path), cell.output, partAt(last, cell.path)),
     /**
-     * The cells that a second transform has reduced to nothing, as when 5 is divided by 1,000 and rounded.
+     * The parts that a second transform has reduced to nothing, as when 5 is divided by 1,000 and rounded.
      */
     erased: new Set(emptied.filter((cell) => !isSame(partAt(units, cell.path), unitOf(cell.stored)))),
     /**
@@ -157,14 +161,15 @@ async function verdictOn(cell: Cell, given: Case, facts: Facts): Promise<Verdict
   const { stored, output } = cell;
   if (facts.isWholeList(cell)) return verdictOnList(cell, given, facts);
   if (!isUntouched(cell) || isSame(output, stored)) return 'take';
-  // The schema strips this cell. It is either an unknown field, which `update` restores afterwards, or an
-  // input that the schema consumes for the first time, such as the old name of a renamed field.
+  // The schema strips this field. Either it does not declare the field, which `update` then restores, or it
+  // reads and drops the field for the first time, as with the old name of a renamed field.
   if (output === undefined && !facts.ignored.has(cell)) return 'take';
   if (isAffected(cell) || facts.consumes(cell)) return facts.settles(cell) ? 'take' : 'refuse';
   const follows = facts.followsLists && !facts.isRead(cell);
   if (!(facts.mayRenew || follows) || facts.erased.has(cell)) return 'keep';
-  // A stamp keeps its stored value, so that a random id stays. But the salted hash of a password looks just
-  // as random, and must not stay if the function has given a new password. So that case is refused.
+  // A value that differs on every run of the schema keeps its stored value, so that a random id stays. But
+  // the salted hash of a password looks just as random, and must not stay if the update has given a new
+  // password. So that case is refused.
   if (facts.stamps.has(cell))
     return facts.hasNewInputs && !facts.isRead(cell) && !(timeOf(output) > 0) ? 'refuse' : 'keep';
   if (!facts.mayRenew && (await facts.coarse.isRenewed(cell, false))) return 'keep';

@@ -108,25 +108,33 @@ async function isOutput({ def }: Zod, part: unknown, isCaught = false): Promise<
 export const runsInParts = (schema: StandardSchema): boolean =>
   schema['~standard'].vendor === 'zod' && 'def' in schema && 'transform' in schema;
 
-/** Runs a schema on new values of one record, and spares the parts that still equal the stored ones. */
+/**
+ * Runs a schema on new values of one record. With zod 4, the parts that still equal the stored ones pass
+ * through as they are, so that they are neither transformed twice nor rejected as input.
+ */
 export class StoredParts {
   /**
-   * True if the function has changed something inside a stored object or list that was spared as a whole. The
-   * run over the stored record is then no baseline for that part (`Case.isBlind`).
+   * True if the update has changed something inside a stored object or list that `parseStored` let through
+   * unparsed. That run then gives no output to compare the changed part with.
    */
   hasBlindSpot = false;
-  /** The paths of the stored values that a migration converts for the first time, and so does not spare. */
+  /**
+   * The paths of the stored values that a migration transforms for the first time, instead of keeping them.
+   */
   readonly converted = new Set<string>();
   readonly #schema: StandardSchema;
   readonly #stored: unknown;
   readonly #isMigration: boolean;
-  /** The effects that are spared, each as a path followed by an issue or by `CHANGED`. */
+  /**
+   * What the schema does to the stored record, and must not do to the parts that an update leaves unchanged.
+   * Each entry is a path, followed by a validation issue or by `CHANGED` for a transform.
+   */
   readonly #excused = new Set<string>();
   readonly #sparedWhole = new Set<string>();
 
   /**
-   * @param isMigration If true, only parts that may be the schema's own output are spared. Any other part is
-   *   in an older form, which the migration must convert or reject.
+   * @param isMigration If true, only stored parts that may be the schema's own output pass through as they
+   *   are. Any other part is in an older form, which the migration must convert or reject.
    */
   constructor(schema: StandardSchema, stored: unknown, isMigration: boolean) {
     this.#schema = schema;
@@ -134,7 +142,10 @@ export class StoredParts {
     this.#isMigration = isMigration;
   }
 
-  /** Runs the schema on the stored record, to learn what to spare. REQUIRES: called once, before `parse`. */
+  /**
+   * Runs the schema on the stored record, to learn which transforms and issues `parse` must skip for
+   * unchanged parts. REQUIRES: called once, before `parse`.
+   */
   parseStored(): Promise<Result> {
     return this.#run(this.#stored, true);
   }
@@ -151,9 +162,10 @@ export class StoredParts {
   }
 
   /**
-   * Parses one place, and returns its input instead if the place is unchanged and its effects are spared.
-   * @param learns True in the run over the stored record, which records the effects to spare.
-   * @param parse A result to use instead of running the place's schema. Given for a missing field.
+   * Parses one part of the record. Returns it as it is if it equals the stored part, and the schema only
+   * repeats a transform or issue that was recorded for that.
+   * @param learns True in the run over the stored record, which records those transforms and issues.
+   * @param parse A result to use instead of running the part's schema. Given for a missing field.
    */
   async #parse(place: Place, learns: boolean, parse?: Promise<Result>): Promise<Result> {
     const [schema, input, stored, path] = place;
@@ -177,8 +189,8 @@ export class StoredParts {
   }
 
   /**
-   * For a migration: whether a stored part is already the schema's output, and so must be spared. If the
-   * schema changes the part, it is assumed to be, with two exceptions that are safe to convert: the transform
+   * For a migration: whether a stored part is already the schema's output, and so must stay as it is. A part
+   * that the schema changes is assumed to be, with two exceptions that are safe to convert: the transform
    * changes the part's type, or repeating the transform changes nothing more, as with trimming.
    */
   async #wasConverted(schema: Zod, part: unknown, result: Result): Promise<boolean> {
@@ -199,12 +211,14 @@ export class StoredParts {
       isContainer(input) && typeName(input) === typeName(stored) && (await this.#inner(place, learns));
     if (!inner) return validate(schema, input);
     if (inner.issues) return inner;
-    // The shell's transform may throw on a spared part, whose type it does not expect. An ordinary pass then
-    // reports that part as an issue, or throws the error again.
+    // Run the container's own checks and transform. They may throw on a stored part that was let through
+    // unparsed, whose type they do not expect. The full schema then reports that part, or throws again.
     return validate(shellOf(schema, this.#schema as Zod), inner.value).catch(() => validate(schema, input));
   }
 
-  /** Parses a schema's fields, items or wrapped schema. Undefined if this kind of schema must run whole. */
+  /**
+   * Parses a schema's fields, items or wrapped schema. Undefined if this kind of schema cannot be split up.
+   */
   async #inner([schema, input, ...source]: Place, learns: boolean): Promise<Result | undefined> {
     const { def } = schema;
     if (def.in?.def.type === 'transform') {
