@@ -33,7 +33,10 @@ import { largestUnitBytes } from './replication/fitted_sizes.ts';
 import { dataBytesOf } from './replication/node_status.ts';
 import type { Replicator } from './replication/replicator.ts';
 
-/** Required working space, as a multiple of the largest unit in which disk space is allocated and freed. */
+/**
+ * The free space that flushes and merges need to keep working, as a multiple of the largest unit in which
+ * disk space is allocated and freed, such as a table or a log segment.
+ */
 const WORKING_SPACE_FACTOR = 3;
 /**
  * Timeout for replacing a failed voter with a learner. The joint consensus change takes two log entries and
@@ -124,13 +127,14 @@ function makeSpaceGauge(replicator: Replicator): SpaceGauge {
     gate: engine.spaceGate,
     isInstalling: () => replicator.snapshots.installing,
     maxBytes: 2 * largestMemtableBytes(storage) + storage.tableSizeBytes,
-    // Count the memtables only up to the size of the log. Any more have been flushed, and serve only as a
-    // cache.
+    // Count the memtables' bytes towards the data size only up to the size of the log, hence twice the log.
+    // Memtables beyond that have been flushed, and serve only as a cache.
     dataBytes: () =>
       Math.min(dataBytesOf(replicator.storage), engine.stats().tree.sizeBytes + 2 * log.sizeBytes()),
     demand: () => {
       const { frozenMemtables, tree } = engine.stats();
-      // Covers a flush plus either a two-table merge or log space that is freed only in whole segments.
+      // The node needs `WORKING_SPACE_FACTOR` of these units free: one for a flush, and the others for a
+      // merge of two tables, or for log space that is freed only in whole segments.
       const unitBytes = Math.max(largestUnitBytes(storage), tree.largestFileBytes ?? 0);
       const sizeBytes = tree.sizeBytes + log.sizeBytes();
       const workingBytes = WORKING_SPACE_FACTOR * Math.min(unitBytes, sizeBytes);

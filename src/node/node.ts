@@ -50,14 +50,18 @@ import { asStorageError, STOPPING } from './stop_reason.ts';
 
 const HAND_OVER_MS = 1_500;
 const CHECKPOINT_MS = 5_000;
-/** When an embedded store closes, it starts overdue LSM compactions for at most this long. */
+/**
+ * When an embedded store closes, it spends up to this long starting the LSM compactions that are overdue. A
+ * short-lived program might otherwise never run them.
+ */
 const OVERDUE_MS = 3_000;
 const REMOVED_LINGER_MS = 250;
 const PROGRESS_CHECK_MS = 500;
 
 interface StartOptions extends NodeOptions {
   /**
-   * Replaces the dynamic import of this class on first use, because the simulator cannot wait for real I/O.
+   * The class behind `kvorum reclaim`, which the node otherwise imports on first use. The simulator passes it
+   * in, because it cannot wait for the real I/O of an import.
    */
   readonly ReclaimService?: typeof ReclaimService | undefined;
 }
@@ -89,7 +93,7 @@ export class KvorumNode {
   readonly #repair: Repair;
   readonly #time: ClockSync;
   readonly #background: MaintenanceParts;
-  /** Loaded on first use. */
+  /** Returns the service behind `kvorum reclaim`, whose code is loaded on first use. */
   readonly #reclaims: () => Promise<ReclaimService>;
   #tasks: PeriodicTasks | undefined;
   /** Counts gaps between ticks longer than an election timeout (process paused or overloaded). */
@@ -370,8 +374,8 @@ export class KvorumNode {
       checkFeatures: () => this.features.run(),
       keepHouse: () => this.#mayFlush && this.#background.housekeeping.run(),
     });
-    // An idle embedded store may slow its timers ("sleep"), but not if it has reader threads. They see an
-    // expired key until a timer deletes it, also after the machine was suspended.
+    // An idle embedded store may slow its timers ("sleep"), but not if it has reader threads (`publisher`).
+    // Those threads see an expired key until a timer deletes it, so the timers must fire promptly.
     const maySleep = this.#options.embedded === true && this.#options.publisher === undefined;
     const sleeper = maySleep
       ? sleeperOf(this.#replicator, gauge, this.#watches, duties.keyExpiry)
@@ -393,7 +397,10 @@ export class KvorumNode {
     return this.#replicator.waiters.until(() => this.#replicator.raft.leader !== 0, deadlineMs, onTimeout);
   }
 
-  /** Starts an election without waiting for its timeout. Does nothing before the startup check has passed. */
+  /**
+   * Starts an election without waiting for its timeout. Does nothing until the peers have confirmed that this
+   * node has lost no state.
+   */
   campaign(): void {
     const { raft, readyLoop } = this.#replicator;
     if (!this.#checks.start.passed) return;
@@ -469,7 +476,7 @@ export class KvorumNode {
     this.#sweep();
   }
 
-  /** The time by which keys and leases expire. */
+  /** The current time on the store clock, against which the expiry of keys and leases is measured. */
   get storeTimeMs(): number {
     return this.#replicator.storeClock.nowMs();
   }
@@ -676,7 +683,8 @@ export class KvorumNode {
     await Promise.all([this.#replicator.transport.close(), this.#checks.start.close()]);
     await Promise.all([this.#background.gauge.idle(), this.#replicator.clockCheck.close()]);
     const ends = [readyLoop.stop(), applier.pause()];
-    // Close first: pending appends, checkpoints and snapshots could wait forever on a full disk.
+    // Close the storage before awaiting the ready loop, the applier and housekeeping: their appends,
+    // checkpoints and snapshots could wait forever on a full disk.
     await this.#storage.close();
     await Promise.all([...ends, this.#background.housekeeping.idle()]);
   }

@@ -32,10 +32,13 @@ import { askPeer } from '../peers/status_queries.ts';
 import type { Applier } from '../replication/applier.ts';
 
 const TIMEOUT_MS = 1_000;
-/** Members dial a missing peer this often, so that they reach it within `membership.bootstrapWaitMs`. */
+/**
+ * How often a member redials a peer that does not answer. A peer that restarts with a wiped directory is then
+ * dialed within `membership.bootstrapWaitMs`, before it starts a new store.
+ */
 export const VACANT_RETRY_MS = 100;
 const WAIT_STEP_MS = 25;
-/** A longer wait is logged, because the start would seem to hang. */
+/** A longer wait for former peers to dial this new node is logged, because the start would seem to hang. */
 const QUIET_WAIT_MS = 1_000;
 /**
  * Only a store younger than this stops when another cluster dials it. A misconfigured node must not be able
@@ -45,7 +48,7 @@ const NEW_STORE_MS = 24 * 3_600_000;
 
 /**
  * What a node reports about itself: its id, whether it is a voter in its applied configuration, and its
- * lineage.
+ * lineage: the terms of its log, each with the random mark that its first entry carries.
  */
 const claimSchema = lazy(() =>
   z.object({ id: z.number().int().min(1), isVoter: z.boolean(), history: lineageSchema() }),
@@ -75,7 +78,10 @@ interface ForkCheckOptions {
 export class ForkCheck {
   readonly #options: ForkCheckOptions;
   readonly #forked = new Set<NodeId>();
-  /** For each peer without a fork, this node's applied term and leader at the last comparison. */
+  /**
+   * For each peer whose log history matched this node's, the applied term and the leader at that comparison.
+   * The comparison is repeated when either changes.
+   */
   readonly #compared = new Map<NodeId, string>();
   #lastForeignDial = '';
   #isBootstrapping = false;
@@ -88,20 +94,30 @@ export class ForkCheck {
     return this.#forked.has(peer);
   }
 
-  /** Call before sending anything else on a new connection. */
+  /**
+   * Compares log histories with the peer. Call before sending anything else on a new connection, so that the
+   * peer learns of a diverged log before it gets Raft messages.
+   */
   onConnected(peer: NodeId): void {
     this.#compared.delete(peer);
     this.#compareWith(peer);
   }
 
-  /** Repeats the comparisons that failed, found a fork, or predate the current term. */
+  /**
+   * Compares log histories again with each peer whose last comparison failed, found that the logs had
+   * diverged, or predates the current term or leader.
+   */
   run(): void {
     const { raft } = this.#options;
     for (const { id } of raft.status().configuration.members)
       if (id !== raft.id && this.#compared.get(id) !== this.#occasion) this.#compareWith(id);
   }
 
-  /** Compares a peer's lineage, synchronously, and responds with this node's. @throws KvError PROTOCOL */
+  /**
+   * Answers a peer's query with this node's log history. Compares the two histories synchronously, so that a
+   * divergence is known before the peer's next Raft message.
+   * @throws KvError PROTOCOL
+   */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     this.#judge(parsePeerJson(querySchema(), body).lineage);
     return encodeJson({ lineage: this.#claim() });
@@ -135,14 +151,14 @@ export class ForkCheck {
         `${replacement(to)}. To start a new store instead, stop the other cluster or choose another --peer-listen, and empty the directory`,
       );
     }
-    // Act only on the second such dial in a row. A real member keeps redialing, so a single handshake is no
-    // evidence.
+    // Act only on the second dial in a row that expects the same other cluster or node id here. A real member
+    // keeps redialing, so a single handshake is no evidence.
     const previous = this.#lastForeignDial;
     this.#lastForeignDial = `${clusterId} ${to}`;
     if (this.#lastForeignDial !== previous) return;
     if (isOwnCluster) {
-      // If this node really is the sole voter, it added every member itself. An id above `lastId` then proves
-      // that its directory is stale.
+      // If this node really is the sole voter, it added every member itself. A dial for an id above `lastId`,
+      // the highest that it has assigned, then proves that its directory is stale.
       if (!this.#isSoleVoter || to <= lastId) return;
       return stop(
         `stale data directory: this node is the only voter in its configuration, but node ${from} (${remote}) expects the newer member ${to} at this address; the directory was restored from a copy made before the cluster grew`,

@@ -30,8 +30,8 @@ import type { Waiters } from '../waiters.ts';
 
 const PAGES_PER_ROUND = 2;
 /**
- * The most pages that this node hashes for a peer's request. With the same keys it needs about
- * `PAGES_PER_ROUND`. Beyond the limit, it responds with OVERLOADED.
+ * The most pages of keys that this node hashes for a peer's request, before it responds with OVERLOADED. The
+ * peer's range spans `PAGES_PER_ROUND` of its own pages, so equal data stays far below this.
  */
 const MAX_PAGES_FOR_PEER = 64;
 const TIMEOUT_MS = 5_000;
@@ -42,7 +42,10 @@ const TIMEOUT_MS = 5_000;
 const REVISION_MISSING = 'revision missing';
 
 const count = lazy(() => z.number().int().min(0));
-/** `revision` is the sender's revision at `index`. The keys are in base64. */
+/**
+ * A request for the hash of a key range at `revision`, which is the sender's revision at the log index
+ * `index`. `start` and `end` are in base64.
+ */
 const requestSchema = lazy(() =>
   z.object({
     rangeHash: z.object({ index: count(), revision: count(), start: z.base64(), end: z.base64() }),
@@ -59,7 +62,10 @@ export interface HashCheckOptions extends KeyHashOptions {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly warnings: BoundedWarnings;
-  /** 0 disables this node's rounds. It still responds to its peers. */
+  /**
+   * The time between two comparisons of a key range with a peer. With 0 this node starts none, but still
+   * answers its peers.
+   */
   readonly intervalMs: number;
   /** Stops this node permanently. */
   readonly stop: (problem: string) => void;
@@ -71,7 +77,7 @@ export class HashCheck {
   #start: Uint8Array = USER_SPACE_START;
   #rounds = 0;
   #dueMs: number;
-  /** The number of ranges that a peer has confirmed. */
+  /** The number of key ranges whose hash a peer has confirmed. */
   confirmedRanges = 0;
 
   constructor(options: HashCheckOptions) {
@@ -79,7 +85,7 @@ export class HashCheck {
     this.#dueMs = options.clock.monotonicMs() + options.intervalMs;
   }
 
-  /** Starts a round if one is due. */
+  /** Starts to compare the hash of the next key range with a peer's, if the interval has passed. */
   run(): void {
     const { clock, intervalMs, raft, logger } = this.#options;
     if (intervalMs === 0 || clock.monotonicMs() < this.#dueMs || raft.leader === 0) return;
@@ -134,7 +140,10 @@ export class HashCheck {
     this.#start = next ?? USER_SPACE_START;
   }
 
-  /** Asks all voters after one has differed. Stops this node if a majority agrees on another hash. */
+  /**
+   * Asks all voters for their hash of a key range, after one voter's hash has differed from `own`. Stops this
+   * node if a majority agrees on another hash.
+   */
   async #agreesWithMajority(own: string, peers: readonly NodeId[], request: Request): Promise<boolean> {
     const { raft, warnings, stop, raiseAlarm, stateMachine } = this.#options;
     const hashes = await Promise.all(peers.map((peer) => this.#hashOf(peer, request)));

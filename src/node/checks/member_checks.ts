@@ -91,13 +91,16 @@ export class MemberChecks {
     };
   }
 
-  /** Whether to process a peer's frame. */
+  /**
+   * Whether to process a peer's frame. Drops Raft and clock frames from a peer whose log has diverged, and
+   * all Raft frames until the peers have confirmed that this node has lost no state.
+   */
   admits(from: NodeId, payload: Uint8Array): boolean {
     const changesState = payload[0] === FRAME_RAFT || payload[0] === FRAME_TIME;
     return !(changesState && this.forks.isForked(from)) && this.start.admits(from, payload);
   }
 
-  /** Starts the comparisons that are due. Call about once a second. */
+  /** Starts the due comparisons of log histories and key hashes with the peers. Call about once a second. */
   run(): void {
     this.forks.run();
     this.hashes.run();

@@ -37,8 +37,8 @@ import { asStorageError } from '../stop_reason.ts';
 
 const ROUND_MS = 1_000;
 /**
- * A new epoch begins after this many rounds if the log has changed. That makes older copies of the directory
- * detectable.
+ * A running node begins a new epoch after this many rounds of `ROUND_MS`, if its log has changed. A copy of
+ * the directory from before then has an outdated epoch, which the peers detect.
  */
 const ROUNDS_PER_EPOCH = 60;
 
@@ -57,7 +57,10 @@ const epochResponseSchema = lazy(() =>
     epoch: z
       .object({
         accepted: z.boolean(),
-        /** False for an initial member on its first start, which has no history to compare with. */
+        /**
+         * False if the responder is an initial member on its first start, and so knows no earlier epoch of
+         * the requester.
+         */
         remembers: z.boolean(),
         /**
          * Number of peers that the requester needs for a majority, in the responder's configuration.
@@ -117,13 +120,17 @@ export class StartCheck {
     this.#options = options;
   }
 
-  /** True once this node may vote, campaign and acknowledge entries. */
+  /**
+   * True once enough peers have accepted this node's epoch, which shows that its directory was not wiped or
+   * rolled back. Only then may it vote, campaign and acknowledge entries.
+   */
   get passed(): boolean {
     return this.#passed;
   }
 
   /**
-   * Starts the check. Call before starting the transport.
+   * Starts asking the peers whether this node has lost state since its last run. Call before starting the
+   * transport.
    * @throws KvError MEMBER_STATE_LOST if an earlier start detected state loss; NO_SPACE, STORAGE_FAILED
    */
   async begin(): Promise<void> {
@@ -141,16 +148,19 @@ export class StartCheck {
     if (lost !== '') throw new KvError('MEMBER_STATE_LOST', lost);
   }
 
-  /** Whether to process a peer's frame. Raft frames are dropped until the check has passed. */
+  /**
+   * Whether to process a peer's frame. Raft frames are dropped until enough peers have confirmed that this
+   * node has lost no state.
+   */
   admits(from: NodeId, payload: Uint8Array): boolean {
-    // The peer has just connected to this node and can now respond, so repeat the request.
+    // The peer has just connected to this node and can now respond, so ask it again to accept the epoch.
     if (payload[0] === FRAME_INTRODUCTION) this.announceEpoch(from);
     return this.#passed || payload[0] !== FRAME_RAFT;
   }
 
   /**
-   * Asks a peer to accept the epoch. Until the check passes, even peers that accepted are asked again,
-   * because the membership may have changed.
+   * Asks a peer to accept this node's epoch, which it does unless it knows a later or conflicting one. Until
+   * enough peers have accepted, even those that did are asked again, because the membership may have changed.
    */
   announceEpoch(peer: NodeId): void {
     const epoch = this.#epoch;
@@ -167,8 +177,9 @@ export class StartCheck {
   }
 
   /**
-   * Records the terms and indexes that peers have persisted. Call on role, leader and connection changes,
-   * when that information is about to be discarded or needed.
+   * Records the terms and indexes that peers have persisted, so that a peer that restarts with less can be
+   * told of its loss. Call on role, leader and connection changes, because Raft forgets the followers'
+   * progress.
    */
   observe(): void {
     const { id, role, leader, term, progress } = this.#options.raft.status();
@@ -195,8 +206,8 @@ export class StartCheck {
     const { configuration } = raft.status();
     this.observe();
     const held = this.#peerPositions.get(id);
-    // Always accept learners: they do not vote, and one that never replicated may rejoin with a new directory
-    // (membership.ts).
+    // Always accept a learner's epoch: it does not vote, and one that never replicated may rejoin with a new
+    // directory.
     const isVoting = isVoter(configuration, id);
     try {
       const answer: EpochResponse = {

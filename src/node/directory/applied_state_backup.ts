@@ -43,7 +43,8 @@ export class AppliedStateBackup {
   }
 
   /**
-   * Writes `applied` unless the existing backup already covers `cutIndex`.
+   * Writes `applied` to `applied.state`, unless that file is already at or after `cutIndex`, where the log
+   * will be truncated.
    * @throws DiskError
    */
   ensureCovers(cutIndex: number, applied: AppliedState): Promise<void> {
@@ -51,8 +52,8 @@ export class AppliedStateBackup {
   }
 
   /**
-   * Deletes the backup unless it is known to be at or after `index`. An older state may contain values that
-   * `kvorum reclaim` erases, in the results that its sessions keep.
+   * Deletes `applied.state` unless it is known to be at or after `index`. An older state holds the results
+   * that client sessions keep for retries, and those may contain values that `kvorum reclaim` must erase.
    * @throws DiskError
    */
   removeBefore(index: number): Promise<void> {
@@ -113,7 +114,8 @@ export async function readAppliedStateBackup(disk: Disk, path: string): Promise<
   try {
     bytes = await disk.readFile(`${path}/${FILE_NAME}`);
   } catch (error) {
-    // The backup is optional. Losing it only limits the repair options.
+    // Treat an unreadable `applied.state` as missing. It is only one of several sources of the state that a
+    // node with a damaged tree starts from.
     if (error instanceof DiskError && (error.code === 'NOT_FOUND' || error.code === 'IO')) return undefined;
     throw error;
   }

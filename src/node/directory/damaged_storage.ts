@@ -49,7 +49,10 @@ export interface TreeRecoveryContext {
   readonly log: SegmentedLog;
 }
 
-/** A previously applied state, used as the starting point for repairing an empty tree. */
+/**
+ * An applied state that outlived the node's damaged tree. The node starts from it with an empty tree, until a
+ * peer's snapshot repairs it.
+ */
 export interface KnownState {
   readonly index: number;
   /** 0 if `index` is 0. */
@@ -173,7 +176,8 @@ export async function hasPeers(
       const applied = await read();
       if (applied !== undefined) configurations.push(decodeNodeState(applied.state).configuration);
     } catch {
-      // Ignore further damage, so that it does not mask the log error.
+      // Ignore damage to this file, so that it does not mask the corruption of the log that is being
+      // reported.
     }
   }
   // An empty initial configuration means that the node joined an existing cluster.

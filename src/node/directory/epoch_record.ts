@@ -55,7 +55,7 @@ interface InitialIdentity {
 }
 
 /**
- * Writes the initial record for a new directory. A single-node cluster needs none until others join.
+ * Writes the first `epochs.json` of a new directory. A single-node cluster needs none until others join.
  * REQUIRES: node.json does not exist yet.
  * @throws DiskError
  */
@@ -73,7 +73,7 @@ export async function writeFirstRecord(disk: Disk, path: string, identity: Initi
   } satisfies Document);
 }
 
-/** Returns the default record for a directory that predates this file: every initial voter is at epoch 1. */
+/** Returns the record to assume for a directory without `epochs.json`: every initial voter is at epoch 1. */
 function legacyRecord({ nodeId, configuration }: InitialIdentity): Document {
   const first = { number: 1, mark: '' };
   const others = configuration.voters.filter((id) => id !== nodeId);
@@ -131,8 +131,8 @@ export class EpochRecord {
   }
 
   /**
-   * True until an initial member's first epoch is confirmed. Until then it has never voted from this
-   * directory.
+   * True for an initial member until its peers have accepted its first epoch. Until then it has never voted
+   * from this directory.
    */
   get founding(): boolean {
     return this.#document.founding;
@@ -144,7 +144,8 @@ export class EpochRecord {
   }
 
   /**
-   * Begins a new epoch, or keeps the current one if it is still unconfirmed.
+   * Begins a new epoch, unless the peers have not accepted the current one yet. Otherwise repeated restarts
+   * could count a rolled-back directory past the epoch that the peers know.
    * @throws DiskError
    */
   async begin(random: Random): Promise<void> {

@@ -104,7 +104,7 @@ export async function writeIdentity(disk: Disk, path: string, identity: Identity
   await replaceIdentity(disk, path, identity);
 }
 
-/** Atomically writes node.json alone. */
+/** Atomically writes node.json, and leaves `epochs.json` as it is. */
 export async function replaceIdentity(disk: Disk, path: string, identity: Identity): Promise<void> {
   const { clusterId, nodeId, tree, promote } = identity;
   const configuration: unknown = JSON.parse(

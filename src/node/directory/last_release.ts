@@ -76,7 +76,7 @@ export class ReleaseRecord {
     this.#lowestLevel = Math.min(this.#lowestLevel, level);
   }
 
-  /** Begins to write `lowestLevel` if it has changed and no write is running. */
+  /** Begins to write `lowestLevel` to `release.json`, if it has changed and no write is running. */
   save(onFailure: (error: unknown) => void): void {
     const level = this.#lowestLevel;
     if (level === this.#savedLevel) return;

@@ -27,11 +27,17 @@ import { asStorageError } from '../stop_reason.ts';
 import { levelOfRecord, levelSetBy, refuseNewerLevel, SUPPORTED_LEVEL } from '../upgrade/features.ts';
 import { replaceFile } from './checksummed_json.ts';
 
-/** The first feature level that no release up to 0.3.0 supports. */
+/**
+ * The lowest feature level that is recorded by a marker file in `log/`. Releases up to 0.3.0 refuse a
+ * directory with any such file, so the lower feature levels, which they may support, get none.
+ */
 const FIRST_MARKED_LEVEL = 3;
 const READ_BYTES = 1024 * 1024;
 
-/** Returns the feature levels of the marks in a log directory. A crash during a raise leaves two. */
+/**
+ * Returns the feature levels that the marker files in a log directory name. There are two after a crash
+ * between writing a new marker and removing the old one.
+ */
 async function marksIn(disk: Disk, logPath: string): Promise<number[]> {
   const names = (await disk.exists(logPath)) ? await disk.list(logPath) : [];
   return names.flatMap((name) => parseLevelMarkName(name) ?? []);
@@ -43,7 +49,7 @@ export class LevelMark {
   #level: number;
   #lastRaise: Promise<unknown> = Promise.resolve();
   #isRaisingForEntries = false;
-  /** Called when `admits` fails to raise the mark. */
+  /** Called when `admits` fails to write the marker file for a higher feature level. */
   onFailure: (error: unknown) => void = () => undefined;
 
   private constructor(disk: Disk, logPath: string, level: number) {
@@ -53,8 +59,8 @@ export class LevelMark {
   }
 
   /**
-   * Reads the mark of a log directory, and writes nothing.
-   * @throws KvError UNSUPPORTED_VERSION if this release does not support the marked feature level; DiskError
+   * Reads the feature level from the marker file in a log directory, and writes nothing.
+   * @throws KvError UNSUPPORTED_VERSION if this release does not support that feature level; DiskError
    */
   static async read(disk: Disk, logPath: string): Promise<LevelMark> {
     const level = Math.max(0, ...(await marksIn(disk, logPath)));
@@ -62,13 +68,14 @@ export class LevelMark {
     return new LevelMark(disk, logPath, level);
   }
 
-  /** The marked feature level, or 0 without a mark. */
+  /** The feature level that the marker file in `log/` names, or 0 without such a file. */
   get level(): number {
     return this.#level;
   }
 
   /**
-   * Durably raises the mark to the feature level `level`, if needed.
+   * Durably raises the feature level of the marker file in `log/` to `level`, if needed. Releases that do not
+   * support `level` then refuse the directory.
    * @throws KvError NO_SPACE, STORAGE_FAILED
    */
   raise(level: number): Promise<void> {
@@ -79,8 +86,8 @@ export class LevelMark {
   }
 
   /**
-   * Returns whether the mark covers the feature level that these entries set, so that they may be logged. If
-   * not, starts to raise the mark in the background.
+   * Returns whether these entries may be logged. If they set a feature level, the marker file that locks out
+   * older releases must name it first. If it does not yet, starts to write that file in the background.
    * @throws KvError PROTOCOL
    */
   admits(entries: readonly Entry[]): boolean {
@@ -97,7 +104,10 @@ export class LevelMark {
     return false;
   }
 
-  /** Yields a snapshot's records unchanged. Raises the mark before the record that sets the feature level. */
+  /**
+   * Yields a snapshot's records unchanged. Before the record that sets the feature level, writes the marker
+   * file that locks out releases without support for it.
+   */
   async *raisingFor(records: AsyncIterable<StoredRecord[]>): AsyncGenerator<StoredRecord[]> {
     for await (const page of records) {
       const level = page.reduce((highest, record) => Math.max(highest, levelOfRecord(record)), 0);
@@ -107,8 +117,8 @@ export class LevelMark {
   }
 
   /**
-   * At startup, restores a lost or damaged mark, and lowers a mark whose feature level never reached the log
-   * or the tree.
+   * At startup, makes the marker file in `log/` name the feature level of the stored data. It restores a lost
+   * or damaged file, and lowers a feature level that never reached the log or the tree.
    * @param flushedLevel Reads the feature level in the tree, which holds the entries up to `flushedIndex`.
    * @throws KvError UNSUPPORTED_VERSION, STORAGE_FAILED
    */
@@ -123,14 +133,14 @@ export class LevelMark {
       }
       if (level >= FIRST_MARKED_LEVEL || this.#level > 0) await this.#set(level);
     } catch (error) {
-      // A full disk or corruption must not prevent startup here. The mark stays as it is, and the corruption
-      // is reported when the data is read.
+      // A full disk or corruption must not prevent startup here. The feature level's marker file stays as it
+      // is, and the corruption is reported when the data is read.
       const isFull = error instanceof KvError && error.code === 'NO_SPACE';
       if (!isFull && !isCorruptionError(error)) throw error;
     }
   }
 
-  /** Resolves when no raise is in progress. */
+  /** Resolves when no write of the feature level's marker file is in progress. */
   async close(): Promise<void> {
     await this.#lastRaise;
   }
@@ -165,7 +175,11 @@ export class LevelMark {
   }
 }
 
-/** Marks a log that an offline command has built. @throws KvError NO_SPACE, STORAGE_FAILED */
+/**
+ * Writes the marker file for the feature level `level` into a log that an offline command has built, so that
+ * releases without support for it refuse the directory.
+ * @throws KvError NO_SPACE, STORAGE_FAILED
+ */
 export async function markNewLog(disk: Disk, logPath: string, level: number): Promise<void> {
   await (await LevelMark.read(disk, logPath)).raise(level);
 }

@@ -58,21 +58,24 @@ interface AppliedPosition {
   readonly appliedTerm: number;
 }
 
-/** Reads the lineage of a data directory. It is empty if the file is missing or unusable. */
+/**
+ * Reads `lineage.json`: the terms of the cluster's history, each with its index range and a random mark. The
+ * lineage is empty if the file is missing or unusable.
+ */
 export async function readLineageFile(disk: Disk, path: string, clusterId: string): Promise<StoredLineage> {
   const file = `${path}/${LINEAGE_FILE}`;
   if (!(await disk.exists(file))) return NOTHING_STORED;
   try {
     const text = new TextDecoder().decode(await disk.readFile(file));
     const stored = verifyChecksummed(JSON.parse(text), documentSchema());
-    // `recover` of an earlier release leaves the old cluster's file in place.
+    // Ignore the file of another cluster, which `kvorum recover` of an earlier release leaves in place.
     return stored.clusterId === clusterId ? stored : NOTHING_STORED;
   } catch (error) {
     return { ...NOTHING_STORED, problem: messageOf(error) };
   }
 }
 
-/** The history that a restore or a recovery copies. */
+/** The old cluster whose data a restore or a recovery copies: its id and the terms of its log. */
 export interface ParentHistory {
   readonly clusterId: string;
   readonly lineage: Lineage;
@@ -90,7 +93,11 @@ export function parentAt(
   return { clusterId: history?.clusterId ?? '', index, term, mark, revision };
 }
 
-/** Begins the lineage of a restored or recovered cluster. @throws DiskError */
+/**
+ * Writes the first `lineage.json` of a restored or recovered cluster. It lists no terms yet, only `parent`:
+ * the point at which the cluster branched off the old one.
+ * @throws DiskError
+ */
 export function beginLineage(
   disk: Disk,
   path: string,
@@ -110,7 +117,10 @@ function writeLineageFile(
   return writeChecksummedJson(disk, path, LINEAGE_FILE, document);
 }
 
-/** Returns the mark that the no-op entry of a term carries, or an empty string. */
+/**
+ * Returns the random bytes that a term's no-op entry carries, in hex, or an empty string. They tell apart two
+ * histories that use the same term number.
+ */
 function markOf({ data }: Entry): string {
   return data.length === MARK_BYTES ? Buffer.from(data).toString('hex') : '';
 }
@@ -162,7 +172,7 @@ export class LineageRecord {
     return this.#bootstrappedMs;
   }
 
-  /** Returns the lineage, extended to the last applied entry. */
+  /** Returns the recorded terms and their index ranges, extended to the last applied entry. */
   at({ appliedIndex, appliedTerm }: AppliedPosition): Lineage {
     if (appliedIndex === 0) return this.#lineage;
     const applied = { terms: [{ term: appliedTerm, mark: '', first: appliedIndex, last: appliedIndex }] };
@@ -176,7 +186,7 @@ export class LineageRecord {
   beginTerm(entry: Entry, before: AppliedPosition): void {
     const { index, term } = entry;
     const mark = markOf(entry);
-    // A replay applies entries that are already recorded.
+    // The term is already recorded if its entry is applied again, in the log replay after a restart.
     if (this.#lineage.terms.some((span) => span.term === term && span.mark === mark)) return;
     if (index === 1 && mark !== '') this.#bootstrappedMs = this.#options.clock.wallMs();
     this.#lineage = this.at(before);
@@ -184,7 +194,10 @@ export class LineageRecord {
     this.#save();
   }
 
-  /** Learns from the leader the terms that this node received in a snapshot, or never recorded. */
+  /**
+   * Copies from the leader's lineage, `leaders`, the applied terms that this node has not recorded, such as
+   * those whose entries it skipped by installing a snapshot.
+   */
   adopt(leaders: Lineage, position: AppliedPosition): void {
     const known = this.at(position);
     const merged = mergeLineages(known, lineageUpTo(leaders, position.appliedIndex));

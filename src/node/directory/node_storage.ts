@@ -156,7 +156,7 @@ async function openLocked(
   opened.push(levelMark);
   await refuseInterruptedRecovery(disk, path);
   await refuseInterruptedRestore(disk, path);
-  // A synced file is still lost if its directory is.
+  // Make the directories durable too: a crash that loses a directory loses even the synced files in it.
   for (const name of ['log', 'tree', 'snapshots']) await makeDurableDirectory(disk, `${path}/${name}`);
   let identity = await readIdentity(disk, path);
   const isNew = identity === undefined;
@@ -184,7 +184,8 @@ async function openLocked(
   }
   const context: TreeRecoveryContext = { disk, path, identity, log };
   const { tree, damage } = await openTreeOrSetAside(context, options, memory);
-  // A retained memtable acts as a cache, so skip it if the configured cache is smaller than a memtable.
+  // A flushed memtable that stays in memory acts as a cache, so keep none if the configured cache is smaller
+  // than a memtable.
   const { blockCacheBytes = Number.POSITIVE_INFINITY, memtableSizeBytes } = config.storage;
   const retainsFlushed = tree.getNow !== undefined && blockCacheBytes >= memtableSizeBytes;
   const pool = memtablePoolFor(config.storage, options.publisher);
@@ -263,7 +264,7 @@ async function removeOldSnapshots({ disk, path }: TreeRecoveryContext): Promise<
   try {
     await removeSnapshotFiles(disk, `${path}/snapshots`);
   } catch (error) {
-    // The node can start all the same, and its next start tries again.
+    // Ignore a full disk: the node can start all the same, and its next start tries again.
     if (!isNoSpace(error)) throw error;
   }
 }
@@ -281,7 +282,8 @@ async function refuseInterruptedRecovery(disk: Disk, path: string): Promise<void
 async function refuseInterruptedRestore(disk: Disk, path: string): Promise<void> {
   const file = `${path}/${RESTORE_DIRECTORY}`;
   if (!(await disk.exists(file))) return;
-  // A restore moves node.json last, so only its cleanup is missing.
+  // A restore moves node.json into place last. If it exists, the restore is complete except for removing its
+  // temporary directory.
   if (await disk.exists(`${path}/node.json`)) return disk.removeTree(file);
   const problem = 'a restore into this directory was interrupted: run "kvorum restore" again';
   throw new KvError('CORRUPT', `${path}: ${problem}`, { details: { file, problem, reason: 'interrupted' } });

@@ -34,11 +34,14 @@ export const MIN_RESERVE_BYTES = MIB / 2;
 const MIN_UPTIME_MS = 500;
 /** How often the reserve file is inspected, in case another program has removed or emptied it. */
 const INSPECT_MS = 30_000;
-/** Maximum growth of the file per round. */
+/** The most that the reserve file grows after one measurement of the free space. */
 const STEP_BYTES = 4 * MIB;
-/** The file's target size is the data size divided by this, within its bounds. */
+/**
+ * The reserve file's target size is the data size divided by this, but at least `MIN_RESERVE_BYTES` and at
+ * most the option `maxBytes`.
+ */
 const DATA_SIZE_DIVISOR = 8;
-/** The file grows only while free space is at least this multiple of its target size. */
+/** The reserve file grows only while free space is at least this multiple of its target size. */
 const FREE_FACTOR = 4;
 /**
  * The gauge measures again when the writes since the last reading reach the writable space divided by
@@ -60,7 +63,10 @@ export interface SpaceGaugeOptions {
   readonly dataBytes: () => number;
   /** Whether a snapshot is being installed. The reserve does not grow then: the install needs the space. */
   readonly isInstalling: () => boolean;
-  /** Returns the fields of a reading that come from the store instead of the disk. */
+  /**
+   * Returns the store's side of a free-space reading: how much space it needs and uses temporarily, whether a
+   * write has failed, and whether it is freeing space.
+   */
   readonly demand: () => Pick<
     SpaceReading,
     'neededBytes' | 'temporaryBytes' | 'hasFailedWrite' | 'isFreeing'
@@ -87,7 +93,7 @@ export class SpaceGauge {
     this.#remeasureAt(0, MAX_UNMEASURED_BYTES);
   }
 
-  /** Whether the file is well below its target size. */
+  /** Whether the reserve file is well below its target size. */
   get isGrowing(): boolean {
     return (this.#bytes ?? 0) <= this.#target() - MIN_RESERVE_BYTES;
   }
@@ -100,7 +106,7 @@ export class SpaceGauge {
     return this.#start(() => this.#round());
   }
 
-  /** Shrinks the reserve file to its target size. A normal round does so only once it exceeds twice that. */
+  /** Shrinks the reserve file to its target size. `run` does so only once the file exceeds twice that. */
   async trim(): Promise<void> {
     while (this.#currentRound !== undefined) await this.#currentRound;
     await this.#start(async () => {
@@ -109,7 +115,7 @@ export class SpaceGauge {
     });
   }
 
-  /** Resolves when the current round, if any, has finished. */
+  /** Resolves when no measurement or resizing of the reserve file is running. */
   async idle(): Promise<void> {
     await this.#currentRound;
   }
@@ -130,7 +136,8 @@ export class SpaceGauge {
       this.#inspectAtMs = ports.clock.monotonicMs() + INSPECT_MS;
     }
     const { freeBytes, hasFailedWrite } = await this.#measure(this.#bytes);
-    // The policy has restricted writes by now, so they cannot consume the freed space.
+    // Empty the reserve file if the node's health policy says so. That policy has restricted writes by now,
+    // so they cannot consume the freed space.
     if (health.policy.spendsReserve) {
       if (this.#isSpent) return;
       this.#isSpent = true;
@@ -140,7 +147,8 @@ export class SpaceGauge {
     }
     if (this.#isSpent) await this.#remove();
     this.#isSpent = false;
-    // The log's full flag may be stale. It clears the next time the log allocates space.
+    // Do not grow the reserve while a write counts as failed for lack of space. That may be stale: the log
+    // clears its disk-full flag only when it next allocates space.
     if (!hasFailedWrite && !this.#options.isInstalling()) await this.#grow(this.#bytes, freeBytes);
   }
 
@@ -231,8 +239,9 @@ export async function releaseDiskReserve(disk: Disk, path: string): Promise<bool
 }
 
 /**
- * Truncates the reserve, because unlinking needs free space on some file systems. Creates the file if it is
- * missing, so that low-space mode survives a restart.
+ * Truncates the reserve file to `bytes`. Emptying it works even on file systems where unlinking needs free
+ * space. Creates the file if it is missing, because an empty file tells the next start that the reserve was
+ * used up.
  */
 async function resize(disk: Disk, path: string, bytes: number): Promise<void> {
   const file = await disk.open(`${path}/${NAME}`, 'open');

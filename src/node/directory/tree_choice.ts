@@ -22,8 +22,9 @@ interface ChoiceOptions {
 }
 
 /**
- * @param existing The directory's tree, or undefined if it is new.
- * @throws KvError TREE_UNAVAILABLE if the package failed to load, but the failure may be temporary
+ * Chooses between the built-in tables and RocksDB.
+ * @param existing The directory's tree, or undefined if the directory is new.
+ * @throws KvError TREE_UNAVAILABLE if RocksDB's package failed to load, but the failure may be temporary
  */
 export async function chooseTree(
   { config, path, ports, logger = processWarnings }: ChoiceOptions,

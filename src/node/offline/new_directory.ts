@@ -39,7 +39,8 @@ export async function buildDirectoryAtomically<T>(
   try {
     await refuseForeignDirectory(disk, path);
     const isNew = !(await disk.exists(path));
-    // Checked before the lock too, because locking writes a file.
+    // Reject a directory that is not empty even before locking it, because the lock would write a file into
+    // it.
     if (!isNew) await refuseUsedDirectory(disk, path);
     try {
       await makeDurableDirectory(disk, path);

@@ -38,8 +38,8 @@ import { levelSetBy, readLevel, refuseNewerLevel } from '../upgrade/features.ts'
 const SPACE_CHECK_MS = 200;
 
 /**
- * Used for entries whose limits are unknown. If a command succeeds under these, and a lease gets the TTL that
- * it asks for, the outcome is the same under any limits.
+ * Used for log entries that do not record the limits under which their node applied them. If a command
+ * succeeds under these, and a lease gets the TTL that it asks for, the outcome is the same under any limits.
  */
 const STRICTEST_LIMITS = {
   maxCommandBytes: 1024,
@@ -49,7 +49,10 @@ const STRICTEST_LIMITS = {
 };
 const LIMIT_CODES: readonly string[] = ['REQUEST_TOO_LARGE', 'LEASE_FULL', 'OVERLOADED'];
 
-/** `limitsAreKnown`: `limits` are those of the node that wrote the log. */
+/**
+ * `limitsAreKnown` is true if `limits` are those of the node that wrote the log. Entries of release 0.1.0 do
+ * not record their limits, although their outcome may depend on them.
+ */
 export type OfflineConfig = Config & { readonly limitsAreKnown?: boolean };
 
 export interface OfflineStoreOptions {
@@ -132,7 +135,7 @@ export class OfflineStore {
   get revision(): number {
     return this.#stateMachine.revision;
   }
-  /** The store's clock. */
+  /** The store clock's time as of the last applied entry. */
   get timeMs(): number {
     return this.#stateMachine.timeMs;
   }

@@ -28,7 +28,10 @@ export interface PointInTimeSource {
   /** The log entries after the snapshot, in order, at least up to `moment`. */
   readonly entries: AsyncIterable<readonly Entry[]>;
   readonly moment: ReplayTarget;
-  /** The highest revision that the source knows of, in any history. */
+  /**
+   * The highest revision that the backup knows of, even in a history other than the restored one. The restore
+   * raises the revision beyond it, because clients may have seen it.
+   */
   readonly knownRevision?: number;
   /** The cluster ID and lineage of the cluster that the snapshot and the entries come from. */
   readonly parent?: ParentHistory;

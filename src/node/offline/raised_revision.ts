@@ -12,14 +12,17 @@
 import { KvError } from '../../foundation/errors.ts';
 import type { KvState } from '../../kv/state_machine.ts';
 
-/** Exceeds the number of revisions that a store writes between two backups. */
+/**
+ * How far a restore or a recovery raises the revision by default. It exceeds what a store writes between two
+ * backups, so that no revision that a client has seen is reused.
+ */
 export const DEFAULT_BUMP_REVISION = 1_000_000_000;
 const MAX_REVISION = 2 ** 52;
 
 /**
- * Returns the bump that takes `revision` beyond `knownRevision`, by at least half of `bumpRevision`. It is a
- * multiple of `bumpRevision`, so that members that restore one after another get the same bump, even if the
- * backup archive, and so `knownRevision`, has grown a little in between.
+ * Returns how much to add to `revision` so that it exceeds `knownRevision` by at least half of
+ * `bumpRevision`. It is a multiple of `bumpRevision`, so that members that restore one after another add the
+ * same amount, even if the backup archive, and so `knownRevision`, has grown a little in between.
  */
 export function bumpBeyond(knownRevision: number, revision: number, bumpRevision: number): number {
   const behind = Math.max(0, knownRevision - revision);
@@ -38,7 +41,8 @@ export function withRaisedRevision(kv: KvState, bumpRevision: number): KvState {
   }
   const { alarms: _alarms, times: _times, auth, quotas, ...rest } = kv;
   const users = auth === undefined ? undefined : { ...auth, sessions: [] };
-  // Restart unfinished quota counts at the new revision, because older revisions are no longer readable.
+  // A quota whose usage is still being counted starts its count again at the new revision, because the
+  // revision that it was reading is no longer readable.
   const restartedQuotas = quotas?.map((quota) =>
     quota.countingFrom === 0 ? quota : { ...quota, countingFrom: revision, bytes: 0, keys: 0 },
   );

@@ -90,7 +90,7 @@ export async function recoverDirectory(options: RecoverOptions): Promise<Recover
   });
 }
 
-/** Whether an interrupted recovery only has to swap its files in. */
+/** Whether a recovery has built all its new files, so that it only has to move them into place. */
 export const isRecoveryBuilt = (disk: Disk, path: string): Promise<boolean> =>
   disk.exists(`${path}/${RECOVERY_DIRECTORY}/node.json`);
 
@@ -118,7 +118,8 @@ export async function buildRecoveredFiles(
   else {
     const { copyToTables } = await import('../directory/rocksdb_conversion.ts');
     await makeDurableDirectory(disk, tree);
-    // The inspection has shown that the log begins early enough.
+    // Pass a first index of 0, which skips the check for a gap between RocksDB and the log: `inspectSurvivor`
+    // has already ruled one out.
     await copyToTables(options, { firstIndex: () => 0, lastIndex: () => lastIndex }, tree);
   }
   const store = await OfflineStore.open({ disk, path: tree, ports, config, configuration });
@@ -135,7 +136,7 @@ export async function buildRecoveredFiles(
   }
 }
 
-/** Removes what an unfinished build has left. */
+/** Removes the new tree, log and other files that an unfinished recovery or salvage has left. */
 export async function removeRecoveredFiles(disk: Disk, path: string): Promise<void> {
   for (const name of ['tree.recovered', 'log.recovered', RECOVERY_DIRECTORY])
     await disk.removeTree(`${path}/${name}`);
@@ -149,7 +150,7 @@ export const removeCounts = (disk: Disk, path: string): Promise<void> =>
 
 interface NewHistory {
   readonly loss: { readonly message: string } | undefined;
-  /** By default, all earlier revisions are compacted. */
+  /** The new store's compaction revision. By default, all revisions before the raised one are compacted. */
   readonly compactRevision?: number;
   readonly onTreeClosed?: () => Promise<void>;
 }
@@ -180,7 +181,8 @@ export async function finishRecoveredFiles(
   await onTreeClosed?.();
   await createLogAt({ disk, path: log, ports, config: config.storage }, start.index, start.term);
   await markNewLog(disk, log, level);
-  // The next startup writes a new durable mark at the log's final path.
+  // Remove the file that records the log's last durable position. The next startup writes a new one,
+  // `log.durable`, for the log's final path.
   await removeFile(disk, markPath(log));
   await makeDurableDirectory(disk, `${path}/${RECOVERY_DIRECTORY}`);
   await disk.syncDirectory(path);
@@ -203,7 +205,8 @@ export async function swapInRecoveredFiles(disk: Disk, path: string): Promise<Re
   const newest = Math.max(0, ...numbers);
   const hasIdentityFile = await disk.exists(`${path}/node.json`);
   const isDone = hasIdentityFile && (await readIdentity(disk, path))?.clusterId === recovered.clusterId;
-  // The old node.json is moved first. If it is already gone, reuse the number of the interrupted run.
+  // Choose the N of `before-recovery-N`. The old node.json is moved aside first, so if it is gone or already
+  // replaced, an interrupted run has chosen the newest N: reuse it.
   const suffix = `before-recovery-${hasIdentityFile && !isDone ? newest + 1 : newest}`;
   if (!isDone) {
     for (const name of ['node.json', 'epochs.json', 'applied.state', 'snapshots'])
@@ -220,7 +223,8 @@ export async function swapInRecoveredFiles(disk: Disk, path: string): Promise<Re
       await move(LINEAGE_FILE, `${LINEAGE_FILE}.${suffix}`);
       await move(`${RECOVERY_DIRECTORY}/${LINEAGE_FILE}`, LINEAGE_FILE);
     }
-    // Copied, because a crash during a move between directories may leave the file in neither.
+    // Copy the report of the losses instead of moving it, because a crash during a move between directories
+    // may leave the file in neither.
     const report = `${path}/${RECOVERY_DIRECTORY}/${LOSS_FILE}`;
     if (await disk.exists(report))
       await replaceFile(disk, path, `${LOSS_FILE}.${suffix}`, await disk.readFile(report));

@@ -210,8 +210,9 @@ export async function restoreToPointInTime(
 }
 
 /**
- * Like `restoreDirectory`, but builds the store by the steps of an import. The TTLs of its leases start to
- * run when the cluster starts. Without a bump, the history and the revision stay as they were.
+ * Like `restoreDirectory`, but builds the store by applying the commands of an import from etcd. The TTLs of
+ * its leases start to run when the cluster starts. With a `bumpRevision` of 0, the history and the revision
+ * stay as they were in etcd.
  * @param digest Identifies the source's content.
  * @throws KvError as restoreDirectory; IMPORT_FAILED
  */

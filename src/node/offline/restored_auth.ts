@@ -15,18 +15,23 @@ import { createHmac } from 'node:crypto';
 import type { KvState } from '../../kv/state_machine.ts';
 
 /**
- * The least amount by which generations are raised. It exceeds the number of new users and password changes
- * that the source will ever see. A token's generation field has space for millions of such raises.
+ * The least amount by which a restore raises each user's generation, a number that a token must match to be
+ * valid. It exceeds the number of new users and password changes that the source cluster will ever see, so
+ * the two clusters never share a generation. A token has space for millions of such raises.
  */
 const MIN_GENERATION_STEP = 2 ** 24;
 
-/** @param drawSeed Called only if the state has a secret. */
+/**
+ * Returns the state with a new secret for signing tokens, so that the source cluster's tokens are not valid
+ * in the restored one.
+ * @param drawSeed Called only if the state has a secret.
+ */
 export function withNewTokenSecret(state: KvState, drawSeed: () => Uint8Array): KvState {
   const { auth } = state;
   if (auth === undefined || auth.secret.length === 0) return state;
   const seed = drawSeed();
-  // Tokens are signed with the same secret. Their signed claims never begin with a letter, and `purpose`
-  // does, so no derived value equals a token's signature.
+  // `auth.secret` also signs tokens. The bytes that a token signs never begin with a letter, and `purpose`
+  // does, so no value derived here equals a token's signature.
   const derive = (purpose: string): Buffer =>
     createHmac('sha256', auth.secret).update(purpose).update(seed).digest();
   const step = MIN_GENERATION_STEP + derive('generation').readUIntBE(0, 3);

@@ -203,7 +203,8 @@ async function buildSalvagedLog(options: SalvageLogOptions): Promise<void> {
     await log.close();
   }
   await markNewLog(disk, tempPath, (await LevelMark.read(disk, `${path}/log`)).level);
-  // The next startup writes a new durable mark at the log's final path.
+  // Remove the file that records the log's last durable position. The next startup writes a new one,
+  // `log.durable`, for the log's final path.
   await removeMark(disk, tempPath);
   await disk.rename(tempPath, `${path}/log.salvaged`);
   await disk.syncDirectory(path);

@@ -54,7 +54,7 @@ export interface Survivor {
 }
 
 export interface Loss {
-  /** Entries that the log had after `lastIndex`. */
+  /** The number of entries that the log had after its last usable one, `Survivor.lastIndex`. */
   readonly entries: number;
   /** How many of the lost entries are readable but follow a gap, and how many writes those contain. */
   readonly readableEntries: number;
@@ -112,7 +112,8 @@ export async function inspectSurvivor(disk: Disk, path: string, verified?: TreeR
       `${path}/tree holds entries up to ${flushed.index} only, and the log begins after entry ${log.startIndex}: the LSM tree is lost, or this node was waiting for a snapshot from a peer. ${OTHER_SOURCES}`,
     );
   }
-  // Without damage, what follows a gap is a torn tail, which was never acknowledged.
+  // If the log has no damage, unusable bytes at its end are a torn write. That was never acknowledged, so it
+  // is no loss.
   const loss = logDamages.length === 0 ? undefined : lossOf(log, end);
   if (end.index === 0) {
     const why = loss === undefined ? 'nothing was ever written' : `${logDamages[0]}; ${loss.message}`;

@@ -59,8 +59,9 @@ export class QueueActivity {
 }
 
 /**
- * Tracks a dispatcher's claims until they end, and reports each outcome to `QueueActivity`. A claim that ends
- * without an outcome announced through `expect` counts as done: its worker acknowledged it.
+ * Tracks the jobs that workers hold ("claims") until each claim ends, and reports the outcome to
+ * `QueueActivity`. A claim that ends without an outcome announced through `expect` counts as done: its worker
+ * acknowledged the job.
  */
 export class Attempts {
   /** The latest expiry among the claims that this dispatcher has seen, in store time. */

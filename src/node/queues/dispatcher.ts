@@ -35,23 +35,24 @@ import { Step } from './step.ts';
 const MAX_STEP_CALLS = 256;
 const MAX_STEP_WAITERS = 64;
 /**
- * While due jobs are still being made ready, claims are postponed for at most this many steps. Jobs that fall
- * due together are then handed out by priority.
+ * While due jobs are still being made ready, the dispatcher hands out no job for up to this many steps
+ * (batches of worker calls). Jobs that fall due together are then handed out by priority.
  */
 const MAX_BACKLOG_STEPS = 100;
 /**
- * How long an idle dispatcher is kept. Recreating it is costly, because it reads all claims and schedules of
- * its queue.
+ * How long a queue's idle dispatcher is kept. Recreating it is costly, because it reads all running jobs and
+ * schedules of its queue.
  */
 const LINGER_MS = 2_000;
 const LINGER_MS_PER_SCHEDULE = 10;
 /**
- * Used to skip irrelevant delete events without parsing their keys. Only the deletion of an `active` key
- * matters, or that of a short key: `slot`, `paused` or `rules`.
+ * Lets the dispatcher skip most delete events without parsing their keys. A deletion matters only for an
+ * `active` key, which ends a job's run, or for the short keys `slot`, `paused` and `rules`, which may let it
+ * hand out more jobs.
  */
 const ACTIVE_INITIAL = 'active'.charCodeAt(0);
 const MAX_SHORT_KEY_BYTES = 16;
-/** The longest timer delay, so that a clock step delays due jobs by no more than this. */
+/** The longest timer delay, so that a jump of the clock delays due jobs by no more than this. */
 const MAX_TIMER_MS = 10_000;
 const NO_RULES = {};
 
@@ -82,14 +83,17 @@ export class Dispatcher {
   readonly #due: DueMoves;
   readonly #watch: WatchHandle;
   readonly #calls = new Set<Call>();
-  /** The newest call of each worker and sequence number. */
+  /** The pending calls, keyed by worker and sequence number. A retry replaces the original call. */
   readonly #byName = new Map<string, Call>();
   readonly #workers = new WorkerCalls();
   #arrived: Call[] = [];
   readonly #waiting = new LinkedMap<Call, true>();
   #timer: { readonly atMs: number; readonly handle: TimerHandle } | undefined;
   #isRunning = false;
-  /** Whether a job may be claimable that the last step did not see or did not get to. */
+  /**
+   * Whether a job may be available that the last batch of calls did not see or did not get to, so that
+   * waiting workers must be served again.
+   */
   #hasUnseenJobs = false;
   /** Whether all of this queue's logged writes are known to be applied. False at first and after an error. */
   #isSettled = false;
@@ -118,8 +122,9 @@ export class Dispatcher {
   }
 
   /**
-   * Whether to keep this dispatcher although it has no calls: it was used recently, or its claims are still
-   * open. Workers may acknowledge jobs by writing directly, and only the dispatcher's watch counts those.
+   * Whether to keep this dispatcher although it has no calls: it was used recently, or workers still hold
+   * jobs from it. A worker may acknowledge a job by writing to the store directly, and only this dispatcher's
+   * watch adds that to the queue's statistics.
    */
   isUseful(monotonicMs: number): boolean {
     const { attempts } = this.#store;
@@ -134,8 +139,8 @@ export class Dispatcher {
     const pending = new PendingCall(request);
     const { name } = pending;
     pending.isStopped = ended.has(name);
-    // Remember the name, so that the original call claims nothing if it arrives after its retry or after the
-    // request to stop it.
+    // Remember the call's worker and sequence number (`name`), so that the original call gets no jobs if it
+    // arrives after its retry or after the request to stop it.
     if (request.isRetry || (request.stops && !this.#byName.has(name))) ended.add(name);
     this.#stop(name);
     if (request.stops) return Promise.resolve({ nowMs: this.#store.nowMs(), applied: [], jobs: [] });
@@ -159,8 +164,8 @@ export class Dispatcher {
   }
 
   /**
-   * Fails all calls. Those that were not merely waiting for a job fail with `maybeApplied`, because a step
-   * may have written for them.
+   * Fails all calls. Those that were not merely waiting for a job fail with `maybeApplied`, because the
+   * dispatcher may already have written their results or assigned them jobs.
    */
   close(error: KvError): void {
     this.isClosed = true;
@@ -247,8 +252,8 @@ export class Dispatcher {
   }
 
   /**
-   * Starts a step if jobs became due through a clock step, which the timer does not notice. Called
-   * periodically.
+   * Serves the waiting workers if a jump of the clock has made jobs due, which the timer does not notice.
+   * Called periodically.
    */
   checkTime(): void {
     if (this.#timer !== undefined && !this.#isRunning && this.#due.leftMs() <= 0) this.#onDue();
@@ -262,7 +267,7 @@ export class Dispatcher {
     if (!this.#isRunning && this.#hasWork) void this.#run();
   }
 
-  /** Runs steps until no work is left. Never rejects. */
+  /** Serves the workers' calls, one batch at a time, until no work is left. Never rejects. */
   async #run(): Promise<void> {
     const { timers } = this.#options.replicator;
     this.#isRunning = true;
@@ -283,7 +288,7 @@ export class Dispatcher {
     if (!isPaused) this.#setTimer();
   }
 
-  /** Takes the calls for the next step. Calls that have been waiting for a job go before new ones. */
+  /** Takes the next batch of calls to serve. Calls that have been waiting for a job go before new ones. */
   #takeCalls(): Call[] {
     const calls: Call[] = [];
     while (this.#hasUnseenJobs && this.#waiting.oldest !== undefined && calls.length < MAX_STEP_WAITERS) {
@@ -295,7 +300,10 @@ export class Dispatcher {
     return [...calls, ...this.#arrived.splice(0, MAX_STEP_CALLS)].filter(({ hasEnded }) => !hasEnded);
   }
 
-  /** Runs one step for `calls`. Returns whether the queue is paused. */
+  /**
+   * Serves one batch of calls: writes the job results that they report and assigns them new jobs, in one
+   * transaction. Returns whether the queue is paused.
+   */
   async #step(calls: readonly Call[]): Promise<boolean> {
     const store = this.#store;
     await this.#settle();
@@ -343,7 +351,10 @@ export class Dispatcher {
     }
   }
 
-  /** Answers a call, or lets it wait for a job. Returns false if the call needs another step. */
+  /**
+   * Answers a call, or lets it wait for a job. Returns false if the call must be served again in the next
+   * batch.
+   */
   #finish(call: Call, { isIncomplete, batch }: Step<Call>): boolean {
     const { barrier, replicator } = this.#options;
     const { changes, waitMs } = call.request;
@@ -352,8 +363,8 @@ export class Dispatcher {
       this.#fail(call, new KvError('TIMEOUT', 'the queue is too busy; try again'));
     } else if (call.timer !== undefined && call.wantsJobs) this.#waiting.set(call, true);
     else if (batch.moves.length > 0 || waitMs > 0) this.#answer(call);
-    // The step wrote nothing, so confirm the leadership with a read barrier. A deposed leader could wrongly
-    // report an empty queue.
+    // No write was committed for these calls, so confirm the leadership with a read barrier. A deposed leader
+    // could wrongly report an empty queue.
     else
       barrier().then(
         () => this.#answer(call),

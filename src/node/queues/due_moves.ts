@@ -30,7 +30,10 @@ import { ScheduleRuns } from './schedule_runs.ts';
 const RETRY_MS = 1_000;
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** Tracks when the next key of one section of the queue is due, by the store clock or the wall clock. */
+/**
+ * Tracks when the next key of one kind is due: a running job that times out (`active`), a delayed job
+ * (`delayed`), or a schedule's next run (`due`). `boundMs` is a lower bound on that time, by `clock`.
+ */
 interface Task {
   readonly section: 'active' | 'delayed' | 'due';
   readonly clock: ClockName;
@@ -43,7 +46,8 @@ export interface Takers {
   /** The calls that want jobs. */
   readonly calls: readonly PendingCall[];
   /**
-   * Whether a worker's result for this job has arrived. The result takes precedence over the claim's expiry.
+   * Whether a worker's result for this job has arrived. The job is then not taken from the worker, even if
+   * its time has run out.
    */
   isReported(id: string): boolean;
 }
@@ -65,7 +69,7 @@ export class DueMoves {
   readonly #tasks = [this.#active, ...Object.values(this.#delayed), ...Object.values(this.#due)];
   #checkRetryMs = 0;
   /**
-   * Whether an expired claim was left in place, because its result had arrived or only its own worker was
+   * Whether a timed-out job was left with its worker, because its result had arrived or no other worker was
    * asking for jobs.
    */
   #hasOverdue = false;
@@ -76,7 +80,10 @@ export class DueMoves {
     this.schedules = new ScheduleRuns(store, warn);
   }
 
-  /** Returns the time until the next move is due, assuming that neither clock jumps. */
+  /**
+   * Returns the time until the next delayed job, job timeout or schedule is due, assuming that neither the
+   * store clock nor the wall clock jumps.
+   */
   leftMs(now = this.#store.now()): number {
     let leftMs = this.schedules.needsCheck(now) ? this.#checkRetryMs - now.storeMs : NEVER;
     for (const task of this.#tasks) leftMs = Math.min(leftMs, leftMsOf(task, now));
@@ -84,14 +91,18 @@ export class DueMoves {
   }
 
   /**
-   * Whether the check of all schedules is unfinished, so that a due schedule may still lack its `due` key.
+   * Whether the scan of all schedules is unfinished. A schedule may then still lack its `due` key, the index
+   * entry without which it does not fire.
    */
   get isChecking(): boolean {
     const now = this.#store.now();
     return this.schedules.hasUnchecked && now.storeMs >= this.#checkRetryMs;
   }
 
-  /** Lowers the due times after a put to one of the queue's keys. */
+  /**
+   * Call for each put to one of the queue's keys. Brings the next look for due work forward if the key holds
+   * an earlier time.
+   */
   observe(parts: Parts, value: Uint8Array): void {
     const [section, second] = parts;
     if (section === 'delayed') {
@@ -107,14 +118,17 @@ export class DueMoves {
   }
 
   /**
-   * Call when a worker asks for jobs. Schedules another look at the expired claims that were left in place,
-   * because this worker may take them over.
+   * Call when a worker asks for jobs. Schedules another look at the timed-out jobs that were left with their
+   * workers, because this worker may take them over.
    */
   noteTaker(): void {
     if (this.#hasOverdue) lower(this.#active, 0);
   }
 
-  /** Makes at most one batch of moves for each task. Returns whether jobs that were due are still left. */
+  /**
+   * Takes back timed-out jobs, makes delayed jobs ready and fires schedules, in at most one transaction for
+   * each kind and clock. Returns whether due work is still left.
+   */
   async run(takers: Takers): Promise<boolean> {
     const now = this.#store.now();
     if (this.schedules.needsCheck(now) && now.storeMs >= this.#checkRetryMs) await this.#checkSchedules(now);
@@ -132,7 +146,8 @@ export class DueMoves {
     try {
       await this.schedules.check(batch, now);
       await this.#store.commit(batch);
-      // Reset the bounds here, because the watch may report the new `due` keys only after the tasks have run.
+      // Force a scan of the schedule index (the `due` keys) now, because the watch may report the keys just
+      // written too late for this run.
       if (batch.moves.length > 0) for (const task of Object.values(this.#due)) lower(task, 0);
     } catch (error) {
       this.schedules.checkAll();
@@ -140,10 +155,13 @@ export class DueMoves {
     }
   }
 
-  /** Commits one batch of the task's moves, and returns when its next move is due. */
+  /**
+   * Commits one batch of the task's due changes, such as making delayed jobs ready. Returns when its next
+   * change is due.
+   */
   async #runTask(task: Task, now: Clocks, takers: Takers): Promise<number> {
     const { section, clock, boundMs } = task;
-    // Reset the bound before the scan, so that puts observed during the scan can lower it again.
+    // Clear the earliest due time before the scan, so that puts observed during the scan can lower it again.
     task.boundMs = NEVER;
     const batch = section === 'due' ? this.#store.timedBatch() : this.#store.batch();
     try {
@@ -170,9 +188,9 @@ export class DueMoves {
   }
 
   /**
-   * Makes the delayed jobs that are due by `clock` ready, and returns when the next one may be due. It skips
-   * jobs of the other clock: both kinds share the section `delayed`, because earlier releases look for them
-   * there.
+   * Makes the delayed jobs that are due by `clock` (the store clock or the wall clock) ready, and returns
+   * when the next one may be due. It skips jobs timed by the other clock: both kinds share the `delayed`
+   * keys, because earlier releases look for them there.
    */
   async #promote(batch: Batch, clock: ClockName, fromMs: number, now: Clocks): Promise<number> {
     const { moves, keys } = this.#store;

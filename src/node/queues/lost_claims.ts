@@ -19,7 +19,10 @@ import { MAX_CALL_JOBS } from '../../wire/queue/work_codec.ts';
 import { MAX_CALL_BYTES, nameOf, type PendingCall } from './pending_call.ts';
 import type { Entry, QueueStore } from './queue_store.ts';
 
-/** Gives retried calls the jobs that they had claimed, and undoes the claims that no worker holds. */
+/**
+ * Handles the jobs that were assigned in a response that never reached the worker. A retry of that call gets
+ * them again. If a later call shows that the worker does not hold them, they return to the queue.
+ */
 export async function settleLostClaims(store: QueueStore, calls: readonly PendingCall[]): Promise<void> {
   const unsure = calls.filter(({ mayHaveLostClaims }) => mayHaveLostClaims);
   if (unsure.length === 0) return;
@@ -54,15 +57,15 @@ export async function settleLostClaims(store: QueueStore, calls: readonly Pendin
 }
 
 /**
- * Whether the call's response has room for another job. No call claims more than these limits, so they matter
- * only if stored records are wrong.
+ * Whether the call's response has room for another job. A retry gets only the jobs of the original call,
+ * which kept to these limits, so they matter only if stored records are wrong.
  */
 const hasRoom = ({ jobs }: PendingCall): boolean =>
   jobs.length < MAX_CALL_JOBS && jobs.reduce((sum, { payload }) => sum + payload.length, 0) <= MAX_CALL_BYTES;
 
 /**
- * Returns the move that refunds a job one attempt for each expired ("lapsed") claim that `isUnused` selects.
- * Returns undefined if there is none.
+ * Returns the transaction that gives a job one attempt back for each timed-out assignment to a worker
+ * (`LapsedClaim`) that `isUnused` selects. Returns undefined if there is none.
  */
 export async function refund(
   store: QueueStore,

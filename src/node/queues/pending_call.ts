@@ -21,18 +21,24 @@ export class PendingCall {
   readonly request: WorkRequest;
   readonly name: string;
   /**
-   * For each change (a job result that the worker reports): true if it was applied, false if its claim had
-   * ended, and undefined until it is committed.
+   * For each job result that the worker reports: true if it was applied, false if the worker no longer held
+   * the job, and undefined until it is committed.
    */
   readonly applied: (boolean | undefined)[];
-  /** The indexes of the changes that were their job's last failure and made it a dead letter. */
+  /** The indexes in `request.changes` of the reported failures that made their job a dead letter. */
   dead: number[] | undefined;
   readonly jobs: ClaimedJob[] = [];
-  /** The rules in effect: those of the request, overridden by those stored with the queue. */
+  /**
+   * The queue's settings for this call, such as its concurrency limit: those of the request, overridden by
+   * those stored with the queue.
+   */
   rules: QueueRules;
-  /** The number of changes that are written. */
+  /** The number of the call's reported job results whose outcome is committed. */
   settled = 0;
-  /** True until lost_claims.ts has compared the worker's stored claims with those that it reports holding. */
+  /**
+   * True if an earlier response to this worker may have been lost, so that jobs may be assigned to it that it
+   * never received. Cleared once `settleLostClaims` has looked for them.
+   */
   mayHaveLostClaims = false;
   /** True if the call must not claim any more jobs. */
   isStopped = false;
@@ -56,8 +62,8 @@ export class PendingCall {
 }
 
 /**
- * The names of recent calls, of all queues, that were retried or stopped. A late copy of such a call must not
- * claim jobs.
+ * The recent calls, of all queues, that were retried or stopped, by worker and sequence number. A late copy
+ * of such a call must get no jobs, because no worker would receive them.
  */
 export class EndedCalls {
   #names = new Set<string>();
@@ -73,15 +79,15 @@ export class EndedCalls {
 }
 
 /**
- * Tracks the newest call of each worker that lists its claims (`held`). Such a worker makes one call at a
- * time.
+ * Tracks the newest call of each worker whose requests list the jobs that it holds (`held`). Such a worker
+ * makes one call at a time, so any earlier call of it is obsolete.
  */
 export class WorkerCalls {
   readonly #newest = new Map<string, { readonly sequence: number; readonly isFirst: boolean }>();
 
   /**
-   * Sets `isStopped` on a late call, and `mayHaveLostClaims` if an earlier response may have been lost.
-   * Returns the name of the call that this one supersedes.
+   * Sets `isStopped` on a call that arrives after a newer one of its worker, and `mayHaveLostClaims` if an
+   * earlier response may have been lost. Returns the `name` of the call that this one supersedes.
    */
   admit(call: PendingCall): string | undefined {
     const { worker, sequence, held, isRetry, limit } = call.request;
@@ -92,8 +98,8 @@ export class WorkerCalls {
       call.isStopped ||= sequence < newest.sequence || !isRetry;
       return undefined;
     }
-    // Look for lost claims after a gap in the sequence, and on the worker's first two calls here, because the
-    // first may itself be a late copy.
+    // Look for jobs that the worker was assigned but never received: after a gap in its sequence numbers, and
+    // on its first two calls to this dispatcher, because the first may be a delayed, obsolete one.
     call.mayHaveLostClaims ||= newest === undefined || newest.isFirst || sequence > newest.sequence + 1;
     if (this.#newest.size >= MAX_REMEMBERED) this.#newest.clear();
     this.#newest.set(worker, { sequence, isFirst: newest === undefined });

@@ -157,7 +157,8 @@ export class QueueService {
     checkKey(request.prefix, replicator.config.limits);
     const deadlineMs = replicator.deadline(options);
     if (gate.auth.enabled) await authorizeWrite(gate, barrier, accessOf(request), identity);
-    // Count the worker as a writer for the history limits, because the dispatcher writes on its behalf.
+    // An embedded store applies a caller's limits on history only once that caller writes. Count the worker
+    // as a writer, because the dispatcher writes on its behalf.
     this.#options.history.noteWriter(options?.caller);
     while (replicator.raft.leader === 0) {
       const endMs = replicator.readyLoop.leaderSeenMs + LEADER_WAIT_TIMEOUTS * replicator.electionTimeoutMs;
@@ -213,8 +214,8 @@ export class QueueService {
   }
 
   /**
-   * Returns claimed jobs to the queue after their worker has lost its permission. If this fails, the claims
-   * expire.
+   * Returns the jobs of a response to the queue, because their worker has lost its permission. If this fails,
+   * the jobs return when they time out.
    */
   async #giveBack(request: WorkRequest, { jobs }: WorkResponse): Promise<void> {
     const { ports, deadline, logger } = this.#replicator;
@@ -276,7 +277,10 @@ export class QueueService {
     }
   }
 
-  /** Answers a query that a follower has authorized. */
+  /**
+   * Answers a follower's query for queue statistics. The follower has already checked the caller's
+   * permission.
+   */
   async answerActivity(query: Uint8Array): Promise<Uint8Array> {
     const { queueActivity: range } = parsePeerJson(activityQuerySchema(), query);
     if (this.#replicator.raft.role !== 'leader')
@@ -285,7 +289,10 @@ export class QueueService {
     return encodeJson({ queueActivity: reports });
   }
 
-  /** Leaves out the queues that have nothing to report. */
+  /**
+   * Returns the statistics of the queues in a key range, except those with no recorded failure and no job
+   * done in the last minute.
+   */
   #reportsOf({ start, end }: Range): QueueReport[] {
     const nowMs = this.#replicator.storeClock.estimateMs();
     const reports: QueueReport[] = [];
@@ -306,7 +313,8 @@ export class QueueService {
 
   /**
    * Passes a call to the queue's dispatcher, or forwards it to the leader.
-   * @param user The user whose share of the wait budget a waiting call takes. Without one, the queue's share.
+   * @param user Who is charged for the memory that the call holds while it waits for a job. Without a user,
+   * the queue is charged.
    */
   async #route(request: WorkRequest, deadlineMs: number, user?: string): Promise<WorkResponse> {
     this.#replicator.checkOpen();
@@ -361,8 +369,8 @@ export class QueueService {
     }).catch((error: unknown) => {
       if (!(error instanceof KvError)) throw error;
       if (error.code === 'PROTOCOL') return undefined;
-      // The RPC layer treats status queries as idempotent and never sets `maybeApplied`. This query writes,
-      // so set it here.
+      // A worker's call is forwarded as a status query, which the RPC layer treats as idempotent and never
+      // fails with `maybeApplied`. But this call writes, so set the flag here.
       throw error.retryable ? maybeApplied(error) : error;
     });
     if (answer?.[0] !== 0)

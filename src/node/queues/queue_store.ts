@@ -52,12 +52,15 @@ export interface Entry {
   readonly createRevision: number;
 }
 
-/** Called after the commit with whether the move's comparisons held, and the transaction's revision. */
+/**
+ * Called after a batch's commit, with whether the comparisons of one job's nested transaction held, and the
+ * commit's revision.
+ */
 type OnCommitted = (succeeded: boolean, revision: number) => void;
 
 /**
- * The moves of one transaction. A transaction may write a key only once, so a batch has at most one move for
- * each job.
+ * Collects "moves" for one transaction. A move is a nested transaction that changes one job's state. A
+ * transaction may write a key only once, so a batch has at most one move for each job.
  */
 export class Batch {
   readonly moves: TxnOp[] = [];
@@ -113,8 +116,8 @@ export class QueueStore {
   }
 
   /**
-   * Whether moves must add as little data as possible, because the disk is low or a quota covers the queue.
-   * Most moves are exempt from those limits.
+   * Whether the queue's writes must add as little data as possible, because the disk is low or a quota covers
+   * the queue. Most of them are exempt from those limits, so nothing else restrains them.
    */
   get isShortOfSpace(): boolean {
     return this.#submitter.isShortOfSpace || this.#replicator.stateMachine.quotas.covers(this.keys.prefix);
@@ -141,8 +144,9 @@ export class QueueStore {
   }
 
   /**
-   * Reads the other keys that are needed to end a claim, such as the job's notes and a queued next job with
-   * the same id. The move must include `guards`, which fail if a producer changes that next job meanwhile.
+   * Reads the other keys that are needed to end a worker's hold on a job, such as the job's notes and a job
+   * with the same id that is queued to run next. The transaction that ends the hold must include the returned
+   * `guards`: comparisons that fail if a producer changes that next job meanwhile.
    */
   async claim(
     id: string,
@@ -204,7 +208,10 @@ export class QueueStore {
     return this.entries(this.keys.range(name));
   }
 
-  /** Begins with a small page, because most callers stop early. Lets other work run between full pages. */
+  /**
+   * Yields the entries of a range. Begins with a small page, because most callers stop early. Lets other work
+   * run between full pages.
+   */
   async *entries(whole: Range): AsyncGenerator<Entry> {
     for (let [range, limit] = [whole, FIRST_PAGE_RECORDS]; ; limit = PAGE_RECORDS) {
       const { entries, rest } = await this.page(range, limit);
@@ -221,8 +228,8 @@ export class QueueStore {
   }
 
   /**
-   * Returns a batch that also counts as full `MAX_TIMED_BATCH_MS` after `isFull` is first read. It is for
-   * moves whose CPU cost depends on user input, such as a schedule's cron pattern.
+   * Returns a batch that also counts as full `MAX_TIMED_BATCH_MS` after `isFull` is first read. That bounds
+   * the time spent on changes whose CPU cost depends on user input, such as a schedule's cron pattern.
    */
   timedBatch(): Batch {
     const { clock } = this.#replicator;
@@ -235,7 +242,8 @@ export class QueueStore {
   }
 
   /**
-   * Commits the batch as one transaction, and calls each move's listener.
+   * Commits the batch as one transaction, and tells the listener of each nested transaction whether it
+   * succeeded.
    * @param addsJobs If false, the batch is exempt from quotas and a full disk, so that workers can still
    * drain the queue.
    * @throws KvError as any write
@@ -251,7 +259,10 @@ export class QueueStore {
   }
 }
 
-/** Parses a queue record. Returns undefined if it is not valid JSON, or too large for its section. */
+/**
+ * Parses the value of a queue's key. Returns undefined if it is not valid JSON, or too large for that kind of
+ * key (`section`).
+ */
 export function recordIn([section]: Parts, value: Uint8Array): unknown {
   const fits =
     section === 'schedule' ? value.length <= MAX_STORED_SCHEDULE_BYTES : fitsSection(value, section);

@@ -35,7 +35,8 @@ import type { Batch, Entry, QueueStore } from './queue_store.ts';
 
 const MAX_CHANGED_NAMES = 10_000;
 /**
- * A smaller backward step of the wall clock is ignored, because it cannot make a cron schedule miss a run.
+ * When the wall clock jumps back by more than this, all schedules are checked. A smaller jump cannot make a
+ * cron schedule miss a run.
  */
 const MIN_STEP_BACK_MS = 1_000;
 const NOT_VALID = 'a queue has a schedule that is not valid, and skips it';
@@ -43,13 +44,16 @@ const WAITS =
   'a schedule waits because the clock has gone back; if the clock is right, remove the schedule and add it again';
 
 export class ScheduleRuns {
-  /** The number of schedules that full checks have read. */
+  /** The number of schedules that this dispatcher has read in its scans of all schedules. */
   checked = 0;
   readonly #store: QueueStore;
   readonly #warn: (message: string, error: unknown) => void;
   #unchecked: Range | undefined;
   readonly #changed = new Set<string>();
-  /** The most that the wall clock has been ahead of the store clock since the last full check began. */
+  /**
+   * The most that the wall clock has been ahead of the store clock since the last scan of all schedules
+   * began. A drop below this shows that the wall clock has gone back.
+   */
   #aheadMs = Number.POSITIVE_INFINITY;
 
   constructor(store: QueueStore, warn: (message: string, error: unknown) => void) {
@@ -78,8 +82,9 @@ export class ScheduleRuns {
   }
 
   /**
-   * Adds moves that repair missing `due` keys and correct run times after the clock went back, until the
-   * batch is full. If the batch is not committed, the caller must call `checkAll`.
+   * Adds writes to the batch, until it is full, that restore a schedule's missing `due` key (its entry in the
+   * index of next runs), or correct its next run after the clock went back. If the batch is not committed,
+   * the caller must call `checkAll` to start over.
    */
   async check(batch: Batch, now: Clocks): Promise<void> {
     const store = this.#store;
@@ -120,9 +125,9 @@ export class ScheduleRuns {
   }
 
   /**
-   * Adds to the batch the runs that are due by `clock`, and returns when the next run is due.
-   * @param onMissed Called with the time of a run whose move failed because of a concurrent write. That run
-   * may still be due.
+   * Adds to the batch a job for each schedule that is due by `clock`, and returns when the next one is due.
+   * @param onMissed Called with the time of a run whose transaction failed because of a concurrent write.
+   * That run may still be due.
    */
   async fire(
     batch: Batch,
@@ -154,8 +159,8 @@ export class ScheduleRuns {
 
   #run(name: string, record: ScheduleRecord, clock: ClockName, now: Clocks, isLeftOut: boolean) {
     const { moves } = this.#store;
-    // `#tried` also covers `JSON.stringify`, which throws on a payload that is nested too deeply for the
-    // stack.
+    // Build the writes inside `#tried`, which logs an exception and skips the schedule. Even `JSON.stringify`
+    // can throw, on a payload that is nested too deeply for the stack.
     return this.#tried(() => {
       const dueMs = correctedRunMs(record, record.nextRunMs!, now);
       if (dueMs === undefined || dueMs > now[clock])

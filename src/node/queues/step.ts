@@ -17,20 +17,23 @@ import { refund } from './lost_claims.ts';
 import { MAX_CALL_BYTES, type PendingCall } from './pending_call.ts';
 import { type Batch, type Entry, MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
 
-/** The limit on the total payload size of the jobs that one step claims. */
+/** The limit on the total payload size of the jobs that one transaction hands out to workers. */
 const MAX_STEP_BYTES = 16 * 1024 * 1024;
-/** The overhead that is counted for each job in addition to its payload. */
+/** The overhead that each job counts towards `MAX_STEP_BYTES` and `MAX_CALL_BYTES`, besides its payload. */
 const JOB_BYTES = 1_024;
 /** When space is short, a failure's message, stack and cause are each truncated to this length. */
 const SHORT_FAILURE_LENGTH = 300;
 
 export class Step<T extends PendingCall> {
   readonly batch: Batch;
-  /** The call that the batch's first move belongs to. It fails if the store rejects even that move alone. */
+  /**
+   * The call that the batch's first nested transaction belongs to. A rejected batch is retried at half the
+   * size, and this call fails if the store rejects even that first part alone.
+   */
   firstOwner: T | undefined;
-  /** True if a call that got no job in this step may get one in the next. */
+  /** True if a call that got no job from this batch may get one from the next. */
   isIncomplete = false;
-  /** True if this step claims jobs and more are ready. */
+  /** True if this batch hands out jobs and more are ready. */
   hasLeftJobs = false;
   readonly #store: QueueStore;
   readonly #stored: StoredRules;
@@ -46,7 +49,10 @@ export class Step<T extends PendingCall> {
     this.batch.add(id, move, onCommitted);
   }
 
-  /** Returns false if some changes of the call must wait for the next step. */
+  /**
+   * Adds the job results that the call reports to the batch. Returns false if some of them must wait for the
+   * next batch.
+   */
   async addChanges(call: T): Promise<boolean> {
     for (const [at, change] of call.request.changes.entries()) {
       if (call.applied[at] !== undefined) continue;
@@ -57,8 +63,8 @@ export class Step<T extends PendingCall> {
   }
 
   /**
-   * Adds the move for one reported result. If the claim has already ended, a move is still logged: its commit
-   * proves that this node is still leader, and so that the answer is not stale.
+   * Adds the nested transaction for one reported job result. It adds one even if the worker no longer holds
+   * the job: the commit proves that this node still leads, and so that this answer is not stale.
    */
   async #addChange(call: T, at: number, { id, fence, action: given }: JobChange): Promise<void> {
     const store = this.#store;
@@ -85,8 +91,8 @@ export class Step<T extends PendingCall> {
       id,
       when([isHeld, ...claim.guards], moves.act(claim, action, store.now())),
       (succeeded) => {
-        // On failure, the job has changed since it was read. The change stays unsettled, and the next step
-        // retries it.
+        // If the comparisons failed, the job has changed since it was read. The worker's result then stays
+        // pending, and the next batch retries it.
         if (succeeded) call.settle(at, true, isLastFailure(claim, action));
         else attempts.expect(id, undefined);
       },
@@ -143,8 +149,8 @@ export class Step<T extends PendingCall> {
   }
 
   /**
-   * Adds the move that claims a ready job for the call. Returns false if the job cannot be claimed in this
-   * step.
+   * Adds the nested transaction that assigns a ready job to the call's worker. Returns false if this batch
+   * cannot hand out the job.
    */
   async #addClaim(
     call: T,
@@ -190,8 +196,8 @@ export class Step<T extends PendingCall> {
 }
 
 function freeSlot(taken: ReadonlySet<string>, concurrency: number): string | undefined {
-  // Also compare the number of taken slots: after the concurrency limit was lowered, claims may still hold
-  // slots with numbers above it.
+  // Under a concurrency limit, each running job holds a numbered slot. Also compare the count of taken slots:
+  // after the limit was lowered, jobs may still hold slots with numbers above it.
   for (let slot = 0; slot < concurrency && taken.size < concurrency; slot++)
     if (!taken.has(String(slot))) return String(slot);
   return undefined;

@@ -13,7 +13,10 @@ import { KvError } from '../../foundation/errors.ts';
 import { callHeap, heapShareBytes } from '../../storage/process_memory.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 
-/** The heap of one waiting call over REST, which takes more than any other protocol. */
+/**
+ * The heap charged for each call that waits for a job. It is what such a call takes over REST, the costliest
+ * protocol.
+ */
 const CALL_HEAP_BYTES = 8 * 1024;
 const FENCE_HEAP_BYTES = 8;
 

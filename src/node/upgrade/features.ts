@@ -61,8 +61,8 @@ export const FEATURES = {
 } as const satisfies Record<string, FeatureSpec>;
 
 /**
- * From this feature level on, the data directory carries a mark that makes every release without support for
- * it refuse to start (level_mark.ts).
+ * From this feature level on, the data directory has a marker file that names its feature level. A release
+ * that does not support that feature level refuses to start on the directory.
  */
 export const MARKED_LEVEL = FEATURES.levelMark.since;
 
@@ -70,7 +70,7 @@ export type Feature = keyof typeof FEATURES;
 
 export const featureSpec = (feature: Feature): FeatureSpec => FEATURES[feature];
 
-/** Returns whether a client's command needs `atomicWrites`, in any branch. */
+/** Returns whether a client's command needs the feature `atomicWrites`, in any branch of a transaction. */
 export function usesAtomicWrites(command: Command): boolean {
   if (command.type === 'write') return isAtomicWrite(command.operation);
   return command.type === 'txn' && isAtomicWrite(command);
@@ -104,7 +104,8 @@ export function levelCommand(level: number): Command & { readonly type: 'write' 
 }
 
 /**
- * An upper bound on the encoded size of a `levelCommand`, even when it is wrapped in the cluster's identity.
+ * An upper bound on the encoded size of a `levelCommand`, even with the wrapper that names the cluster itself
+ * as the caller.
  */
 const MAX_LEVEL_COMMAND_BYTES = 32;
 

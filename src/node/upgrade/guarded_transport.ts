@@ -58,7 +58,10 @@ export class GuardedTransport implements Transport {
     this.#timers = timers;
   }
 
-  /** Blocks a peer. Returns true if it was not already excluded from Raft traffic. */
+  /**
+   * Disconnects a peer whose release is too old, and excludes it from Raft traffic. Returns true if it was
+   * not already excluded.
+   */
   refuse(peer: NodeId, objection: PeerRejection): boolean {
     const address = this.#addresses.get(peer);
     if (this.#closed || address === undefined || this.#refused.has(peer)) return false;
@@ -66,7 +69,7 @@ export class GuardedTransport implements Transport {
     this.#refused.set(peer, objection);
     this.#raftBlockedPeers.add(peer);
     this.#timers.after(REFUSED_MS, () => this.#refused.delete(peer));
-    // Removing the peer also closes its inbound connection.
+    // Remove the peer and add it again, because the removal closes its connections, even the inbound one.
     this.#inner.removePeer(peer);
     this.#inner.setPeer(peer, address);
     return wasAdmitted;

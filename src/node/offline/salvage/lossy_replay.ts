@@ -42,8 +42,8 @@ import { FLAG_LOST, type MendedTree } from '../../../storage/tables/salvage/mend
 import type { Replay } from '../offline_store.ts';
 
 /**
- * Errors that depend on counts or revisions. Unknown keys make those inexact, so a command that fails with
- * one of these in the replay may have succeeded originally.
+ * Errors that depend on usage counts or revisions. Records lost to damage make those inexact, so a command
+ * that fails with one of these in the replay may have succeeded originally.
  */
 const INEXACT_CODES: readonly string[] = ['QUOTA_EXCEEDED', 'LEASE_FULL', 'COMPACTED', 'FUTURE_REVISION'];
 
@@ -54,8 +54,8 @@ export const isLost = (header: RecordHeader | undefined): boolean => ((header?.f
 
 export class LossyReplay implements Replay {
   /**
-   * False once a command has touched a lost value or an unknown key. The results that sessions keep for
-   * retries may then be wrong.
+   * False once a replayed command has touched a key whose value or newest version may be lost to damage. The
+   * results that sessions keep for retries may then be wrong.
    */
   isExact = true;
   readonly #engine: KvEngine;
@@ -64,10 +64,16 @@ export class LossyReplay implements Replay {
   readonly #filler: Uint8Array;
   readonly #undecided = new Set<string>();
   readonly #restarted = new Set<string>();
-  /** Revisions up to this one are those of the original history. */
+  /**
+   * Up to this revision, the replay numbers its writes as the original run did. Later numbers may be off,
+   * because damage hides whether some command wrote anything.
+   */
   #exactRevision = Number.POSITIVE_INFINITY;
   #hasMetUnknown = false;
-  /** What the current command has done. */
+  /**
+   * Whether the command being replayed has touched a key whose newest version may be lost, has read a lost
+   * value, and has put a key.
+   */
   #command = { metUnknown: false, readLost: false, hasPut: false };
 
   /** @param filler The random bytes that are repeated to stand in for a lost value. */
@@ -78,7 +84,10 @@ export class LossyReplay implements Replay {
     this.#filler = filler;
   }
 
-  /** The keys that a command with an unknown outcome may have written last. */
+  /**
+   * The keys whose last write may have come from a command whose outcome the replay cannot tell, because it
+   * depends on lost data.
+   */
   get undecidedKeys(): Uint8Array[] {
     return Array.from(this.#undecided, keyOf);
   }
@@ -87,7 +96,10 @@ export class LossyReplay implements Replay {
     return Array.from(this.#restarted, keyOf);
   }
 
-  /** Whether the key is unknown: its true newest version may differ from `newest`, the one in the engine. */
+  /**
+   * Whether damage may have cost the key its true newest version, so that `newest`, the one in the engine,
+   * cannot be trusted.
+   */
   isUnknown(key: Uint8Array, newest: RecordHeader | undefined): boolean {
     if (key[0] !== SPACE_USER) return false;
     if (this.#undecided.size > 0 && this.#undecided.has(nameOf(key))) return true;
@@ -155,8 +167,8 @@ export class LossyReplay implements Replay {
       if (target !== 'value' || !isLost(record)) return false;
       return result === '<' || result === '>' || valueLengthOf(this.header(record.key)!) === value.length;
     };
-    // `unchangedSince` also depends on older versions. A gap may hold older versions of the key just before
-    // the gap's start, so the range is extended to include `end`.
+    // `unchangedSince` also depends on older versions. A key range lost to damage may also have held older
+    // versions of the key just before its start, so the check includes the key `end`.
     if (target === 'unchangedSince' && end !== undefined) return this.#holdsUnknown(key, keyAfter(end));
     if (end !== undefined) return this.#holdsUnknown(key, end) || this.#someLive(key, end, dependsOnLoss);
     if (target === 'unchangedSince' && this.isUnknown(key, this.#engine.at(key, number))) return true;
@@ -183,7 +195,10 @@ export class LossyReplay implements Replay {
     return isFound;
   }
 
-  /** Makes every key unknown that the operation may change. */
+  /**
+   * Marks every key that the operation may change as untrusted, because the replay cannot tell its outcome.
+   * The salvage deletes those keys unless a later write replaces them.
+   */
   #giveUp(operation: Operation): void {
     const add = ({ key }: { key: Uint8Array }): false => {
       this.#undecided.add(nameOf(key));
@@ -270,13 +285,14 @@ export class LossyReplay implements Replay {
   }
 
   /**
-   * Returns a placeholder record for an unknown key. It looks live and has version 0, so that a delete writes
-   * a tombstone and a put writes version 1.
+   * Returns a placeholder record for a key whose newest version may be lost. It looks live and has version 0,
+   * so that a delete writes a tombstone and a put writes version 1.
    */
   #standIn(key: Uint8Array): StoredRecord {
     this.#command.metUnknown = true;
     const { revision } = this.#machine();
-    // Overlapping range deletes identify a record by these two numbers, so each key needs its own pair.
+    // Overlapping range deletes identify a record by `modRevision` and `subRevision`, so each key needs its
+    // own pair. A key without a record gets one from its hash.
     const { modRevision = 0, subRevision = hashKey(key) >>> 0 } = liveRecord(this.#engine.header(key)) ?? {};
     return {
       key,

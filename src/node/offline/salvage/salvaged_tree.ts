@@ -66,7 +66,8 @@ export interface TreeSalvageOptions {
 }
 
 /**
- * Builds either `tree.salvaged` or the files of a recovery.
+ * Builds a tree from the intact records. If no client can see a loss, the result is `tree.salvaged`.
+ * Otherwise it is the files of a new cluster, as `kvorum recover` builds them.
  * REQUIRES: the directory is locked.
  * @param damaged The paths of the damaged tables.
  * @throws KvError CORRUPT without a manifest; NO_SPACE, CONFIG_INVALID, STORAGE_FAILED; DiskError

@@ -29,7 +29,7 @@ import type { LostKeys } from './lost_keys.ts';
 const PAGE_BYTES = 256 * 1024;
 
 export class Settlement {
-  /** Reads from this revision on meet no lost value. */
+  /** Reads at this revision or later meet no old version whose value was lost to damage. */
   readableRevision = 0;
   hasWritten = false;
   readonly #store: OfflineStore;
@@ -49,7 +49,11 @@ export class Settlement {
     this.#quotas.restore(quotas.map((quota) => ({ ...quota, countingFrom: 0, bytes: 0, keys: 0 })));
   }
 
-  /** @param markedLevel The feature level that the log records. */
+  /**
+   * Deletes the keys that damage has made untrustworthy, repairs the lease and expiry indexes, and counts the
+   * usage of leases and quotas.
+   * @param markedLevel The feature level that the marker file in `log/` names.
+   */
   async run(markedLevel: number, hasGaps: boolean): Promise<void> {
     const store = this.#store;
     const { engine } = store;
@@ -72,13 +76,14 @@ export class Settlement {
       view.release();
     }
     const level = liveRecord(engine.latest(LEVEL_KEY));
-    // Restore a lost feature level from the log's mark. The value is a varint that fits in one byte.
+    // If damage has cost the key that holds the feature level, restore it from the marker file in `log/`. The
+    // value is a varint that fits in one byte.
     if (isLost(level) || (hasGaps && (level === undefined ? 0 : levelOfRecord(level)) < markedLevel))
       this.#write(LEVEL_KEY, Uint8Array.of(markedLevel));
     await this.#lost.write();
   }
 
-  /** Gives the state machine the counts that `run` has found. */
+  /** Gives the state machine the quota usage and each lease's key count, as `run` has counted them. */
   adoptCounts(): void {
     const { leases, quotas } = this.#store.stateMachine;
     quotas.restore(this.#quotas.capture());
@@ -89,7 +94,8 @@ export class Settlement {
   }
 
   /**
-   * Keeps or deletes a key, given its newest version. A kept key is counted and gets its missing index rows.
+   * Deletes a key if its newest version, `record`, is lost or untrustworthy. A kept key counts towards its
+   * quotas and its lease, and gets its missing rows in the lease and expiry indexes.
    */
   #settle(record: StoredRecord): void {
     const { key, value, lease } = record;
