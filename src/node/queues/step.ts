@@ -63,8 +63,9 @@ export class Step<T extends PendingCall> {
   }
 
   /**
-   * Adds the nested transaction for one reported job result. It adds one even if the worker no longer holds
-   * the job: the commit proves that this node still leads, and so that this answer is not stale.
+   * Adds the nested transaction for one job result that a worker has reported. It adds one even if the worker
+   * no longer holds the job. The commit proves that this node still leads, so a deposed leader cannot tell
+   * the worker from old data that it has lost the job.
    */
   async #addChange(call: T, at: number, { id, fence, action: given }: JobChange): Promise<void> {
     const store = this.#store;

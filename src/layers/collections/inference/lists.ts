@@ -35,9 +35,10 @@ import { isRespelt, leavesIn, timeOf } from './values.ts';
 export type BareLists = ReadonlyMap<Cell, Readonly<Record<'before' | 'after', unknown>>>;
 
 /**
- * Runs the schema on the stored record without the fields that it strips, and returns each list before and
- * after that run. Such a field, like the old name of a renamed one, changes its item only once. Leaving it
- * out keeps that change from looking like a transform that repeats on every run.
+ * Removes from the stored record the fields that the schema drops, runs the schema on the rest, and returns
+ * each list before and after that run. For example, list items may hold the old name of a renamed field.
+ * Dropping it changes those items only once, and must not look like a transform that changes them on every
+ * run.
  */
 export async function bareListsOf(given: Case, cells: readonly Cell[]): Promise<BareLists> {
   const { root, isBlind } = given;

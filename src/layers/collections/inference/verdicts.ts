@@ -123,7 +123,8 @@ async function factsAbout(
     /** The update has added a field that the schema reads but does not store, such as a password. */
     hasNewInputs,
     /**
-     * Comparing the schema's outputs for the stored and the new record cannot show what the update affects.
+     * Comparing the schema's outputs for the stored and the new record cannot show what the update affects:
+     * the schema has no output for the stored record, or the update adds an input that is never stored.
      */
     isChangeHidden,
     /** A part of the record may need a new value even if the update does not seem to affect it. */

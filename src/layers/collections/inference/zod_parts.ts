@@ -189,9 +189,10 @@ export class StoredParts {
   }
 
   /**
-   * For a migration: whether a stored part is already the schema's output, and so must stay as it is. A part
-   * that the schema changes is assumed to be, with two exceptions that are safe to convert: the transform
-   * changes the part's type, or repeating the transform changes nothing more, as with trimming.
+   * For a migration: whether a stored part has been through the schema's transform before. Such a part must
+   * stay as it is, or a price in cents would be multiplied by 100 twice. In doubt the answer is yes. It is no
+   * only if converting is safe: the transform changes the part's type, or a second run changes nothing more,
+   * as with trimming.
    */
   async #wasConverted(schema: Zod, part: unknown, result: Result): Promise<boolean> {
     if (result.issues)

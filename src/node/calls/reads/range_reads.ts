@@ -309,8 +309,8 @@ export class RangeReads {
 
 /**
  * Lets a page's scan reserve memory through `hold`, the reservation of the whole range, which only the range
- * releases. A page with values reserves before it is loaded from as little as `FREE_PAGE_BYTES` on, because a
- * loaded page that then gets no memory must be discarded.
+ * releases. A page with values that is larger than `FREE_PAGE_BYTES` must reserve its memory before it is
+ * loaded. That threshold is low, because a loaded page that then gets no memory must be discarded.
  */
 function lend(hold: ResponseReservation, keysOnly: boolean, connection: object | undefined): ResponseMemory {
   return {
