@@ -8,6 +8,7 @@ import {
   splitPeerAddress,
 } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
+import { showValue } from '../foundation/schema_issues.ts';
 import { isAddress } from '../foundation/settings/config.ts';
 import type { Member } from '../raft/types.ts';
 
@@ -18,7 +19,11 @@ const ADDRESS_FORMAT = 'HOST:PORT, an IPv6 host in brackets';
  * @throws KvError CONFIG_INVALID if an address is malformed or unusable for peers
  */
 export function checkFounders(members: readonly Member[]): void {
+  const ids = new Set<number>();
   for (const { id, peerAddress, clientAddress } of members) {
+    if (ids.has(id)) throw new KvError('CONFIG_INVALID', `node ${id} is listed twice`);
+    ids.add(id);
+    if (typeof peerAddress !== 'string') throw new KvError('CONFIG_INVALID', `node ${id} has no peerAddress`);
     if (!isAddress(clientAddress) || parseAddress(clientAddress).port === 0)
       throw invalidAddressError(id, clientAddress, ADDRESS_FORMAT);
     if (!isPeerAddress(peerAddress))
@@ -51,7 +56,9 @@ export function withOwnId(
   if (founders === undefined || founders.id !== undefined || peerAddress === undefined) return founders;
   const own = splitPeerAddress(peerAddress);
   const isOwn = (member: Member): boolean =>
-    splitPeerAddress(member.peerAddress).some((place) => own.some((one) => isSameAddress(one, place)));
+    splitPeerAddress(String(member.peerAddress)).some((place) =>
+      own.some((one) => isSameAddress(one, place)),
+    );
   const found = founders.members.filter(isOwn);
   return found.length === 1 ? { ...founders, id: found[0]!.id } : founders;
 }
@@ -64,9 +71,10 @@ export function requireOwnId({ id, members }: Founders): number {
       "this node is not an initial member: --cluster needs --id, or a --peer-advertise address from the list (for startServer: founders.id, or the transport's address); use --join to join a running cluster",
     );
   }
-  if (!members.some((member) => member.id === id))
-    throw new KvError('CONFIG_INVALID', `node ${id} is not in the list of initial members`);
-  return id;
+  if (members.some((member) => member.id === id)) return id;
+  if (typeof id !== 'number')
+    throw new KvError('CONFIG_INVALID', `founders.id is ${showValue(id)}, allowed: a number`);
+  throw new KvError('CONFIG_INVALID', `node ${id} is not in the list of initial members`);
 }
 
 function invalidAddressError(id: number, address: string, allowed: string): KvError {

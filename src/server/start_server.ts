@@ -123,6 +123,8 @@ export interface ServerOptions<Join = string, Amount = number> {
   readonly strict?: boolean | undefined;
 }
 
+const DEFAULT_LEADER_WAIT_MS = 60_000;
+
 type GivenOptions = ServerOptions<string | readonly string[], number | string>;
 export type CheckedOptions = GivenOptions & { readonly logger: Logger };
 
@@ -155,7 +157,7 @@ function checkedOptions(given: GivenOptions, extra: unknown): CheckedOptions {
   if (typeof options.path !== 'string')
     throw new KvError('INVALID_ARGUMENT', 'startServer needs a directory: startServer({ path })');
   refuseEmptyPath(options.path);
-  const founders = options.founders && FOUNDERS.check(options.founders, strict);
+  const founders = options.founders ? FOUNDERS.check(options.founders, strict) : undefined;
   if (founders && !Array.isArray(founders.members))
     throw new KvError(
       'INVALID_ARGUMENT',
@@ -189,8 +191,12 @@ export interface Server extends AsyncDisposable {
    * cluster.
    */
   readonly ended: Promise<KvError | undefined>;
-  /** Resolves once this member knows a leader. */
-  whenLed(timeoutMs: number): Promise<void>;
+  /**
+   * Resolves once this member knows a leader.
+   * @param timeoutMs Default: a minute.
+   * @throws KvError NO_LEADER
+   */
+  whenLed(timeoutMs?: number): Promise<void>;
   /** Hands over the leadership, and closes the server. `await using` calls it. */
   stop(): Promise<void>;
 }
@@ -410,7 +416,7 @@ async function startNodeAndListeners(
       return member.store;
     },
     ended,
-    whenLed: (timeoutMs) => node.whenLed(timeoutMs),
+    whenLed: (timeoutMs = DEFAULT_LEADER_WAIT_MS) => node.whenLed(timeoutMs),
     async stop() {
       await probes.drain(node);
       await close();
@@ -456,8 +462,8 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
   // The wait for former peers (fork_check.ts) counts only while they can reach this node.
   if (bus !== undefined && (founders?.members.length ?? 1) === 1) await awaitFirstAttempt(bus, ports);
   if (founders === undefined) return singleNodeIdentity(ports.random, own, tree);
-  const id = requireOwnId(founders);
   checkFounders(founders.members);
+  const id = requireOwnId(founders);
   for (const member of founders.members)
     checkSchemes(base, `the address of node ${member.id}`, member.peerAddress);
   return initialMemberIdentity(ports.random, id, founders.members, tree);
