@@ -14,14 +14,15 @@ const DISPLAY_UNITS = [
 ] as const;
 
 /**
- * Parses a duration and rounds it to whole milliseconds.
+ * Parses a duration and rounds it to whole milliseconds, but never to 0, which often means "off".
  * @throws KvError INVALID_ARGUMENT
  */
 export function parseDurationMs(name: string, text: string, minMs = 1): number {
   const [, digits = '', unit = 'ms'] = DURATION.exec(text.trim()) ?? [];
   if (unit === 'M')
     warnings.warnOnce(name, `${name} is read as minutes: write ${digits}m, or days for months`);
-  const value = Math.round(Number(digits) * UNITS[unit.toLowerCase() as keyof typeof UNITS]);
+  const exactMs = Number(digits) * UNITS[unit.toLowerCase() as keyof typeof UNITS];
+  const value = exactMs > 0 ? Math.max(1, Math.round(exactMs)) : 0;
   if (digits !== '' && Number.isSafeInteger(value) && value >= minMs) return value;
   throw new KvError(
     'INVALID_ARGUMENT',

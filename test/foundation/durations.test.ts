@@ -17,6 +17,7 @@ test('parses durations with a unit in any case, and defaults to milliseconds', (
   ];
   for (const [text, ms] of typed) assert.is(parseDurationMs('--ttl', text), ms, text);
   assert.is(parseDurationMs('touch', '0', 0), 0);
+  assert.is(parseDurationMs('interval', '0.1ms', 0), 1, '0 would turn the setting off');
   for (const text of ['', '5x', '-5s', 's', '0', '1e3', '5s5', '9999999999999d']) {
     assert.throws(
       () => parseDurationMs('--ttl', text),
