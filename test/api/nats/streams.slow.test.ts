@@ -127,6 +127,13 @@ if (binaries !== undefined) {
       if (stateOf(message) === 'end') error = decodeError(new ByteReader(message.data));
     assert.is(error?.code, 'FRAME_TOO_LARGE');
     assert.is(error?.details['revision'], revision);
+    let problem: { details?: object } = {};
+    for await (const message of lab.stream(
+      'watch',
+      Buffer.from(JSON.stringify({ prefix: 'huge/', from: revision })),
+    ))
+      if (stateOf(message) === 'end') problem = message.json();
+    assert.equal(problem.details, { revision });
   });
 
   test('sends at most one window of NATS stream messages without an acknowledgement', async () => {

@@ -117,6 +117,6 @@ export function problemOf(error: unknown): Problem {
   if (code === 'NOT_FOUND' && details['revision'] !== undefined)
     headers[REVISION_HEADER] = String(details['revision']);
   if (status === 401) headers['www-authenticate'] = 'Basic realm="kvorum"';
-  const denied = code === 'PERMISSION_DENIED' && { details };
-  return { status, headers, body: { status, code, detail, retryable, maybeApplied, ...denied } };
+  const shown = (code === 'PERMISSION_DENIED' || code === 'FRAME_TOO_LARGE') && { details };
+  return { status, headers, body: { status, code, detail, retryable, maybeApplied, ...shown } };
 }
