@@ -23,7 +23,7 @@ Options of \`kvorum serve\` override environment variables, which override the f
 - **In a program**: \`open({ path, config: { node: { historyHours: 24 }, storage: { memoryBytes: '512MB' } } })\`.
 
 Sizes take units (\`64MB\`, \`64MiB\` and \`64M\` are all 64 × 1,024 × 1,024 bytes).
-Durations also take units (\`500ms\`, \`5s\`, \`10m\`, \`2h\`, \`7d\`; a bare number is milliseconds).
+Durations whose names end in \`Ms\` also take units (\`500ms\`, \`5s\`, \`10m\`, \`2h\`, \`7d\`; a bare number is milliseconds).
 Some default sizes are lower on a machine with [little memory](../operations/deploy.md#memory), and on a [small disk](../internals/decisions/0019_space_for_reclaiming.md) the store uses smaller files than configured.
 
 \`\`\`yaml
