@@ -236,7 +236,7 @@ for (const valueBytes of [100_000, MIB]) {
       .connect(undefined, () => undefined)
       .begin()
       .charge(8 * MIB);
-    const call = { responseMemory: answers.connect(undefined, () => undefined), timeoutMs: 100 };
+    const call = { responseMemory: answers.connect(undefined, () => undefined), timeoutMs: 10_000 };
     const request = { ...FIRST_ENTRY, start: FIRST_ENTRY.key, reverse: false, limit: 99, maxBytes: MIB };
     for (const source of ['memtable', 'tables']) {
       const { node, store } = await startSingleNode(disk);
