@@ -80,9 +80,11 @@ function parseText<T>(
     return result.data;
   }
   const issue = result.error.issues[0]!;
+  // A `preprocess` is a pipe that ends in the body's object.
+  const object = schema instanceof z.ZodPipe ? schema.out : schema;
   const listsFields =
-    issue.code === 'unrecognized_keys' && issue.path.length === 0 && schema instanceof z.ZodObject;
-  const allowed = listsFields ? `, allowed: ${Object.keys(schema.shape).join(', ')}` : '';
+    issue.code === 'unrecognized_keys' && issue.path.length === 0 && object instanceof z.ZodObject;
+  const allowed = listsFields ? `, allowed: ${Object.keys(object.shape).join(', ')}` : '';
   throw invalidArgument(describeIssue(issue, json, BODY_LABEL) + allowed);
 }
 
