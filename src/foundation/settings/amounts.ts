@@ -4,7 +4,6 @@ import { parseDurationMs } from '../durations.ts';
 import { KvError } from '../errors.ts';
 
 const SIZE = /^(\d+(?:\.\d+)?)\s*([kmgt])i?b?$/i;
-const SIZE_POWERS = { k: 1, m: 2, g: 3, t: 4 } as const;
 const SIZES = [
   ['GiB', 1024 ** 3],
   ['MiB', 1024 ** 2],
@@ -26,7 +25,7 @@ export function parseAmount(name: string, text: string): number | string {
   const [, digits, unit] = name.includes('Bytes') ? (SIZE.exec(text.trim()) ?? []) : [];
   // All size units are powers of 1,024, so M, MB and MiB are equal.
   if (digits !== undefined)
-    return Math.round(Number(digits) * 1_024 ** SIZE_POWERS[unit!.toLowerCase() as keyof typeof SIZE_POWERS]);
+    return Math.round(Number(digits) * 1_024 ** ('kmgt'.indexOf(unit!.toLowerCase()) + 1));
   if (name.endsWith('Ms')) return parseDurationMs(name, text, 0);
   return /^\d+$/.test(text.trim()) ? Number(text) : text;
 }

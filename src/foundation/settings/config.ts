@@ -49,7 +49,7 @@ export type ConfigInput<Amount = number> = {
  * @throws KvError CONFIG_INVALID that lists each invalid setting, its value and the allowed values
  */
 export function parseConfig(fullName: unknown, limitBytes?: number): Config {
-  const input = isObject(fullName) ? withParsedUnits(withCurrentSections(fullName)) : fullName;
+  const input = isObject(fullName) ? withCurrentSections(fullName) : fullName;
   const config = withDefaults(input === undefined || input === null ? {} : validated(input), limitBytes);
   if (config.raft.electionTicks <= config.raft.heartbeatTicks * 2) {
     throw new KvError(
@@ -75,29 +75,6 @@ export function parseConfig(fullName: unknown, limitBytes?: number): Config {
   checkSecretSources(config.nats);
   return deepFreeze(config);
 }
-
-/**
- * Replaces the sizes and durations that are given as text by numbers.
- * @throws KvError CONFIG_INVALID
- */
-function withParsedUnits(input: Readonly<Record<string, unknown>>): Readonly<Record<string, unknown>> {
-  let parsed = input;
-  for (const [section, settings] of Object.entries<Section>(SECTIONS)) {
-    const values = input[section];
-    if (!isObject(values)) continue;
-    for (const [name, { type }] of Object.entries(settings)) {
-      const text = values[name];
-      if (typeof text !== 'string' || type !== 'integer' || !takesUnit(name)) continue;
-      const value = parseNumericSetting(section, name, text);
-      parsed = withProperty(parsed, section, withProperty(fieldsOf(parsed[section]), name, value));
-    }
-  }
-  return parsed;
-}
-
-/** Returns a copy with one property replaced. It keeps the prototype, because inherited settings count. */
-const withProperty = (original: object, name: string, value: unknown): Record<string, unknown> =>
-  Object.setPrototypeOf({ ...original, [name]: value }, Object.getPrototypeOf(original));
 
 /** @throws KvError CONFIG_INVALID */
 function validated(input: unknown): Given {
@@ -174,10 +151,17 @@ function deepFreeze<T extends object>(value: T): T {
   return Object.freeze(value);
 }
 
-/** Builds a schema of the known sections and settings that `input` names. It rejects all others. */
+/**
+ * Builds a schema of the known sections and settings that `input` names. It rejects all others.
+ * A size or duration that is given as text is parsed first.
+ */
 function schemaFor(input: unknown): z.ZodType<Given> {
-  return namedIn(input, SECTIONS, (section: Section, values) => {
-    const schema = namedIn(values, section, (setting) => setting.buildSchema());
+  return namedIn(input, SECTIONS, (section: Section, values, sectionName) => {
+    const schema = namedIn(values, section, ({ buildSchema }, value, name) =>
+      typeof value === 'string' && takesUnit(name)
+        ? z.preprocess(() => parseNumericSetting(sectionName, name, value), buildSchema())
+        : buildSchema(),
+    );
     return section === SECTIONS.auth ? schema.superRefine(checkIssuer) : schema;
   });
 }
@@ -187,11 +171,12 @@ type Given = Record<string, Record<string, unknown> | undefined>;
 function namedIn<Part, Value>(
   input: unknown,
   parts: Readonly<Record<string, Part>>,
-  schemaOf: (part: Part, value: unknown) => z.ZodType<Value>,
+  schemaOf: (part: Part, value: unknown, name: string) => z.ZodType<Value>,
 ): z.ZodType<Record<string, Value | undefined>> {
   const shape: Record<string, z.ZodType<Value | undefined>> = {};
   for (const [name, part] of Object.entries(parts))
-    if (isObject(input) && name in input) shape[name] = schemaOf(part, Reflect.get(input, name)).optional();
+    if (isObject(input) && name in input)
+      shape[name] = schemaOf(part, Reflect.get(input, name), name).optional();
   return z.strictObject(shape);
 }
 

@@ -21,9 +21,9 @@ export function warnOfDroppedLeases(
   writer.onLeaseDropped = (lease) => {
     if (raft.role !== 'leader' || applier.appliedTerm !== raft.term) return;
     writer.onLeaseDropped = undefined;
-    const fields = { lease: lease.toString(16), correctWith: 'pass the lease to that put too' };
+    const fields = { lease: lease.toString(16), correctWith: 'pass the lease too' };
     logger.warn(
-      'a put with keepTtl has detached a key from its lease, so the key will outlive it',
+      'a put with keepTtl has detached a key from its lease',
       weighty('KVORUM_LEASE_DROPPED', fields),
     );
   };

@@ -120,7 +120,7 @@ const INVALID_CASES: readonly (readonly [unknown, string])[] = [
     { server: { idleTimeoutMs: Number.NaN } },
     'server.idleTimeoutMs is NaN, allowed: a whole number of milliseconds from 1000 to 86400000',
   ],
-  [{ storage: { memoryBytes: '1MiB' } }, 'storage.memoryBytes is 1048576, allowed: at least 67108864'],
+  [{ storage: { memoryBytes: '1MiB' } }, 'storage.memoryBytes is "1MiB", allowed: at least 67108864'],
   [{ storage: { durability: 'never' } }, 'storage.durability is "never", allowed: fsync, os, relaxed'],
   [{ storage: { tree: 'b' } }, 'storage.tree is "b", allowed: tables, rocksdb'],
   [
