@@ -52,29 +52,29 @@ export function parseConfig(fullName: unknown, limitBytes?: number): Config {
   const input = isObject(fullName) ? withCurrentSections(fullName) : fullName;
   const config = withDefaults(input === undefined || input === null ? {} : validated(input), limitBytes);
   if (config.raft.electionTicks <= config.raft.heartbeatTicks * 2) {
-    throw new KvError(
-      'CONFIG_INVALID',
-      `wrong configuration: raft.electionTicks is ${config.raft.electionTicks}, allowed: more than twice raft.heartbeatTicks (${config.raft.heartbeatTicks})`,
-      { details: { setting: 'raft.electionTicks' } },
+    throw wrongSetting(
+      'raft.electionTicks',
+      `raft.electionTicks is ${config.raft.electionTicks}, allowed: more than twice raft.heartbeatTicks (${config.raft.heartbeatTicks})`,
     );
   }
   if (config.limits.maxCommandBytes < config.limits.maxValueBytes + config.limits.maxKeyBytes + KIB) {
-    throw new KvError(
-      'CONFIG_INVALID',
-      `wrong configuration: limits.maxCommandBytes is ${config.limits.maxCommandBytes}, allowed: at least maxValueBytes + maxKeyBytes + 1 KiB`,
-      { details: { setting: 'limits.maxCommandBytes' } },
+    throw wrongSetting(
+      'limits.maxCommandBytes',
+      `limits.maxCommandBytes is ${config.limits.maxCommandBytes}, allowed: at least maxValueBytes + maxKeyBytes + 1 KiB`,
     );
   }
   if (config.server.maxFrameBytes < config.limits.maxCommandBytes + KIB) {
-    throw new KvError(
-      'CONFIG_INVALID',
-      `wrong configuration: server.maxFrameBytes is ${config.server.maxFrameBytes}, allowed: at least limits.maxCommandBytes + 1 KiB (${config.limits.maxCommandBytes + KIB})`,
-      { details: { setting: 'server.maxFrameBytes' } },
+    throw wrongSetting(
+      'server.maxFrameBytes',
+      `server.maxFrameBytes is ${config.server.maxFrameBytes}, allowed: at least limits.maxCommandBytes + 1 KiB (${config.limits.maxCommandBytes + KIB})`,
     );
   }
   checkSecretSources(config.nats);
   return deepFreeze(config);
 }
+
+const wrongSetting = (setting: string, problem: string): KvError =>
+  new KvError('CONFIG_INVALID', `wrong configuration: ${problem}`, { details: { setting } });
 
 /** @throws KvError CONFIG_INVALID */
 function validated(input: unknown): Given {
@@ -87,9 +87,7 @@ function validated(input: unknown): Given {
       .slice(0, MAX_PROBLEMS)
       .map((issue) => shortened(problemOf(issue, redacted), MAX_PROBLEM_LENGTH));
     if (issues.length > MAX_PROBLEMS) problems.push(`and ${issues.length - MAX_PROBLEMS} more`);
-    throw new KvError('CONFIG_INVALID', `wrong configuration: ${problems.join('; ')}`, {
-      details: { setting: settingOf(issues[0]!) },
-    });
+    throw wrongSetting(settingOf(issues[0]!), `${problems.join('; ')}`);
   }
   return result.data;
 }
@@ -105,10 +103,9 @@ function checkSecretSources({ password, passwordFile, token, tokenFile }: Config
   ].find(([, value, file]) => value !== undefined && file !== undefined);
   if (conflict === undefined) return;
   const [name] = conflict;
-  throw new KvError(
-    'CONFIG_INVALID',
-    `wrong configuration: nats.${name} and nats.${name}File are both set, allowed: one of them`,
-    { details: { setting: `nats.${name}File` } },
+  throw wrongSetting(
+    `nats.${name}File`,
+    `nats.${name} and nats.${name}File are both set, allowed: one of them`,
   );
 }
 
