@@ -106,6 +106,8 @@ export interface Assessment {
   readonly waitedAtMs: number;
   readonly currentAtMs: number;
   readonly lastIndexAtStall: number;
+  /** Since when this node has delayed writes by `SLOW_MS` or more. Undefined while it does not. */
+  readonly delayedAtMs: number | undefined;
 }
 
 const progressFrom = (atMs: number, freeBytes: number) => ({ freeBytes, gainedMs: atMs, busyMs: atMs });
@@ -117,6 +119,7 @@ export const UNASSESSED: Assessment = {
     ...{ spareBytes: Number.POSITIVE_INFINITY, writableBytes: Number.POSITIVE_INFINITY },
   },
   ...{ majoritySpace: 'ample', isSuspect: false, waitedAtMs: 0, currentAtMs: 0, lastIndexAtStall: 0 },
+  delayedAtMs: undefined,
 };
 
 export function assess(facts: Facts, previous: Assessment): Assessment {
@@ -130,9 +133,12 @@ export function assess(facts: Facts, previous: Assessment): Assessment {
   const lastIndexAtStall = was.pace === 'stalled' ? previous.lastIndexAtStall : facts.lastIndex;
   const leniency = was.candidacy === 'aside' ? 2 : 1;
   const isDelayed = facts.leastDelayMs * leniency >= SLOW_MS;
+  const delayedAtMs = isDelayed ? (previous.delayedAtMs ?? nowMs) : undefined;
+  // A report from before the delay began proves nothing: its cause may have hit that peer too.
+  const isQuickerNow = ({ report }: PeerFacts): boolean | undefined =>
+    report && report.ageMs <= nowMs - delayedAtMs! && isQuicker(report, facts.leastDelayMs * leniency);
   const isSlow =
-    (isDelayed &&
-      hasQuorum(facts, ({ report }) => report && isQuicker(report, facts.leastDelayMs * leniency))) ||
+    (isDelayed && hasQuorum(facts, isQuickerNow)) ||
     hasQuorum(facts, ({ complaint }) => complaint && hasFasterLinks(complaint, facts));
   const yieldsToQuorum =
     hangs && hasQuorum(facts, ({ report }) => report && waitsLess(report, waitMs, lastIndexAtStall));
@@ -156,7 +162,16 @@ export function assess(facts: Facts, previous: Assessment): Assessment {
   };
   const majoritySpace = facts.isLeader ? majoritySpaceOf(facts, space.state === 'full') : 'ample';
   const isSuspect = isDelayed || (isStalled && !isAside);
-  return { condition, space, majoritySpace, isSuspect, waitedAtMs, currentAtMs, lastIndexAtStall };
+  return {
+    condition,
+    space,
+    majoritySpace,
+    isSuspect,
+    waitedAtMs,
+    currentAtMs,
+    lastIndexAtStall,
+    delayedAtMs,
+  };
 }
 
 function lifeOf({ failureCode, isRemoved, isStopping }: Facts): Condition['life'] {
