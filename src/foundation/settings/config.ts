@@ -87,7 +87,7 @@ function validated(input: unknown): Given {
       .slice(0, MAX_PROBLEMS)
       .map((issue) => shortened(problemOf(issue, redacted), MAX_PROBLEM_LENGTH));
     if (issues.length > MAX_PROBLEMS) problems.push(`and ${issues.length - MAX_PROBLEMS} more`);
-    throw wrongSetting(settingOf(issues[0]!), `${problems.join('; ')}`);
+    throw wrongSetting(settingOf(issues[0]!), problems.join('; '));
   }
   return result.data;
 }
