@@ -279,6 +279,8 @@ test('rejects a request when part of it would be ignored or misread', async () =
     ['remove key or end', 'GET', '/v1/kv?key=a&end=z'],
     ['has no option expires', 'PUT', '/v1/kv/a?expires=5'],
     ['ttlMs is "5s"', 'PUT', '/v1/kv/a?ttlMs=5s'],
+    ['either ttl or ttlMs', 'PUT', '/v1/kv/a?ttl=5s&ttlMs=9000&strict'],
+    ['either ttl or ttlMs', 'POST', '/v1/leases?ttl=5s&ttlMs=0&strict'],
     ['has no option recurse', 'DELETE', '/v1/kv/a?recurse'],
     ['has no option end', 'DELETE', '/v1/kv?key=a&end=z'],
     ['has no option cas', 'DELETE', '/v1/kv/a?cas=2'],

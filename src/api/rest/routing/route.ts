@@ -156,7 +156,7 @@ export function route<
       if (parseParams(COMMON_QUERY, inQuery).strict)
         api = { ...api, limits: { ...api.limits, strict: true } };
       unread.check(request, description.isStrict || api.limits.strict);
-      if (takesTtl) renameTtlMs(request.query);
+      if (takesTtl) renameTtlMs(request.query, api.limits.strict);
       const inputs = {
         // List the fields explicitly, because an object spread is several times slower.
         api,
@@ -180,10 +180,15 @@ export function route<
   };
 }
 
-/** Moves `ttlMs` to `ttl`, where the handlers read it. As in a body, a `ttlMs` of 0 counts as absent. */
-function renameTtlMs(query: URLSearchParams): void {
+/**
+ * Moves `ttlMs` to `ttl`, where the handlers read it. As in a body, a `ttlMs` of 0 counts as absent.
+ * @throws KvError INVALID_ARGUMENT
+ */
+function renameTtlMs(query: URLSearchParams, strict: boolean | undefined): void {
   const text = query.get('ttlMs');
-  if (text === null || text === '0') return;
+  if (text === null) return;
+  if (strict && query.has('ttl')) throw invalidArgument('specify either ttl or ttlMs, not both');
+  if (text === '0') return;
   if (query.has('ttl')) warnings.warnOnce('ttl', 'a request has both ttl and ttlMs, so ttlMs is ignored');
   else query.set('ttl', String(parseParams(TTL_MS_QUERY, () => text).ttlMs));
 }
