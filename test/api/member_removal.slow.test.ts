@@ -50,9 +50,12 @@ if (binaries !== undefined)
       const response = await fetch(`http://${endpoint}${path}`, init);
       return `${response.status} ${await response.text()}`;
     };
+    const withForce = (id: number, force: boolean | string): Promise<string> =>
+      overHttp(`/v1/members/${id}?force=${force}`, { method: 'DELETE' });
     const removals: readonly ((id: number, force: boolean) => Promise<string>)[] = [
       (id, force) => codeOf(admin.memberRemove(id, { force })),
-      (id, force) => overHttp(`/v1/members/${id}?force=${force}`, { method: 'DELETE' }),
+      withForce,
+      (id, force) => withForce(id, force ? 'Yes' : 'off'),
       async (id, force) => (await overNats('member-remove', { id, force })).string(),
       async (id, force) => {
         const flags = ['--endpoints', endpoint, '--timeout', '20s', ...(force ? ['--force'] : [])];
@@ -63,15 +66,11 @@ if (binaries !== undefined)
       await store.put('key', 'before', { timeoutMs: 30_000 });
       await servers.pop()!.stop();
       await store.put('key', 'node 3 is down', { timeoutMs: 30_000 });
-      for (const force of ['', 'flase'])
-        assert.match(
-          await overHttp(`/v1/members/2?force=${force}`, { method: 'DELETE' }),
-          /^400 .*true or false/,
-        );
       await eventually('a node on NATS', () => overNats('status', {}));
       const [overEtcd, ...others] = await Promise.all([
         overHttp('/v3/cluster/member/remove', { method: 'POST', body: '{"ID":"2"}' }),
         ...removals.map((remove) => remove(2, false)),
+        ...['', 'flase', 'undefined', 'no'].map((word) => withForce(2, word)),
       ]);
       assert.match(overEtcd, /^503 .*etcdserver: unhealthy cluster/);
       for (const outcome of others) assert.match(outcome, 'MEMBER_UNAVAILABLE');

@@ -9,11 +9,13 @@ import { component, count, wholeNumber } from '../routing/components.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
 const MEMBERS = '/v1/members';
-/** Unlike other flags it must be spelt out, because an unset variable must not stop the cluster. */
+/**
+ * Unlike other flags, only a word for "yes" sets it, because an unset variable or a typo must not stop the
+ * cluster. Any other text asks for an ordinary removal.
+ */
 const FORCE = z
   .string()
-  .regex(/^(true|false|1|0)$/i, 'true or false')
-  .transform((text) => /^(true|1)$/i.test(text))
+  .transform((text) => /^(1|t|true|y|yes|on)$/i.test(text))
   .optional()
   .meta({ type: 'boolean' });
 const MEMBER = `${MEMBERS}/{id}`;
