@@ -2,7 +2,12 @@
  * Writes the `.proto` files of the gRPC calls that a node serves. They are printed from the descriptors that
  * server reflection sends, so the two cannot differ.
  */
-import { describeFiles, type FileDescription } from '../../src/api/etcd/protobuf/descriptor.ts';
+import {
+  describeFiles,
+  type FileDescription,
+  LABEL_REPEATED,
+  TYPES,
+} from '../../src/api/etcd/protobuf/descriptor.ts';
 import type { EtcdContext } from '../../src/api/etcd/services/etcd_context.ts';
 import { etcdServices } from '../../src/api/etcd/services/methods.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
@@ -14,17 +19,8 @@ type Field = Message['field'][number];
 export const PROTO_FOLDER = 'docs/reference/proto';
 
 const GENERATED = "// `npm run docs` generates this file from the node's own descriptors.";
-/** By their numbers in google/protobuf/descriptor.proto. */
-const SCALARS: Readonly<Record<number, string>> = {
-  3: 'int64',
-  4: 'uint64',
-  5: 'int32',
-  8: 'bool',
-  9: 'string',
-  12: 'bytes',
-  13: 'uint32',
-};
-const LABEL_REPEATED = 3;
+const SCALAR_KINDS = ['int64', 'uint64', 'int32', 'uint32', 'bool', 'string', 'bytes'] as const;
+const SCALARS = new Map(SCALAR_KINDS.map((kind) => [TYPES[kind], kind]));
 
 const block = (head: string, lines: readonly string[]): string[] =>
   lines.length === 0 ? [`${head} {}`] : [`${head} {`, ...lines.map((line) => `  ${line}`), '}'];
@@ -38,7 +34,7 @@ const enumLines = ({ name, value }: Message['enum_type'][number]): string[] =>
 function fileText(file: FileDescription): string {
   const typeName = (name: string): string => name.replace(`.${file.package}.`, '').replace(/^\./, '');
   const fieldLine = ({ label, type, type_name, name, number }: Field): string =>
-    `${label === LABEL_REPEATED ? 'repeated ' : ''}${SCALARS[type] ?? typeName(type_name)} ${name} = ${number};`;
+    `${label === LABEL_REPEATED ? 'repeated ' : ''}${SCALARS.get(type) ?? typeName(type_name)} ${name} = ${number};`;
   const messageLines = ({ name, field, enum_type, oneof_decl }: Message): string[] => {
     const fieldsOf = (oneof?: number): string[] =>
       field.filter((one) => one.oneof_index === oneof).map(fieldLine);

@@ -67,8 +67,8 @@ const File = messageType('FileDescriptorProto', {
 });
 
 const LABEL_OPTIONAL = 1;
-const LABEL_REPEATED = 3;
-const TYPES: Readonly<Record<FieldKind, number>> = {
+export const LABEL_REPEATED = 3;
+export const TYPES: Readonly<Record<FieldKind, number>> = {
   int64: 3,
   bigInt64: 3,
   uint64: 4,
