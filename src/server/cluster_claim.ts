@@ -58,7 +58,8 @@ export class ClusterClaim {
     // This node's own record may be out of date.
     const peers = this.#configuration.members.filter(({ id }) => id !== node.identity.nodeId);
     const known = [...ownAddresses, ...peers.map(({ clientAddress }) => clientAddress)];
-    this.#named = named.filter((address) => !known.some((one) => isSameAddress(one, address)));
+    // An unset variable gives a `join` of '' or null, which names no node.
+    this.#named = named.filter((address) => address && !known.some((one) => isSameAddress(one, address)));
   }
 
   /** The reason why this node is not ready, or undefined if it is. */
@@ -117,7 +118,8 @@ export class ClusterClaim {
       this.#options.join === undefined
         ? 'start the other nodes with --join and empty directories, without --id and --cluster'
         : 'start it with an empty directory to join, or without --join to keep this store';
-    this.#options.logger.warn(message, weighty('KVORUM_SPLIT_CLUSTER', { correctWith }));
+    const listed = this.#options.founders?.members.length;
+    this.#options.logger.warn(message, weighty('KVORUM_SPLIT_CLUSTER', { listed, correctWith }));
   }
 
   /** Resolves after the first round, and repeats it while this node is alone. Never rejects. */

@@ -67,6 +67,16 @@ async function twoMachines(): Promise<[Machine, Machine]> {
   return [new Machine(1, a, b), new Machine(2, c, d)];
 }
 
+test('a node that ran alone stays ready when join is an unset variable', async () => {
+  const [one] = await twoMachines();
+  await one.restart();
+  for (const join of ['', null, ['']]) {
+    await one.restart({ join: join as string });
+    await one.untilReady();
+  }
+  assert.equal(warnings, []);
+});
+
 test('a node that ran alone warns and is not ready when given founders or join, and keeps its data', async () => {
   const [one, other] = await twoMachines();
   const founders = { members: [one.member, other.member] };
@@ -87,6 +97,7 @@ test('a node that ran alone warns and is not ready when given founders or join, 
   }
   const logger = new RecordedLogger();
   await one.restart({ founders, logger });
+  assert.is(logger.lines.find(({ message }) => message.includes('not replicated'))?.facts?.['listed'], 2);
   assert.match(logger.messagesAt('warn').join(), 'not replicated');
   assert.equal(warnings, []);
 });
