@@ -5,7 +5,9 @@ import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';
 import { probePage } from '../../src/api/probes/probe_pages.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
+import { priorityMetrics } from '../../src/service/member_metrics.ts';
 import { text } from '../support/bytes.ts';
+import { RecordedLogger } from '../support/recorded_logger.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { sleep, until } from '../support/waiting.ts';
@@ -88,6 +90,36 @@ test('replaces a leader whose disk hangs, and lets it lead again once the disk a
     assert.equal([statusOf(leader).term, await probe(leader, '/readyz')], [term, 200]);
     assert.is(await (await lab.leader()).node.service.moveLeader(leader.id), leader.id);
   }));
+
+test('logs the role of a stalled node, and both priorities when it hands over', async () => {
+  const lab = ClusterLab.create(3, { raft: { tickMs: 50, electionTicks: 16 } }, 1);
+  const logger = new RecordedLogger();
+  const fieldsOf = (words: string) => logger.lines.find(({ message }) => message.includes(words))?.facts;
+  const disks = [1, 2, 3].map(() => new HangingDisk());
+  lab.logger = logger;
+  for (const [i, { disk }] of disks.entries()) lab.disks.set(i + 1, disk);
+  try {
+    await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
+    const stalled = await lab.leader();
+    disks[stalled.id - 1]!.hang();
+    await put(stalled);
+    await until(() => fieldsOf('will not lead until') !== undefined, 'the error', BOUND_MS);
+    assert.is(fieldsOf('will not lead until')!['role'], 'leader');
+
+    disks[stalled.id - 1]!.release();
+    const status = stalled.node.service.status.bind(stalled.node.service);
+    stalled.node.service.status = () => ({
+      ...status(),
+      uptimeMs: 3_600_000,
+      metrics: { ...status().metrics, ...priorityMetrics(7) },
+    });
+    await until(() => fieldsOf('higher priority') !== undefined, 'the transfer', 4 * BOUND_MS);
+    assert.equal(fieldsOf('higher priority'), { node: stalled.id, priority: 1, itsPriority: 7 });
+  } finally {
+    for (const disk of disks) disk.release();
+    await lab.stop();
+  }
+});
 
 for (const [what, pattern, durability] of [
   ['its tables hang', /tables/, 'fsync'],

@@ -132,7 +132,7 @@ export class Monitor {
     const next = handOver(facts, assessment);
     if (next === undefined || !raft.transferLeadership(next.to)) return;
     health.note({ handOvers: facts.handOvers + 1, handOverAtMs: facts.tenureMs });
-    logger.info(HAND_OVER_MESSAGES[next.reason], { node: next.to });
+    logger.info(HAND_OVER_MESSAGES[next.reason], { node: next.to, ...next.fields });
     readyLoop.schedule();
   }
 
@@ -202,7 +202,7 @@ export class Monitor {
     for (const [holds, level, start, end] of TROUBLES) {
       if (holds(condition) === holds(before.condition)) continue;
       const { waitMs, leastDelayMs } = facts;
-      const fields = { waitedMs: Math.round(waitMs), delayMs: Math.round(leastDelayMs) };
+      const fields = { waitedMs: Math.round(waitMs), delayMs: Math.round(leastDelayMs), role: raft.role };
       if (!holds(condition)) end && logger.info(end);
       else if (start === FULL) logger.error(logRoom.spaceError(FULL).message);
       else if (start) logger[level](start, fields);

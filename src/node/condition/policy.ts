@@ -100,11 +100,15 @@ export function policyOf({ condition, majoritySpace }: Assessment): Policy {
   };
 }
 
+interface HandOver {
+  readonly to: NodeId;
+  readonly reason: 'space' | 'priority';
+  /** For the log: this node's priority and its successor's, if they are the reason. */
+  readonly fields?: { readonly priority: number; readonly itsPriority: number | undefined };
+}
+
 /** Returns the voter that a leader should hand over to now, and why. */
-export function handOver(
-  facts: Facts,
-  { condition, majoritySpace }: Assessment,
-): { readonly to: NodeId; readonly reason: 'space' | 'priority' } | undefined {
+export function handOver(facts: Facts, { condition, majoritySpace }: Assessment): HandOver | undefined {
   const { isLeader, handOvers, priority, configuration } = facts;
   if (!isLeader) return undefined;
   const waitedMs = facts.tenureMs - facts.handOverAtMs;
@@ -119,5 +123,7 @@ export function handOver(
     ({ fitness, report }) =>
       fitness === 'ready' && report && report.priority > priority && report.uptimeMs >= MIN_UPTIME_MS,
   );
-  return next && { to: next.id, reason: 'priority' };
+  return (
+    next && { to: next.id, reason: 'priority', fields: { priority, itsPriority: next.report?.priority } }
+  );
 }
