@@ -51,8 +51,9 @@ const MAX_RECHECKED_KEYS = 500;
 const MAX_NAMED_KEYS = 3;
 
 /**
- * Wraps a record as a response, always with revision 0. A buffered write may be read before the snapshot has
- * a revision, and `getMany` would read again if the revisions of its responses differed.
+ * Wraps a record as the response to a read within a transaction. The revision is always 0, because a read of
+ * the transaction's own buffered write may come before the snapshot has a revision. It must be the same in
+ * all responses, or `getMany` would take them as inconsistent and read again.
  */
 const asResponse = (record: StoredRecord | undefined): GetResponse => ({ revision: 0, record });
 /**
@@ -70,24 +71,35 @@ export class Attempt implements ReadSource, TransactionInternals {
   readonly core: StoreCore;
   readonly channel = this;
   readonly writes = new WriteBuffer();
-  /** True once the snapshot is known to be stale, as when it holds an expired key. Forces a new attempt. */
+  /**
+   * True once this run of the transaction is known to have read stale data, such as a key that has expired
+   * since. The run then does not commit, and the transaction's function runs again.
+   */
   isOutdated = false;
-  /** The revision of the commit. It stays 0 if nothing was written, or if the commit had `CommitGuard`s. */
+  /**
+   * The revision of the commit. It stays 0 if the transaction wrote nothing, and also if it committed through
+   * `#commitGuarded`, as one that acknowledges a queue's job does.
+   */
   revision = 0;
   /**
-   * True if the transaction's function uses a collection. After a conflict, the next attempt is then checked
-   * for writes that the function makes without `tx`, which would make every attempt conflict.
+   * True if the transaction's function uses a collection. It is then easy to call `users.put(...)` where
+   * `users.in(tx).put(...)` is meant. That write takes effect outside the transaction, and may make every
+   * attempt conflict. So after a conflict, attempts.ts checks the next attempt for such writes.
    */
   hasCollections = false;
   orderPrefix: string | undefined;
   /** Called just before the commit is sent. If it returns a promise, the commit waits for it. */
   beforeSend: ((writes: readonly Write[], options: ChannelOptions) => unknown) | undefined;
-  /** Reads that use the snapshot directly are not recorded, so the commit does not compare them. */
+  /**
+   * The view of the store, at one revision, that the transaction reads. A read that calls it directly is not
+   * recorded, so a concurrent change of that key causes no conflict.
+   */
   readonly snapshot: Snapshot;
   readonly #callOptions: CallOptionsOf;
   /**
-   * One comparison for each read of a key. Duplicates are removed only at the commit, so a read-only
-   * transaction does not pay for that.
+   * For each read of a key, the comparison with which the commit checks that the key is unchanged. A key that
+   * is read twice appears twice. Duplicates are removed only at the commit, so a read-only transaction does
+   * not pay for that.
    */
   readonly #readKeys: Compare[] = [];
   readonly #readRanges: StoredRange[] = [];
@@ -127,13 +139,15 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   /**
-   * Counts a read as pending until it settles, so that `commit` can reject a function that did not await it.
+   * Counts a read as pending until it settles. `commit` throws if the transaction's function has returned
+   * while a read is pending, because the function has forgotten to await it.
    */
   pending<T>(read: Promise<T>): Promise<T> {
     this.#pendingCalls++;
     if (this.core.isRemote) {
-      // Return a chained promise. If both this method and the caller attached handlers to `read`, the async
-      // stack trace of its error would lose the caller (caller_stack.ts).
+      // Give the caller a promise chained to `read`, and not `read` itself. V8's async stack traces stop at a
+      // promise with several handlers. So if both this method and the caller attached one to `read`, the
+      // stack of its error would not show the caller (caller_stack.ts).
       const result: Promise<T> = read.then(this.#settleWith, (error: unknown) => {
         result.catch(IGNORE);
         throw this.#settleWith(error);
@@ -141,15 +155,18 @@ export class Attempt implements ReadSource, TransactionInternals {
       return result;
     }
     this.#lastRead = read;
-    // An embedded read may be resolved already. The count drops one microtask after the caller's own `await`
-    // would resume, so that a read without `await` is still pending at the commit.
+    // Stop counting the read as pending two microtasks after it settles, not one. In an embedded store,
+    // `read` may be resolved already. With the extra microtask, a read that the transaction's function forgot
+    // to await is still pending at the commit, which reports that mistake.
     read.then(IGNORE, IGNORE).then(this.#settle);
     return read;
   }
 
   /**
-   * Returns what to await for the function's result. A function like `(tx) => tx.get(key)` returns the read's
-   * own promise. This adds one microtask then, so that the read no longer counts as pending at the commit.
+   * Returns the result of the transaction's function, for the caller to await before the commit. A function
+   * like `(tx) => tx.get(key)` returns the promise of a read itself, and that read counts as pending for one
+   * microtask after it resolves. So this delays such a result by one microtask, or the commit would reject
+   * the read as not awaited.
    */
   resultOf<T>(returned: T | Promise<T>): T | Promise<T> {
     return returned instanceof Promise && returned === this.#lastRead
@@ -158,8 +175,9 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   /**
-   * Marks a key as being read by an increment, touch or update, until the returned function is called.
-   * `checkOrder` rejects other writes of the key meanwhile.
+   * Records that an increment, touch or update of this transaction is reading `key` in order to rewrite it.
+   * Returns the function to call when the read has ended. Until then, `checkOrder` rejects other writes to
+   * the key, because they would take effect before the earlier call's write.
    */
   beginModify(key: Uint8Array): () => void {
     const own = { key };
@@ -169,8 +187,9 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   /**
-   * Rejects a write to a key that an earlier increment, touch or update is still reading. That call would
-   * write after this one, so the two would take effect in the wrong order.
+   * Rejects a write to a key that an earlier increment, touch or update of this transaction is still reading.
+   * For example, in `tx.increment('a'); tx.put('a', 0)` without `await`, the increment would write last,
+   * although it was called first.
    */
   checkOrder(start: Uint8Array, end?: Uint8Array): void {
     for (const { key } of this.#modifying ?? [])
@@ -182,7 +201,8 @@ export class Attempt implements ReadSource, TransactionInternals {
 
   tracked<T>(write: Promise<T>): Promise<T> {
     this.#pendingCalls++;
-    // A derived promise, so that a failure that is not awaited is still reported as unhandled.
+    // Return the promise from `finally`, and not `write`. `write` has a handler at this point, so Node would
+    // not report its failure as an unhandled rejection if the caller forgets to await it.
     return write.finally(this.#settle);
   }
 
@@ -215,11 +235,14 @@ export class Attempt implements ReadSource, TransactionInternals {
     return this.overlaid(this.writes.find(key), stored) !== undefined;
   }
 
-  /** Buffers all writes or none. */
+  /**
+   * Adds the writes to the transaction's buffer. If they would exceed the limit on the operations of one
+   * transaction, it throws and adds none.
+   */
   write(writes: readonly Write[]): void {
     const added = writes.filter((one) => !isCleanup(one) && this.writes.find(one.key) === undefined).length;
     checkCount(this.writes.requiredSize + added, this.core.limits);
-    // The caller may reuse the buffer of a value before the commit.
+    // Copy each value, because the caller may reuse its buffer before the commit.
     for (const write of writes)
       this.writes.add(write.type === 'put' ? { ...write, value: Buffer.from(write.value) } : write);
   }
@@ -240,8 +263,9 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   /**
-   * Whether reading a key needs the snapshot, given the key's buffered write. It does if there is no such
-   * write, or if the write is a put that keeps the stored expiry.
+   * Whether a read of a key must fetch the stored record, given the transaction's buffered write to that key.
+   * It must if there is no such write. It also must after a put with `keepTtl`, because only the stored
+   * record has the expiry time.
    */
   static needsStored(write: Write | undefined): boolean {
     return write === undefined || (write.type === 'put' && write.keepTtl === true);
@@ -267,8 +291,9 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   /**
-   * Makes the commit require that a key has this `modRevision` (0 for a missing key), without reading the
-   * key. REQUIRES: the attempt reads nothing from its snapshot, which could disagree with that revision.
+   * Makes the commit require that a key has this `modRevision` (0 for a missing key). A caller that remembers
+   * or guesses the revision saves a read this way. REQUIRES: the attempt reads nothing from its snapshot,
+   * because the snapshot may be from a time at which the key had another revision.
    */
   assume(key: Uint8Array, modRevision: number): void {
     this.#readKeys.push(revisionCompare(key, modRevision));
@@ -288,8 +313,8 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   async scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse> {
-    // Only the first page has the caller's read options. Later pages carry the first page's revision, which
-    // `#checkRead` would reject.
+    // Validate the caller's read options only for a scan's first page, which has `minRevision` 0. The request
+    // for a later page names the first page's revision, and `#checkRead` rejects any explicit revision.
     if (request.minRevision === 0) this.#checkRead(request);
     const { reverse, limit } = request;
     const rest = { ...request, end: request.end ?? USER_SPACE_END };
@@ -302,13 +327,14 @@ export class Attempt implements ReadSource, TransactionInternals {
       const records = merged.slice(0, limit);
       const isCut = merged.length > limit;
       const read = isCut ? upTo(rest, reverse, records.at(-1)) : covered;
-      // A range with `start >= end` holds no key, so it needs no comparison. Below feature level 4, a node
-      // would also deny that comparison to every user but root.
+      // Record the scanned range, so that the commit checks that it is unchanged. Skip an empty range
+      // (`start >= end`): it holds no key, and below feature level 4 a node denies its comparison to every
+      // user but root.
       if (compareKeys(read.start, read.end) < 0) this.#readRanges.push(read);
       if (records.length > 0 || !page.more)
         return { revision: page.revision, records, more: isCut || page.more };
-      // The transaction's own deletes hide this whole page, and may hide many more records. So read on, in
-      // full-size pages.
+      // This transaction has deleted every record of the page, so there is nothing to return yet. It may have
+      // deleted many of the following records too, so read on in full-size pages.
       rest.limit = PAGE_RECORDS;
       if (reverse) rest.end = covered.start;
       else rest.start = covered.end;
@@ -362,8 +388,9 @@ export class Attempt implements ReadSource, TransactionInternals {
 
   async #checkExpiry(record: StoredRecord): Promise<void> {
     const isGone = await this.snapshot.isGone(record);
-    // A page that a scan has prefetched may arrive after the function has returned. The commit may be in
-    // flight by then, and marking the attempt as outdated could apply the transaction twice.
+    // The transaction has read a key that has expired, so mark the attempt as outdated, which runs the
+    // function again. Do not do so once the function has returned, as when a scan's prefetched page arrives
+    // late. The commit may be in flight by then, and another run could apply the transaction twice.
     if (isGone && !this.#hasEnded) this.isOutdated = true;
   }
 
@@ -383,8 +410,8 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   /**
-   * For the message of a conflict: names a few of the keys that have changed since they were read. If it
-   * finds none, it names the ranges that were read.
+   * Returns a few of the keys that have changed since this attempt read them, as text for the message of a
+   * `CONFLICT` error. If it finds no such key, it returns the ranges that the attempt has read.
    */
   async changedKeys(): Promise<string[]> {
     const changed = async ({ key, number }: Compare): Promise<string[]> => {
@@ -413,8 +440,9 @@ export class Attempt implements ReadSource, TransactionInternals {
     if (this.writes.size === 0) return true;
     core.checkOpen();
     const reads = this.#distinctReads();
-    // `latest` reads past the snapshot. If it and another read have seen different revisions of one key, the
-    // key has changed during the attempt, which is a conflict.
+    // Report a conflict if this attempt has read one key at two different revisions, because the key has then
+    // changed during the attempt. That can happen only after a call of `latest`, which reads the newest
+    // version instead of the snapshot.
     if (
       this.#hasReadLatest &&
       this.#readKeys.some(({ key, number }) => reads.get(nameOf(key))!.number !== number)
@@ -444,9 +472,11 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   /**
-   * Commits with `CommitGuard`s. Each requires that a key, such as the claim on a queue's job, still has its
-   * create revision. The `txn`'s failure branch reads those keys, to tell the two causes of a failure apart:
-   * a broken guard throws its error, and an ordinary conflict returns false and is retried.
+   * Commits a transaction that also depends on `CommitGuard`s. A guard requires that a key still has a given
+   * create revision, for example that a worker's claim on a job still exists.
+   *
+   * A failed guard throws its error, because a retry cannot help. An ordinary conflict returns false, and is
+   * retried. To tell the two apart, the failure branch of the `txn` reads the guards' keys.
    */
   async #commitGuarded(guards: CommitGuard[], reads: Compare[], success: Write[]): Promise<boolean> {
     const { core } = this;
@@ -474,9 +504,10 @@ export class Attempt implements ReadSource, TransactionInternals {
 }
 
 /**
- * Returns the read that shows whether a guard's key has lost its create revision: the count is 0 if the key
- * was deleted, and a record is returned only if it was created again. The result is kept this small because a
- * client session stores only small results for retries.
+ * Returns a read that shows whether the guard's key still has the create revision that the guard requires. If
+ * the key was deleted, the count is 0. If it was deleted and created again, the read returns a record. If the
+ * guard holds, it returns a count of 1 and no record. The result must be this small, because a client session
+ * stores only small results for retries.
  */
 function readOfGuard({ key, createRevision }: CommitGuard): RangeOp {
   const selection = {
@@ -488,7 +519,10 @@ function readOfGuard({ key, createRevision }: CommitGuard): RangeOp {
   return { type: 'range', key, end: undefined, revision: 0, ...selection };
 }
 
-/** Returns the part of a range that a scan has covered when it reaches `last`, or all of it. */
+/**
+ * Returns the part of a range that a scan has covered up to and including the record `last`. Without `last`,
+ * the scan is complete, and this returns the whole range.
+ */
 function upTo({ start, end }: StoredRange, reverse: boolean, last: StoredRecord | undefined): StoredRange {
   if (last === undefined) return { start, end };
   return reverse ? { start: new Uint8Array(last.key), end } : { start, end: keyAfter(last.key) };

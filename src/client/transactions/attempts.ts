@@ -5,13 +5,13 @@
  * Retries alone would starve a slow transaction: one that takes 100 ms always loses against others that write
  * the same key every 10 ms. So the loop escalates:
  * - The first attempt takes no lock.
- * - After a conflict, the next attempt locks the keys that the last one has read and written (key_locks.ts).
- *   The store's other transactions wait for that lock before they commit, but a call that has waited too long
- *   (is "hurried", function_waits.ts) passes the lock, which means that it ignores it.
- * - A call whose own function has lost a conflict, or has one attempt left, passes no lock. It waits for its
- *   own lock however long that takes.
- * - If that call loses even under a lock, or has one attempt left, it also takes a "guard": a lock in a
- *   second table, which hurried calls do not pass.
+ * - After a conflict, the next attempt locks the keys that the last attempt has read and written
+ *   (key_locks.ts). The store's other transactions wait for that lock before they commit. But a call that has
+ *   waited too long (is "hurried", function_waits.ts) ignores the lock, or "passes" it.
+ * - A call that runs an application's function stops passing locks once it has lost a conflict, or has only
+ *   one attempt left. It then waits for its own lock however long that takes.
+ * - If such a call conflicts even while it holds a lock, or has only one attempt left, it also takes a
+ *   "guard". That is a lock in a second table, which even hurried calls must wait for.
  *
  * A call with a timeout spends at most half of its remaining time in any one of these waits.
  *
@@ -35,8 +35,9 @@ import type { Ticket } from './ticket.ts';
 const DEFAULT_ATTEMPTS = 64;
 const MAX_PAUSE_MS = 500;
 /**
- * How many attempts may fail because their snapshot's revision was compacted. A short transaction meets that
- * by chance, and a retry helps. A slow one meets it every time, so the limit is low.
+ * How many attempts of a transaction may fail because the revision that they read at was compacted. That
+ * happens to a short transaction only by chance, so a retry helps. To a slow transaction it happens every
+ * time, so the limit is low.
  */
 const MAX_COMPACTED_ATTEMPTS = 3;
 /**
@@ -76,7 +77,8 @@ export async function runAttempts<T>(
   let lock: KeyLock | undefined;
   let lockMs: number | undefined;
   /**
-   * The keys of the last attempt, if the next one must also take the stricter lock of `takeGuard` on them.
+   * The keys that the last attempt has used, set only if the next attempt must not conflict again. That
+   * attempt then locks them with `takeGuard`, whose lock no other transaction of the store may skip.
    */
   let guarded: Footprint | undefined;
   let mayPass = true;
@@ -98,14 +100,16 @@ export async function runAttempts<T>(
         : core.order.functions.follow(call, () => attempt.resultOf(work(attempt))));
       attempt.end();
       const { keyLocks: locks } = core;
-      // Respect the locks of other transactions before the commit. A nested transaction skips this if an
-      // enclosing one holds a lock, because the holder awaits the nested one and they would deadlock.
+      // Before the commit, wait for other transactions that have locked the keys to be written. Skip that if
+      // this transaction runs inside the function of another one that holds a lock: the outer transaction
+      // awaits this one, so the two would deadlock.
       if (locks !== undefined && !locks.isEmpty && !call.ancestors().some((one) => one.releaseLock)) {
         const { footprint } = attempt;
         const others =
           lock === undefined && !call.isHurried ? locks.conflictsWith(footprint.writes) : undefined;
-        // If a lock's holder will overwrite what this attempt has read, waiting would only end in a conflict.
-        // So the attempt is dropped, and the next one queues for a lock.
+        // If another transaction holds a write lock on a key that this attempt has read, it is about to
+        // change that key. Waiting for it and then committing would only end in a conflict. So drop this
+        // attempt without a commit. The next attempt queues for its own lock.
         gaveWay = others !== undefined && attempts < maxAttempts && locks.overwrites(footprint);
         if (others !== undefined && !gaveWay) await waitFor(core, call, others, true, callOptions());
         if (!gaveWay && guarded === undefined && (call.isHurried || others !== undefined))
@@ -133,8 +137,9 @@ export async function runAttempts<T>(
     const isLast = attempts + 1 >= maxAttempts;
     if (call.hasFunction && (!gaveWay || isLast)) mayPass = false;
     guarded = !mayPass && (lock !== undefined || isLast) ? footprint : undefined;
-    // The attempt has conflicted although it had locked its keys: the lock holds back neither other processes
-    // nor plain writes. Only a random backoff helps against those.
+    // The attempt has conflicted although it had locked its keys. The locks bind only this store's
+    // transactions, so the conflict may come from another process or from a plain write. Only a random
+    // backoff helps against those.
     if (lock !== undefined && ++losses > (core.isRemote ? 0 : PROMPT_ATTEMPTS)) {
       const pauseMs = backoffMs(1, MAX_PAUSE_MS, attempts) * random.next();
       const delayMs = Math.min(pauseMs, callOptions().timeoutMs ?? pauseMs);
@@ -146,9 +151,11 @@ export async function runAttempts<T>(
 }
 
 /**
- * Takes a "guard": a second, stricter lock on the keys. A call that has waited too long may ignore an
- * ordinary lock, but still waits for a guard. An attempt that must not conflict again takes one. So does a
- * commit that may have ignored ordinary locks, so that it cannot make such an attempt conflict.
+ * Takes a "guard" on the keys: a lock that other transactions of the store cannot skip, as they may skip an
+ * ordinary key lock after a long wait. Two kinds of caller take one:
+ * - an attempt that must not conflict again;
+ * - a commit that may have skipped ordinary locks, so that it waits for an attempt of the first kind, and
+ *   does not make it conflict.
  */
 async function takeGuard(
   core: StoreCore,
@@ -162,7 +169,10 @@ async function takeGuard(
   hold(call, guard.end);
 }
 
-/** Adds to what the call's `releaseLock` does. */
+/**
+ * Registers `release` to run when the call releases its key locks (`call.releaseLock`), after any function
+ * that was registered before.
+ */
 function hold(call: Ticket, release: () => void): void {
   const releaseEarlier = call.releaseLock;
   call.releaseLock = () => {
@@ -193,8 +203,9 @@ async function waitFor(
 }
 
 /**
- * Reports the keys that a nested transaction has committed to the enclosing transactions. One that has read
- * such a key would conflict in every attempt, so it fails early (`conflictWithItself`).
+ * If this transaction ran inside the function of other transactions, tells those which keys it has committed.
+ * An outer transaction that has read such a key would conflict in every attempt, so it fails early
+ * (`conflictWithItself`).
  */
 function noteNestedWrites(call: Ticket, { writes }: Attempt): void {
   for (const { nestedWrites } of call.ancestors()) nestedWrites?.push(...writes.keys);

@@ -29,8 +29,10 @@ export function mayNotFit(writes: readonly Operation[], limits: StoreLimits): bo
 }
 
 /**
- * Returns the writes without needless "cleanups": deletes, made just in case, of keys that seldom exist. It
- * drops those of missing keys, and if too many operations remain, also those of keys that will expire anyway.
+ * Returns a transaction's writes without the "cleanups" that it can do without. A cleanup is a delete, made
+ * just in case, of a key that seldom exists. This reads those keys, and drops the deletes of the missing
+ * ones. If the transaction still has too many operations, it also drops the deletes of keys that will expire
+ * anyway.
  */
 export async function withNeededCleanups(
   snapshot: Snapshot,

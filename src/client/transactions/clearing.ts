@@ -16,20 +16,26 @@ import type { Ticket } from './ticket.ts';
 import { contains, type NameRange, type Scope } from './write_scope.ts';
 
 /**
- * The most keys that a running `clear` deletes out of order, and remembers, so that later writes to them can
- * proceed. Beyond that, a write to any further key waits for the clear to end.
+ * To let a later write go ahead, a running `clear` deletes that write's keys early, and remembers not to
+ * delete them again. This is the most keys that one clear remembers. Once it is reached, a write to any
+ * further key waits for the clear to end.
  */
 export const MAX_SWEPT_KEYS = 250_000;
 
-/** The deletes of a `clear`, which each layer implements for its own data. Keys are Latin-1 strings. */
+/**
+ * The two ways in which a `clear` deletes keys. Each layer implements them for its own data. Keys are passed
+ * as Latin-1 strings.
+ */
 export interface ClearSteps {
   /**
-   * Deletes these keys now, because a later write waits for them. Skips keys created since the clear began.
+   * Deletes these keys ahead of the rest of the clear, because a later write to them is waiting. It must skip
+   * keys that were created after the clear began.
    */
   sweep(keys: readonly string[], ticket: Ticket): Promise<unknown>;
   /**
-   * Deletes the bulk of the keys, in batches, after it has passed its first read's revision to `beginAt`. It
-   * skips keys that were created since (`isNew`), and keys that later calls write (`isSwept`).
+   * Deletes all other keys of the clear, in batches. It must first pass the revision of its first read to
+   * `Clearing.beginAt`. It must then skip the keys that were created after that revision (`isNew`), and the
+   * keys that later writes of this store have taken over (`isSwept`).
    */
   batches(left: CallOptions, ticket: Ticket): Promise<unknown>;
 }
@@ -37,7 +43,8 @@ export interface ClearSteps {
 export class Clearing {
   readonly ranges: readonly NameRange[];
   /**
-   * Settles when all of the clear's deletes have ended: its batches, and those made early for later writes.
+   * Settles when all deletes of the clear have ended. These are its regular batches, and the deletes of
+   * single keys that it makes early so that later writes to them can go ahead.
    */
   ended: Promise<void> | undefined;
   readonly #steps: ClearSteps;
@@ -46,7 +53,10 @@ export class Clearing {
   #signal: AbortSignal | undefined;
   readonly #swept = new Set<string>();
   #revision = Number.POSITIVE_INFINITY;
-  /** Resolves when the deletes that `sweep` has started so far, each for a later write's keys, have ended. */
+  /**
+   * Resolves when all calls of `sweep` so far have ended. Each deletes a few keys ahead of the rest of the
+   * clear, so that a later write to them can go ahead.
+   */
   #sweeps: Promise<unknown> | undefined;
   #failure: { readonly error: unknown } | undefined;
 
@@ -72,7 +82,10 @@ export class Clearing {
     return this.#swept.size >= MAX_SWEPT_KEYS;
   }
 
-  /** Returns those keys of a call made after the clear that the clear might still delete. */
+  /**
+   * Given the keys of a call that was made after the clear, returns those that the clear might still delete.
+   * The call must not write them yet, or the clear could delete the new values.
+   */
   keysAtRisk({ keys = [], kind }: Scope): string[] {
     if (kind === 'new' && Number.isFinite(this.#revision)) return [];
     return keys.filter((key) => this.ranges.some((range) => contains(range, key)) && !this.isSwept(key));
@@ -102,9 +115,11 @@ export class Clearing {
   }
 
   /**
-   * Deletes the clear's keys in batches, and resolves when those and the early deletes of `sweep` have ended.
-   * @param inOrder Runs its argument under the clear's ticket. `sweep` is not called once that has ended.
-   * @throws the error of any of these deletes
+   * Runs the clear, which deletes its keys in batches. Resolves when the batches have ended, and also the
+   * deletes that `sweep` has started meanwhile for later writes.
+   * @param inOrder Runs its argument under the clear's ticket. Once that ticket has ended, `sweep` is not
+   *   called again.
+   * @throws the error of a batch or of a `sweep`
    */
   run(
     earlierWrites: Promise<void>,

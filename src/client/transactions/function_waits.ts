@@ -27,15 +27,17 @@ import type { Ticket } from './ticket.ts';
 
 const PATIENCE_MS = 1_000;
 /**
- * How long the store's `close` waits for a collection's asynchronous schema to validate a record. There is a
- * limit because the application's code may itself await `close`. A schema hardly ever does, so it gets longer
- * than an update's function (`PATIENCE_MS`).
+ * How long the store's `close` waits for a collection's asynchronous schema to validate a record. Without a
+ * limit, a schema that itself awaits `close` would deadlock. That is far less likely in a schema than in an
+ * update's function, so this limit is longer than the one for those (`PATIENCE_MS`).
  */
 export const SCHEMA_CLOSE_MS = 5_000;
 /**
- * The interval of the timer that measures how long calls wait for the application's functions. Each tick adds
- * this much to a wait, so a blocked event loop counts as one tick however long it lasts. The number is prime,
- * so that the ticks do not always fall between two functions that each sleep for a round time.
+ * The interval of the timer that measures how long calls wait for an application's functions. Each tick adds
+ * this much to the measured wait, so a blocked event loop counts as one tick however long it lasts.
+ *
+ * A tick counts only if a function is running at that moment. The interval is prime, so that the ticks cannot
+ * keep falling into the gaps between functions that each sleep for a round time, such as 10 ms.
  */
 const STEP_MS = 23;
 const NONE: readonly never[] = [];
@@ -52,16 +54,23 @@ export class FunctionWaits {
   readonly #owner: TicketOwner;
   readonly #timers: Timers;
   /**
-   * Tracks which call's function is executing. It is enabled only while a function runs, because it slows
-   * every promise of the process on Node.js 20.
+   * Holds the ticket of the call whose application function is executing, so that store calls made by that
+   * function can be traced to it. It is enabled only while such a function runs, because on Node.js 20 it
+   * slows every promise of the process.
    */
   #context: AsyncLocalStorage<Ticket | undefined> | undefined;
   #running = 0;
-  /** The calls that await a function of the application, each with the ms that `close` still waits for it. */
+  /**
+   * The calls that are awaiting a function of the application. The value is how many more milliseconds the
+   * store's `close` would wait for that function.
+   */
   readonly #inFunction = new Map<Ticket, number>();
-  /** The calls that wait for keys that other transactions have locked while their functions run. */
+  /** The calls that are waiting for key locks (key_locks.ts) that other transactions hold. */
   readonly #atLocks = new Set<Ticket>();
-  /** The calls for which the next `#review` decides whether the writes queued behind them may go first. */
+  /**
+   * The calls that may be blocking later writes for too long, or in a deadlock. For each, the next `#review`
+   * decides whether to let those writes go first.
+   */
   readonly #suspects = new Set<Ticket>();
   #waits = 0;
   #sampler: TimerHandle | undefined;
@@ -72,15 +81,19 @@ export class FunctionWaits {
     this.#owner = owner;
   }
 
-  /** The ticket of the call whose function is executing, even after an `await`. Undefined outside of one. */
+  /**
+   * If the current code runs within an application's function, such as an update's, the ticket of the call
+   * that runs the function. This also holds after an `await` in the function. Otherwise undefined.
+   */
   get enclosing(): Ticket | undefined {
     const ticket = this.#running === 0 ? undefined : this.#context?.getStore();
     return ticket?.runs ? ticket : undefined;
   }
 
   /**
-   * Starts background work, such as an index build, outside the current function's context. The calls of that
-   * work then do not count as calls that the function awaits.
+   * Starts background work, such as an index build, so that its store calls are not attributed to the
+   * application's function that is executing. That function does not await the work, so the deadlock
+   * detection must not assume that it does.
    */
   outside(start: () => void): void {
     if (this.enclosing === undefined) start();
@@ -107,8 +120,9 @@ export class FunctionWaits {
   }
 
   /**
-   * Runs the function of an update. If it returns a promise, the writes queued behind the update may be
-   * allowed to go first until that settles, in case the function is slow or awaits them.
+   * Runs the application's function for an update. If the function is asynchronous, it may be slow, or may
+   * await a write that is queued behind this same update. In both cases, the queued writes are allowed to go
+   * first.
    */
   callOut<T>(ticket: Ticket, run: () => MaybePromise<T>): MaybePromise<T> {
     ticket.hasFunction = true;
@@ -133,9 +147,11 @@ export class FunctionWaits {
 
   /**
    * Waits for the key locks of other transactions.
-   * @param mayPass If true, the call ignores the locks once it, or a call queued behind it, has waited too
-   *   long. If false, a call that runs an application's function keeps waiting, but then lets the calls
-   *   behind it go first. Any other call must stay ahead of those, so it ignores the locks once one of them
+   * @param mayPass If true, the call stops waiting and ignores the locks once it, or a call queued behind it,
+   *   has waited too long. If false, the outcome depends on the call:
+   * - A call that runs an application's function keeps waiting, and lets the calls behind it go first
+   *   instead.
+   * - Any other call must stay ahead of the calls behind it. So it ignores the locks once one of those calls
    *   has used up half of its timeout.
    */
   async awaitLocks(ticket: Ticket, locks: Promise<unknown>, mayPass: boolean): Promise<void> {
@@ -152,8 +168,9 @@ export class FunctionWaits {
   }
 
   /**
-   * Registers that a call starts to wait, and returns the function that ends the wait. The call and its
-   * enclosing calls release their key locks, and the enclosing calls are checked for a deadlock.
+   * Registers that a call starts to wait for other calls, and returns the function to call when the wait
+   * ends. To avoid a deadlock, the call releases its key locks. If it was made from the function of another
+   * call, such as an update, that outer call releases its locks too, and is checked for a cycle of waits.
    */
   beginWait(ticket: Ticket, timeoutMs?: number): () => void {
     ticket.releaseLock?.();
@@ -179,8 +196,9 @@ export class FunctionWaits {
   }
 
   /**
-   * Registers that the store's `close` waits for the pending calls, and returns the function that ends the
-   * wait. An application's function may itself await `close`, so from now on each one has a time limit.
+   * Registers that the store's `close` waits for the pending calls, and returns the function to call when
+   * that wait ends. From here on, `close` waits only a limited time for each function of the application,
+   * because such a function may itself be awaiting `close`.
    */
   beginClose(closing: Ticket): () => void {
     this.#isClosing = true;
@@ -212,9 +230,9 @@ export class FunctionWaits {
   };
 
   /**
-   * Marks a call that has waited too long, and all calls that it waits for, directly or not, as `isHurried`:
-   * they may ignore key locks. The latter also become `isUrged`: if their function is slow, they must let the
-   * calls behind them go first.
+   * Speeds up a call that has waited too long, and every call ahead of it that it waits for, directly or not.
+   * All of them become `isHurried`, which lets them ignore key locks. The calls ahead also become `isUrged`:
+   * if one is held up by an application's function, it must let the calls behind it go first.
    */
   #hurry(first: Ticket, isDue = false): void {
     const tickets = [first];
@@ -232,9 +250,9 @@ export class FunctionWaits {
   }
 
   /**
-   * Schedules a check of whether the calls queued behind this one may go first. The check runs after pending
-   * I/O. By then an application's function that awaits neither I/O nor a queued write has returned, so a
-   * quick call keeps its place.
+   * Schedules a check of whether this call must let the calls queued behind it go first. The check runs only
+   * after the event loop's pending I/O. By then, an application's function has returned unless it awaits I/O,
+   * a timer or a queued write. So a call with a quick function keeps its place.
    */
   #suspect(ticket: Ticket): void {
     if (this.#suspects.size === 0) this.#timers.afterIo(this.#review);
@@ -244,9 +262,10 @@ export class FunctionWaits {
   readonly #review = (): void => {
     for (const ticket of this.#suspects) {
       this.#suspects.delete(ticket);
-      // A call that waits for a key lock lets later writes go first only if it runs an application's
-      // function, which then builds on the newer value. Any other call keeps its place, or it might overwrite
-      // them.
+      // A call may let later writes go first while it awaits an application's function. While it waits for a
+      // key lock, it may do so only if it has such a function, as an update has, because the function then
+      // works from the newer value. A call without a function must keep its place, or it would overwrite the
+      // later writes with its older value.
       const isSlow = this.#inFunction.has(ticket) || (ticket.hasFunction && this.#atLocks.has(ticket));
       if (ticket.later === undefined || !isSlow) continue;
       if (ticket.isUrged)

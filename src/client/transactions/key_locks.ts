@@ -38,12 +38,15 @@ interface Holders {
 }
 
 /**
- * The most ranges that are locked at a time, because every written key is checked against each of them.
- * Further ranges stay unlocked.
+ * The most key ranges that can be locked at a time. There is a limit because every written key is checked
+ * against each locked range. Further ranges stay unlocked, which risks only another conflict and retry.
  */
 const MAX_RANGES = 64;
 
-/** Returns a range's key in the map of locks. Its separator is no byte, so it differs from any real key. */
+/**
+ * Returns the string under which a range's locks are kept, in the same map as the locks on single keys. The
+ * separator is a character above the byte range, so the string cannot equal a real key.
+ */
 const rangeName = ({ start, end }: StoredRange): string => `${nameOf(start)}\u0100${nameOf(end)}`;
 const contains = ({ start, end }: StoredRange, keys: readonly Uint8Array[]): boolean =>
   keys.some((key) => rangeContains(start, end, key));
@@ -57,8 +60,9 @@ export class KeyLocks {
   }
 
   /**
-   * Returns a promise for the end of all locks that cover one of these keys, or undefined if there are none.
-   * Writing the keys earlier could make the holders of those locks conflict.
+   * Returns a promise that resolves when all current locks on these keys have ended, or undefined if there
+   * are none. A transaction awaits it before it commits writes to the keys, so that it does not make the
+   * locks' holders conflict.
    */
   conflictsWith(writes: readonly Uint8Array[]): Promise<unknown> | undefined {
     return allOf(this.#conflicting(writes));
@@ -81,8 +85,9 @@ export class KeyLocks {
     for (const name of isWritten.keys()) earlier.add(this.#holders.get(name)?.writer);
     const ready = allOf(earlier);
     let end = (): void => undefined;
-    // A lock can be ended before it is granted. It still counts until its predecessors have ended, or the
-    // next lock would overtake them.
+    // A holder may end its lock while still waiting for it. The lock then stays in the queue until the locks
+    // ahead of it have ended too. Otherwise the next lock in the queue would be granted while those are still
+    // held.
     const ended = Promise.all([ready, new Promise<void>((resolve) => (end = resolve))]).then(() => {
       for (const name of isWritten.keys()) this.#release(name, ended);
     });
@@ -116,7 +121,10 @@ export class KeyLocks {
   }
 }
 
-/** Returns one of the written keys that an attempt has read. */
+/**
+ * Returns the first key in `written` that a transaction's attempt has read, singly or as part of a range.
+ * Returns undefined if there is none.
+ */
 export function findRead(
   written: readonly Uint8Array[],
   { reads, ranges }: Footprint,

@@ -57,9 +57,9 @@ export class Snapshot {
   }
 
   /**
-   * Whether a record that looks expired is really gone. The snapshot's revision may still hold the record,
-   * but a linearizable read has the store delete an expired key at once, and so gives the store's own
-   * verdict.
+   * Whether a record that looks expired by the client's clock has really expired. The snapshot cannot tell,
+   * because its revision may be from before the expiry. So this makes a linearizable read of the key, at
+   * which the store deletes the key if it has expired by the store clock.
    */
   async isGone({ key }: StoredRecord): Promise<boolean> {
     return (await this.latest(key)) === undefined;

@@ -16,11 +16,15 @@ export class Ticket {
   readonly scope: Scope;
   /** Grows with the order of the calls. */
   readonly sequence: number;
-  /** The ticket of the call whose function has made this call, as when an update's function calls `put`. */
+  /**
+   * If an application's function has made this call, the ticket of the call that runs the function. In
+   * `update('a', () => store.put('b', 1))`, the put's `enclosing` is the update's ticket.
+   */
   enclosing: Ticket | undefined;
   hasStarted = false;
   /**
-   * Later calls no longer wait for this ticket. Its call may still be running, if it has let them go first.
+   * True once later calls need not wait for this ticket's call. The call itself may still be running: an
+   * update with a slow function ends its ticket early, so that the writes behind it can go first.
    */
   hasEnded = false;
   /** The call is a plain write that waits or may be retried, so all later calls wait for it, on any key. */
@@ -28,7 +32,8 @@ export class Ticket {
   /** The call has not finished, so the store's `close` waits for it. */
   isPending = false;
   /**
-   * The tickets that this one directly waits for. Each stays until it and all tickets before it have ended.
+   * The earlier tickets that this one directly waits for. A ticket leaves the set once it has ended and its
+   * own `earlier` is empty.
    */
   earlier: Set<Ticket> | undefined;
   /** The direct successors: the tickets that have this one in `earlier`. */
@@ -37,33 +42,56 @@ export class Ticket {
   blockers = 0;
   /** Starts the call. Set only while the call waits for earlier tickets. */
   wake: (() => void) | undefined;
-  /** The error with which this call, or a direct predecessor, has found the store unreachable. */
+  /**
+   * The error, such as `TIMEOUT` or `NO_LEADER`, with which this call or a call ahead of it has found the
+   * store unreachable. A queued call that has already waited for long fails with it, instead of trying too.
+   */
   outage: KvError | undefined;
 
-  /** The call runs a function of the application, so a retry may be slow. */
+  /**
+   * True if the call runs a function of the application, as `update` and `transaction` do. A retry after a
+   * conflict runs that function again, and so may be slow.
+   */
   hasFunction = false;
-  /** The newest plain write made by this call's function that had to wait or may be retried (`isHeld`). */
+  /**
+   * Of the plain writes that this call's function has made, the newest that was queued or may be retried. The
+   * function's next calls wait for that write, so that they keep their order.
+   */
   lastHeld: Ticket | undefined;
-  /** How many runs of this call's function are in progress. */
+  /** How many runs of the application's function, such as an update's, are in progress for this call. */
   runs = 0;
-  /** How long this call has waited for the functions of other calls, in total. */
+  /**
+   * How long this call has waited, in total, for the application's functions in other calls, such as a slow
+   * function of an earlier `update`.
+   */
   waitedMs = 0;
-  /** This call, or one queued behind it, has waited too long, so this call may ignore ordinary key locks. */
+  /**
+   * True once this call, or a call queued behind it, has waited too long. This call may then commit without
+   * waiting for the ordinary key locks of other transactions (key_locks.ts).
+   */
   isHurried = false;
-  /** A call queued behind this one has waited too long, and goes first if this call's function is slow. */
+  /**
+   * True once a call queued behind this one has waited too long. If this call is then still awaiting an
+   * application's function, its ticket ends early, so that the waiting call can go first.
+   */
   isUrged = false;
-  /** A call queued behind this one has spent half of its `timeoutMs` waiting. */
+  /**
+   * True once a call queued behind this one has spent half of its `timeoutMs` waiting. If this call runs no
+   * function of the application, it then stops waiting for key locks, so that the other does not time out.
+   */
   isDue = false;
   /**
-   * Set while the call waits for key locks (key_locks.ts). Calling it ends that wait, provided that the call
-   * has become entitled to skip the locks (`FunctionWaits.awaitLocks`).
+   * Set while the call waits for the key locks of other transactions (key_locks.ts). Calling it rechecks
+   * whether the call may ignore those locks, because it or a call behind it has waited too long. If so, the
+   * wait ends (`FunctionWaits.awaitLocks`).
    */
   passLocks: (() => void) | undefined;
   /** Releases the call's key locks. Set only while it holds one. */
   releaseLock: (() => void) | undefined;
   /**
-   * If set, collects the keys that transactions nested in this call's function have committed. attempts.ts
-   * uses them to detect a transaction that conflicts with its own function.
+   * If set, collects the keys that this call's function has committed through separate transactions, instead
+   * of through its own `tx`. If the function also reads such a key through `tx`, every attempt would
+   * conflict, so attempts.ts fails the call early.
    */
   nestedWrites: Uint8Array[] | undefined;
 

@@ -59,8 +59,8 @@ import { deletion, nameOf, type Write } from './write_buffer.ts';
 import { scopeOf } from './write_scope.ts';
 
 /**
- * Runs a transaction without waiting for the store's earlier writes. A layer calls this when it already holds
- * the ticket on its keys.
+ * Runs a transaction without waiting for the store's earlier writes. It is for callers that have already
+ * waited for them, such as a layer that holds the ticket on its keys.
  * @throws KvError as `runAttempts`
  */
 export function runTransaction<In, Out, K, T>(
@@ -120,9 +120,10 @@ export function runUpdate<In, Out, K, V extends In | undefined>(
           ttlMs,
         });
       } finally {
-        // The read may have overtaken an earlier plain write that was still in flight. A commit would detect
-        // that as a conflict, but an attempt that writes nothing sends no commit. So wait for that write, and
-        // repeat the attempt if the key has changed.
+        // The update's read may have overtaken an earlier plain write that was still in flight, and so have
+        // seen an old value. Normally the commit detects that as a conflict, but an update that writes
+        // nothing sends no commit. In that case, wait for the plain write, and run the update again if the
+        // key has changed.
         if (unseen !== undefined && attempt.writes.size === 0 && !(await wasSeen)) {
           await withSignalAndTimeout(left, false, core.ports.timers, () => order.afterPlainWrites(unseen));
           unseen = undefined;
@@ -278,10 +279,11 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
   }
 
   /**
-   * The read-modify-write behind `touch`, `increment` and `update`. After the read, it looks up the key's
-   * buffered write and calls the write step with no `await` in between. So two concurrent increments of one
-   * key in a transaction both count.
-   * @param prepare Validates the arguments, and returns the write step.
+   * The read-modify-write that `touch`, `increment` and `update` share. After reading the stored record, it
+   * applies the transaction's buffered write to the key, and computes the new value from that with no `await`
+   * in between. So of two concurrent increments in one transaction, the second sees the first, and both
+   * count.
+   * @param prepare Validates the arguments, and returns the function that computes and buffers the new value.
    */
   #modify<T>(
     key: AnyKey,
@@ -327,7 +329,8 @@ function rewrite(
   if (!keepTtl || old === undefined) return put;
   // The key has no expiry to keep, so omit `keepTtl`, which a cluster at an old feature level would reject.
   if (old.expiresAtMs === 0) return { ...put, ttlMs: 0 };
-  // With `keepTtl`, the node uses `ttlMs` only if the key expires just before the commit. With 1 ms, the
-  // rewritten value then expires at once, instead of living for ever.
+  // With `keepTtl`, the node keeps the key's stored expiry, and uses `ttlMs` only if the key no longer
+  // exists. That happens if the key expires just before the commit. A `ttlMs` of 1 then makes the rewritten
+  // value expire at once, whereas 0 would make it live for ever.
   return { ...put, keepTtl, ttlMs: 1 };
 }

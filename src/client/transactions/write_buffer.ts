@@ -44,7 +44,10 @@ export function mergedRanges(ranges: readonly StoredRange[]): StoredRange[] {
 export class WriteBuffer {
   readonly #writes = new Map<string, Write>();
   readonly #deletedRanges: StoredRange[] = [];
-  /** Puts to whose keys the node appends the commit's revision. The transaction's reads cannot see them. */
+  /**
+   * The puts with `appendRevision`. The node appends the commit's revision to their keys, so the final keys
+   * are not known yet, and the transaction's own reads cannot see these puts.
+   */
   readonly #appended: PutOp[] = [];
   #cleanups = 0;
 
@@ -52,7 +55,10 @@ export class WriteBuffer {
     return this.#writes.size + this.#deletedRanges.length + this.#appended.length;
   }
 
-  /** The number of writes, without the just-in-case deletes (`isCleanup`) that a large commit may drop. */
+  /**
+   * The number of writes that the commit must send. It leaves out deletes of keys that seldom exist
+   * (`isCleanup`), because a commit that is too large may drop those.
+   */
   get requiredSize(): number {
     return this.size - this.#cleanups;
   }
@@ -82,8 +88,9 @@ export class WriteBuffer {
   }
 
   /**
-   * Resolves a put's `keepTtl` against the buffered write that it replaces. The put must keep the expiry that
-   * the earlier write has left, and the node, which never sees that write, would keep the stored one.
+   * Handles a put with `keepTtl` that replaces an earlier buffered write to the same key. For example, a
+   * transaction puts `a` with a TTL of 5 s, and then puts it again with `keepTtl`. The node gets only the
+   * second put, and would keep the stored expiry. So this gives the second put the 5 s instead.
    */
   #withKeptExpiry(put: PutOp): PutOp {
     const earlier = put.keepTtl && this.find(put.key);

@@ -34,14 +34,17 @@ import { Ticket } from './ticket.ts';
 import { contains, covers, type NameRange, overlap, PLAIN, type Scope } from './write_scope.ts';
 
 /**
- * A running `clear` deletes the keys of a later write at once, so that the write need not wait for all of it.
- * At most this many clears do so for one write, which waits for any further clear to end. Otherwise N clears
- * and M puts would cause N * M extra deletes.
+ * The most running clears that one write may overtake. To let a later write go ahead, a `clear` deletes that
+ * write's keys early, in an extra delete (a "sweep"). If more clears cover the keys, the write waits for the
+ * rest to end. Without the limit, N clears and M puts would cause N * M extra deletes.
  */
 const MAX_SWEEPS = 4;
 const NONE: readonly never[] = [];
 
-/** The work of a call. Its `options` are the caller's, with `timeoutMs` reduced by the time spent waiting. */
+/**
+ * What a call does once the earlier writes that it waits for have ended. `options` are the caller's, with
+ * `timeoutMs` reduced by the time spent waiting.
+ */
 export type TicketWork<O, T> = (options: O, ticket: Ticket) => MaybePromise<T>;
 
 export class WriteOrder {
@@ -53,8 +56,9 @@ export class WriteOrder {
    */
   isIdle = true;
   /**
-   * A marker, compared by identity. A call that holds a ticket passes this object as the options of its own
-   * plain writes. The store then sends them at once, instead of queueing them behind that same ticket.
+   * An options object that marks a plain write as part of a call that already holds a ticket. The store
+   * recognizes the object by identity, and sends the write at once. If the write were queued, it would wait
+   * for the ticket of its own caller, which is a deadlock.
    */
   readonly hasTicket: CallOptions = {};
   /**
@@ -70,16 +74,17 @@ export class WriteOrder {
   readonly #lastOfRange = new Map<NameRange, Ticket>();
   /**
    * The plain writes that are queued or may be retried. Every new call waits for them, whatever its keys, so
-   * that plain writes keep their order. One is left out once a newer one waits for it, which covers both.
+   * that plain writes keep their order. If write B waits for write A, the set holds only B, because waiting
+   * for B includes waiting for A.
    */
   readonly #held = new Set<Ticket>();
   /** The clears that have not ended, in the order of their calls. */
   readonly #clears = new Map<Ticket, Clearing>();
   #pending = 0;
   /**
-   * A ticket that was taken while the store was idle, and is not yet in `#lastOfKey` or `#lastOfRange`. It is
-   * added only when a second call looks for earlier tickets, so a program that awaits each write never pays
-   * for hashing keys.
+   * The ticket of a call that began while no other call was pending. It is entered into the maps by key
+   * (`#lastOfKey`, `#lastOfRange`) only if a second call arrives while it runs. So a program that awaits each
+   * write never pays for hashing keys.
    */
   #unlisted: Ticket | undefined;
   #onDrained: (() => void) | undefined;
@@ -98,7 +103,10 @@ export class WriteOrder {
     return this.#lastOfKey.size + this.#lastOfRange.size + this.#clears.size + this.#held.size;
   }
 
-  /** The number of unfinished calls, including the deletes that a `clear` makes early for later writes. */
+  /**
+   * The number of unfinished calls. When a running `clear` deletes a key early so that a later write can go
+   * ahead, that delete counts as a call too.
+   */
   get pending(): number {
     return this.#pending;
   }
@@ -156,9 +164,10 @@ export class WriteOrder {
   }
 
   /**
-   * Records the current position in the order, for a call whose keys are not known yet, such as a
-   * `transaction`. The result is a ticket without keys, for which no other call waits. The call passes it to
-   * `after` once it knows its keys.
+   * Records the current position in the order of the store's writes, for a call that does not know its keys
+   * yet, such as a `transaction`. Returns a ticket without keys, for which no other call waits. Once the call
+   * knows its keys, it passes this ticket to `after`, to wait for the writes to them that were called before
+   * it.
    */
   placeOfCall(): Ticket {
     const place = new Ticket({}, this.sequence, this.functions.enclosing);
@@ -173,7 +182,8 @@ export class WriteOrder {
   after<O extends CallOptions>(scope: Scope, options: O, place = this.placeOfCall()): MaybePromise<O> {
     const { sequence } = place;
     const found = this.#earlierThan({ ...scope, kind: 'inner' }, sequence);
-    // Only the newest ticket of each key was found. If it is newer than `place`, add those that it waits for.
+    // `found` holds only the newest ticket on each key. If that ticket was taken after `place`, this call
+    // must not wait for it, but must wait for the older tickets queued ahead of it. So walk back to those.
     for (const ticket of found)
       if (ticket.sequence > sequence) for (const one of ticket.earlier ?? NONE) found.add(one);
     for (const held of place.earlier ?? NONE) if (!held.hasEnded || held.earlier?.size) found.add(held);
@@ -203,7 +213,8 @@ export class WriteOrder {
 
   /** Resolves to whether the plain write had already settled when this method was called. */
   async hasEnded(write: Promise<unknown>): Promise<boolean> {
-    // `write` wins the race only if it has already settled. Its error goes to its own caller.
+    // Test whether the promise `write` has settled, by racing it against a ready value: it wins only if it
+    // has. A rejection is ignored here, because the write's own caller gets the error.
     const hasEnded = (await Promise.race([write, NONE]).catch(() => undefined)) !== NONE;
     if (hasEnded && this.lastPlainWrite === write) this.lastPlainWrite = undefined;
     return hasEnded;
@@ -228,8 +239,9 @@ export class WriteOrder {
     let sweeps = 0;
     for (const [clear, clearing] of this.#clears) {
       if (clear.sequence > sequence || clear.hasEnded) continue;
-      // A call on a range that was made after the clear waits for the whole clear. On the keys in that range,
-      // the new call waits for that call anyway, so the clear need not delete them early.
+      // Leave out the keys that lie in the range of a call queued behind this clear, such as a range delete.
+      // That call waits for the whole clear, and the new call waits for that call. So the new call would gain
+      // nothing if the clear deleted those keys early.
       const behind = [...this.#lastOfRange].filter(([, ticket]) => ticket.sequence > clear.sequence);
       const keys = clearing
         .keysAtRisk(scope)
@@ -250,8 +262,10 @@ export class WriteOrder {
   }
 
   /**
-   * Returns the tickets that a new one directly waits for: the newest on each of its keys, those on
-   * overlapping ranges, and those of plain writes on any key that are queued or may be retried.
+   * Returns the tickets that a new call on these keys and ranges directly waits for:
+   * - the newest ticket on each of its keys;
+   * - the tickets whose keys or ranges overlap its own;
+   * - the tickets of plain writes that are queued or may be retried, whatever their keys.
    */
   #lastOf({ keys = NONE, ranges = NONE, kind }: Scope): Set<Ticket> {
     if (this.#unlisted !== undefined) this.#list(this.#unlisted);
@@ -280,7 +294,8 @@ export class WriteOrder {
   #list(ticket: Ticket): void {
     const { keys = NONE, ranges = NONE, group, kind } = ticket.scope;
     for (const range of ranges) {
-      // The new ticket waits for all tickets within its range, so later calls need to find only the new one.
+      // Forget the earlier tickets within this range. The new ticket waits for all of them, so a later call
+      // that waits for the new ticket waits for them too.
       for (const key of keysIn(this.#lastOfKey, range)) this.#lastOfKey.delete(key);
       for (const other of this.#lastOfRange.keys()) if (covers(range, other)) this.#lastOfRange.delete(other);
       this.#lastOfRange.set(range, ticket);
@@ -367,9 +382,9 @@ export class WriteOrder {
         if (waitedMs >= timeoutMs) throw timedOut(timeoutMs);
         Object.assign(options, { timeoutMs: Math.ceil(timeoutMs - waitedMs) });
       } else if (ticket.outage !== undefined && waitedMs >= this.#defaultTimeoutMs) {
-        // An earlier call has found the store unreachable, and this call has already waited for a whole
-        // default timeout. It fails without trying, or each queued call would add a timeout to the wait of
-        // the next.
+        // Fail this call without trying it: a call ahead of it has found the store unreachable, and this call
+        // has already waited for a whole default timeout. If each queued call ran into its own timeout in
+        // turn, the tenth would fail only after ten timeouts.
         const { outage: cause } = ticket;
         throw new KvError(cause.code, `an earlier write of this store failed: ${cause.message}`, { cause });
       }
@@ -397,8 +412,9 @@ export class WriteOrder {
   #endTicket(ended: Ticket): void {
     if (ended.hasEnded) return;
     ended.hasEnded = true;
-    // A ticket can end before its predecessors, as when its call times out in the queue. It then stays in the
-    // graph until they end, or its successors would overtake them.
+    // A ticket can end before the tickets that it waits for, as when its call times out while queued. Leave
+    // it in place until those have ended too. If it were removed now, the calls queued behind it would start
+    // too early, and overtake them.
     if (ended.earlier?.size) return;
     const removable = [ended];
     for (const ticket of removable) {

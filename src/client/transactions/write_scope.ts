@@ -19,24 +19,31 @@ export interface Scope {
   readonly keys?: readonly string[];
   readonly ranges?: readonly NameRange[];
   /**
-   * Calls with the same group keep their order once they have started, as plain writes do in the channel. So
-   * a call waits only for the start of an earlier call of its group, not for its end.
+   * Marks calls that cannot overtake each other once they have started. Plain writes are such a group,
+   * because the channel keeps their commands in order. So a call waits only until an earlier call of its
+   * group has started, not until it has ended.
    */
   readonly group?: string | object | undefined;
   /**
-   * Changes what the call waits for, or what waits for it:
+   * Marks a call that needs special treatment in the order of the store's writes:
    * - `retried`: a plain write that may need several commands, so all later calls wait for its end.
-   * - `new`: its keys were just generated, so a running `clear` need not delete them before it writes.
-   * - `inner`: a step of a call that is under way, so it does not wait for queued plain writes of other keys.
+   * - `new`: the call's keys were just generated and cannot exist yet. A running `clear` therefore need not
+   *   delete them before the call writes them.
+   * - `inner`: a step within a call that has already started. It waits only for earlier calls on its own
+   *   keys, and not, like other calls, for all queued plain writes.
    */
   readonly kind?: 'retried' | 'new' | 'inner' | undefined;
 }
 
-/** The `Scope.group` of plain writes. Each sends its command as it starts, so the next need not await it. */
+/**
+ * The `Scope.group` of plain writes. A plain write sends its command as soon as it starts, and the channel
+ * keeps commands in order. So the next plain write waits only for its start, not for its result.
+ */
 export const PLAIN = 'plain';
 /**
- * A character above the byte range, so a string that begins with it cannot collide with a real key.
- * Collections queue the calls within one transaction on such strings, so that they wait only for each other.
+ * A prefix for made-up keys. The character is above the byte range, so no real key begins with it. The
+ * collection calls within one transaction take their tickets on keys with this prefix. They then wait only
+ * for each other, and not for the store's other writes to the same records.
  */
 export const NO_KEY = '\u0100';
 

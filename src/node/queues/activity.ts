@@ -29,7 +29,10 @@ export class QueueActivity {
   #windows = [0, 0].map(() => ({ done: 0, failed: 0 }));
   #minute = 0;
 
-  /** Counts a finished attempt. `claimedMs` is undefined if an earlier leader handed out the job. */
+  /**
+   * Counts a finished attempt. `claimedMs` is when the job was handed to its worker. It is undefined if that
+   * time is unknown, as when an earlier leader handed out the job.
+   */
   noteEnd(id: string, outcome: Outcome, claimedMs: number | undefined, nowMs: number): void {
     if (outcome.type === 'givenBack') return;
     this.attempts[outcome.type]++;
@@ -59,12 +62,13 @@ export class QueueActivity {
 }
 
 /**
- * Tracks the jobs that workers hold ("claims") until each claim ends, and reports the outcome to
- * `QueueActivity`. A claim that ends without an outcome announced through `expect` counts as done: its worker
- * acknowledged the job.
+ * Tracks each job from when a worker gets it (its "claim") until the claim ends, and reports the outcome to
+ * `QueueActivity`. The end shows only as the deletion of the job's `active` key, which does not say why. So
+ * code that fails a job or gives it back must first announce that with `expect`. Any other end counts as
+ * done.
  */
 export class Attempts {
-  /** The latest expiry among the claims that this dispatcher has seen, in store time. */
+  /** When the last of the running jobs that this dispatcher has seen will time out, by the store clock. */
   untilMs = 0;
   readonly #activity: QueueActivity;
   readonly #claimedMs = new ChurnMap<string, number>();
@@ -84,8 +88,9 @@ export class Attempts {
   }
 
   /**
-   * Records the outcome with which a pending transaction will end the job's claim. Pass undefined to cancel
-   * that.
+   * Announces that a transaction is about to end a job's run with this outcome, such as a failure. `noteEnd`
+   * then counts that outcome instead of a success. Pass undefined to withdraw it if the transaction did not
+   * apply.
    */
   expect(id: string, outcome: Outcome | undefined): void {
     if (outcome === undefined) this.#outcomes.delete(id);

@@ -35,8 +35,9 @@ import { Step } from './step.ts';
 const MAX_STEP_CALLS = 256;
 const MAX_STEP_WAITERS = 64;
 /**
- * While due jobs are still being made ready, the dispatcher hands out no job for up to this many steps
- * (batches of worker calls). Jobs that fall due together are then handed out by priority.
+ * When many delayed jobs fall due at once, making them all ready takes several transactions. The dispatcher
+ * hands out no job meanwhile, so that it can then hand them out by priority. This limits that delay, counted
+ * in batches of worker calls ("steps").
  */
 const MAX_BACKLOG_STEPS = 100;
 /**
@@ -46,9 +47,9 @@ const MAX_BACKLOG_STEPS = 100;
 const LINGER_MS = 2_000;
 const LINGER_MS_PER_SCHEDULE = 10;
 /**
- * Lets the dispatcher skip most delete events without parsing their keys. A deletion matters only for an
- * `active` key, which ends a job's run, or for the short keys `slot`, `paused` and `rules`, which may let it
- * hand out more jobs.
+ * These two constants let the dispatcher's watch skip most delete events by a key's first letter and length,
+ * without parsing the key. Only two kinds of deleted key matter. An `active` key means that a job's run has
+ * ended. The short keys `slot`, `paused` and `rules` mean that more jobs may be allowed to run.
  */
 const ACTIVE_INITIAL = 'active'.charCodeAt(0);
 const MAX_SHORT_KEY_BYTES = 16;
@@ -91,11 +92,14 @@ export class Dispatcher {
   #timer: { readonly atMs: number; readonly handle: TimerHandle } | undefined;
   #isRunning = false;
   /**
-   * Whether a job may be available that the last batch of calls did not see or did not get to, so that
-   * waiting workers must be served again.
+   * True if the workers that wait for a job must be served again, because a job may be available. Either the
+   * queue has changed since the last batch of calls was served, or that batch left ready jobs over.
    */
   #hasUnseenJobs = false;
-  /** Whether all of this queue's logged writes are known to be applied. False at first and after an error. */
+  /**
+   * Whether every write to this queue in the Raft log is known to be applied, so that reads see the queue's
+   * true state. False at first and after an error, and the dispatcher then waits for the log to be applied.
+   */
   #isSettled = false;
   readonly #batchSize = new BatchSize(MAX_BATCH_MOVES);
   #backlogSteps = 0;
@@ -122,9 +126,10 @@ export class Dispatcher {
   }
 
   /**
-   * Whether to keep this dispatcher although it has no calls: it was used recently, or workers still hold
-   * jobs from it. A worker may acknowledge a job by writing to the store directly, and only this dispatcher's
-   * watch adds that to the queue's statistics.
+   * Whether to keep this dispatcher although no worker's call is pending. It is kept if it was used recently,
+   * or while workers still hold jobs that it has handed out. Such a worker may acknowledge its job by writing
+   * to the store directly. Only the dispatcher's watch sees that write, and counts the job in the queue's
+   * statistics.
    */
   isUseful(monotonicMs: number): boolean {
     const { attempts } = this.#store;
@@ -139,8 +144,9 @@ export class Dispatcher {
     const pending = new PendingCall(request);
     const { name } = pending;
     pending.isStopped = ended.has(name);
-    // Remember the call's worker and sequence number (`name`), so that the original call gets no jobs if it
-    // arrives after its retry or after the request to stop it.
+    // This request retries or stops an earlier call, which may still be on its way to the leader. Remember
+    // that call's worker and sequence number (`name`), so that it gets no jobs if it arrives late. No worker
+    // would receive them.
     if (request.isRetry || (request.stops && !this.#byName.has(name))) ended.add(name);
     this.#stop(name);
     if (request.stops) return Promise.resolve({ nowMs: this.#store.nowMs(), applied: [], jobs: [] });
@@ -252,8 +258,9 @@ export class Dispatcher {
   }
 
   /**
-   * Serves the waiting workers if a jump of the clock has made jobs due, which the timer does not notice.
-   * Called periodically.
+   * Called periodically, to notice a jump of the store clock or wall clock. The dispatcher's timer runs on
+   * the monotonic clock, so it does not fire when a jump makes delayed jobs due. This serves the waiting
+   * workers in that case.
    */
   checkTime(): void {
     if (this.#timer !== undefined && !this.#isRunning && this.#due.leftMs() <= 0) this.#onDue();
@@ -273,7 +280,8 @@ export class Dispatcher {
     this.#isRunning = true;
     let isPaused = false;
     while (this.#hasWork) {
-      // Yield, to batch the calls of this turn and to keep an embedded worker from starving the event loop.
+      // Wait for the next event loop turn. The calls that arrive in this turn then share one transaction, and
+      // a worker in the same process cannot starve the event loop with an endless chain of promises.
       await nextTurn(timers);
       const calls = this.#takeCalls();
       try {
@@ -352,8 +360,9 @@ export class Dispatcher {
   }
 
   /**
-   * Answers a call, or lets it wait for a job. Returns false if the call must be served again in the next
-   * batch.
+   * Decides what happens to a worker's call after a batch has committed: the call is answered, fails, or
+   * starts to wait for a job. Returns false if it is none of these, and the call must be part of the next
+   * batch too.
    */
   #finish(call: Call, { isIncomplete, batch }: Step<Call>): boolean {
     const { barrier, replicator } = this.#options;
@@ -363,8 +372,8 @@ export class Dispatcher {
       this.#fail(call, new KvError('TIMEOUT', 'the queue is too busy; try again'));
     } else if (call.timer !== undefined && call.wantsJobs) this.#waiting.set(call, true);
     else if (batch.moves.length > 0 || waitMs > 0) this.#answer(call);
-    // No write was committed for these calls, so confirm the leadership with a read barrier. A deposed leader
-    // could wrongly report an empty queue.
+    // The batch wrote nothing, so no commit has proved that this node still leads. Confirm that with a read
+    // barrier before answering, because a deposed leader could wrongly report an empty queue.
     else
       barrier().then(
         () => this.#answer(call),

@@ -26,7 +26,10 @@ import type { PendingCall } from './pending_call.ts';
 import { type Batch, type QueueStore, recordIn } from './queue_store.ts';
 import { ScheduleRuns } from './schedule_runs.ts';
 
-/** The delay before a retry after the store has rejected a batch. */
+/**
+ * How long to wait before a retry when the store has rejected a transaction of due work, such as one that
+ * makes delayed jobs ready.
+ */
 const RETRY_MS = 1_000;
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -38,7 +41,10 @@ interface Task {
   readonly section: 'active' | 'delayed' | 'due';
   readonly clock: ClockName;
   boundMs: number;
-  /** After a rejected batch, the store time before which the task does not run again. */
+  /**
+   * If the store has rejected this task's last transaction, the earliest time of the retry, by the store
+   * clock.
+   */
   retryMs: number;
 }
 
@@ -69,8 +75,9 @@ export class DueMoves {
   readonly #tasks = [this.#active, ...Object.values(this.#delayed), ...Object.values(this.#due)];
   #checkRetryMs = 0;
   /**
-   * Whether a timed-out job was left with its worker, because its result had arrived or no other worker was
-   * asking for jobs.
+   * True if the last scan left a timed-out job with its worker instead of taking it back. That happens if the
+   * worker's result has already arrived, or if no other worker is asking for jobs. The scan is then repeated
+   * when a worker next asks.
    */
   #hasOverdue = false;
 
@@ -91,8 +98,9 @@ export class DueMoves {
   }
 
   /**
-   * Whether the scan of all schedules is unfinished. A schedule may then still lack its `due` key, the index
-   * entry without which it does not fire.
+   * True while the dispatcher is still scanning all schedules to repair their `due` keys, which index them by
+   * the time of their next run. A schedule without that key does not fire, so a job may be due that has not
+   * been found yet.
    */
   get isChecking(): boolean {
     const now = this.#store.now();
@@ -100,8 +108,9 @@ export class DueMoves {
   }
 
   /**
-   * Call for each put to one of the queue's keys. Brings the next look for due work forward if the key holds
-   * an earlier time.
+   * Call this for each put to one of the queue's keys. If the key holds a time, such as when a delayed job
+   * becomes ready or a running job times out, this makes sure that the next scan for due work is no later
+   * than that.
    */
   observe(parts: Parts, value: Uint8Array): void {
     const [section, second] = parts;
@@ -118,16 +127,18 @@ export class DueMoves {
   }
 
   /**
-   * Call when a worker asks for jobs. Schedules another look at the timed-out jobs that were left with their
-   * workers, because this worker may take them over.
+   * Call this when a worker asks for jobs. A timed-out job stays with its old worker as long as no other
+   * worker wants a job. If there are such jobs, this makes the next `run` scan for them again, so that the
+   * asking worker can take them over.
    */
   noteTaker(): void {
     if (this.#hasOverdue) lower(this.#active, 0);
   }
 
   /**
-   * Takes back timed-out jobs, makes delayed jobs ready and fires schedules, in at most one transaction for
-   * each kind and clock. Returns whether due work is still left.
+   * Does the queue's due work: takes timed-out jobs back from their workers, makes delayed jobs ready, and
+   * fires schedules. Each `Task` commits at most one transaction, which may not hold all of its work. Returns
+   * true if due work is left.
    */
   async run(takers: Takers): Promise<boolean> {
     const now = this.#store.now();
@@ -146,8 +157,9 @@ export class DueMoves {
     try {
       await this.schedules.check(batch, now);
       await this.#store.commit(batch);
-      // Force a scan of the schedule index (the `due` keys) now, because the watch may report the keys just
-      // written too late for this run.
+      // The commit may have written `due` keys, which index the schedules by their next run. Make the current
+      // `run` scan those keys. The queue's watch also reports them, but perhaps only after this run has
+      // ended.
       if (batch.moves.length > 0) for (const task of Object.values(this.#due)) lower(task, 0);
     } catch (error) {
       this.schedules.checkAll();
@@ -161,7 +173,8 @@ export class DueMoves {
    */
   async #runTask(task: Task, now: Clocks, takers: Takers): Promise<number> {
     const { section, clock, boundMs } = task;
-    // Clear the earliest due time before the scan, so that puts observed during the scan can lower it again.
+    // Reset `boundMs`, the earliest time at which a key may be due, before the scan and not after it. A put
+    // that arrives during the scan lowers the bound, and a reset afterwards would lose that.
     task.boundMs = NEVER;
     const batch = section === 'due' ? this.#store.timedBatch() : this.#store.batch();
     try {
@@ -188,9 +201,9 @@ export class DueMoves {
   }
 
   /**
-   * Makes the delayed jobs that are due by `clock` (the store clock or the wall clock) ready, and returns
-   * when the next one may be due. It skips jobs timed by the other clock: both kinds share the `delayed`
-   * keys, because earlier releases look for them there.
+   * Adds writes to the batch that make due delayed jobs ready, and returns when the next job may be due. Each
+   * delayed job is timed by either the store clock or the wall clock, and this handles only those timed by
+   * `clock`. The scan meets both kinds, because earlier releases expect all of them under the `delayed` keys.
    */
   async #promote(batch: Batch, clock: ClockName, fromMs: number, now: Clocks): Promise<number> {
     const { moves, keys } = this.#store;

@@ -57,15 +57,18 @@ export async function settleLostClaims(store: QueueStore, calls: readonly Pendin
 }
 
 /**
- * Whether the call's response has room for another job. A retry gets only the jobs of the original call,
- * which kept to these limits, so they matter only if stored records are wrong.
+ * Whether the response to a retried call has room for another job. A retry gets only the jobs that the
+ * original call has claimed, and that call kept to the same limits. So this returns false only if the stored
+ * records are wrong, and name one call for too many jobs.
  */
 const hasRoom = ({ jobs }: PendingCall): boolean =>
   jobs.length < MAX_CALL_JOBS && jobs.reduce((sum, { payload }) => sum + payload.length, 0) <= MAX_CALL_BYTES;
 
 /**
- * Returns the transaction that gives a job one attempt back for each timed-out assignment to a worker
- * (`LapsedClaim`) that `isUnused` selects. Returns undefined if there is none.
+ * Returns a transaction that lowers a job's count of attempts. A claim that times out uses up an attempt,
+ * even if the worker never received or started the job. The job's `lapsed` key lists such timed-out claims,
+ * and the job gets one attempt back for each that `isUnused` selects. Returns undefined if there is nothing
+ * to give back.
  */
 export async function refund(
   store: QueueStore,

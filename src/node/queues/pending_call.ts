@@ -36,8 +36,9 @@ export class PendingCall {
   /** The number of the call's reported job results whose outcome is committed. */
   settled = 0;
   /**
-   * True if an earlier response to this worker may have been lost, so that jobs may be assigned to it that it
-   * never received. Cleared once `settleLostClaims` has looked for them.
+   * True if an earlier response to this worker may have been lost. The jobs in that response would be
+   * assigned to the worker without its knowledge. `settleLostClaims` looks for such jobs, and then clears
+   * this flag.
    */
   mayHaveLostClaims = false;
   /** True if the call must not claim any more jobs. */
@@ -62,8 +63,9 @@ export class PendingCall {
 }
 
 /**
- * The recent calls, of all queues, that were retried or stopped, by worker and sequence number. A late copy
- * of such a call must get no jobs, because no worker would receive them.
+ * Remembers the recent worker calls, of all queues, that their worker has retried or stopped. Each is
+ * identified by its worker and sequence number. If the original request reaches the leader late, it must get
+ * no jobs, because its worker no longer waits for the response.
  */
 export class EndedCalls {
   #names = new Set<string>();
@@ -79,15 +81,18 @@ export class EndedCalls {
 }
 
 /**
- * Tracks the newest call of each worker whose requests list the jobs that it holds (`held`). Such a worker
- * makes one call at a time, so any earlier call of it is obsolete.
+ * Tracks the newest call of each worker, to recognize older calls that arrive late. It covers only workers
+ * that list the jobs they hold in each request (`held`). Those make one call at a time, so a newer call makes
+ * all earlier ones obsolete.
  */
 export class WorkerCalls {
   readonly #newest = new Map<string, { readonly sequence: number; readonly isFirst: boolean }>();
 
   /**
-   * Sets `isStopped` on a call that arrives after a newer one of its worker, and `mayHaveLostClaims` if an
-   * earlier response may have been lost. Returns the `name` of the call that this one supersedes.
+   * Registers an arriving call, and sets two of its flags. `isStopped` is set if a newer call of the same
+   * worker has already arrived, so that this call gets no jobs. `mayHaveLostClaims` is set if an earlier
+   * response to the worker may have been lost. Returns the `name` of the worker's previous call, if this call
+   * makes it obsolete.
    */
   admit(call: PendingCall): string | undefined {
     const { worker, sequence, held, isRetry, limit } = call.request;
@@ -98,8 +103,10 @@ export class WorkerCalls {
       call.isStopped ||= sequence < newest.sequence || !isRetry;
       return undefined;
     }
-    // Look for jobs that the worker was assigned but never received: after a gap in its sequence numbers, and
-    // on its first two calls to this dispatcher, because the first may be a delayed, obsolete one.
+    // Ask for a search for jobs that were assigned to this worker in a response that it never received. A gap
+    // in the worker's sequence numbers suggests such a loss. The search also runs for the first two calls
+    // that this dispatcher gets from the worker: it knows nothing of earlier calls, and the first to arrive
+    // may be an old, delayed one.
     call.mayHaveLostClaims ||= newest === undefined || newest.isFirst || sequence > newest.sequence + 1;
     if (this.#newest.size >= MAX_REMEMBERED) this.#newest.clear();
     this.#newest.set(worker, { sequence, isFirst: newest === undefined });

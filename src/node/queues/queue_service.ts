@@ -107,8 +107,9 @@ type Host = Uses<
 >;
 
 /**
- * Returns a command that is only authorized, never run. It needs what a worker needs: permission to read and
- * write all keys of the queue.
+ * Returns a command that stands for a worker's call in the permission check, and is never run. It is a delete
+ * of the queue's whole range that returns the old values, so it needs the same permissions as a worker: to
+ * read and write all keys of the queue.
  */
 function accessOf({ prefix }: WorkRequest): PlainCommand {
   const { start: key, end } = new QueueKeys(prefix).all;
@@ -157,8 +158,9 @@ export class QueueService {
     checkKey(request.prefix, replicator.config.limits);
     const deadlineMs = replicator.deadline(options);
     if (gate.auth.enabled) await authorizeWrite(gate, barrier, accessOf(request), identity);
-    // An embedded store applies a caller's limits on history only once that caller writes. Count the worker
-    // as a writer, because the dispatcher writes on its behalf.
+    // An embedded store starts to apply a caller's history limits (how much history to keep) at that caller's
+    // first write. A worker may never write itself, because the leader writes on its behalf. So count this
+    // call as a write.
     this.#options.history.noteWriter(options?.caller);
     while (replicator.raft.leader === 0) {
       const endMs = replicator.readyLoop.leaderSeenMs + LEADER_WAIT_TIMEOUTS * replicator.electionTimeoutMs;
@@ -214,8 +216,9 @@ export class QueueService {
   }
 
   /**
-   * Returns the jobs of a response to the queue, because their worker has lost its permission. If this fails,
-   * the jobs return when they time out.
+   * Puts the jobs in a response back into the queue instead of delivering them, because the worker has lost
+   * its permission since it asked. If this write fails, the jobs become available again when their visibility
+   * timeout ends.
    */
   async #giveBack(request: WorkRequest, { jobs }: WorkResponse): Promise<void> {
     const { ports, deadline, logger } = this.#replicator;
@@ -236,8 +239,9 @@ export class QueueService {
     const writer = new ByteWriter(256).u8(0);
     const response = await this.#route(request, replicator.deadline());
     writeWorkResponse(writer, response);
-    // The indexes of dead-lettered jobs trail the response, because release 0.4.0 neither writes nor reads
-    // them.
+    // `dead` lists which of the worker's reported failures have made their job a dead letter. It is appended
+    // after the encoded response, so that the response keeps the format of release 0.4.0, which neither
+    // writes nor reads this list.
     for (const at of response.dead ?? []) writer.varint(at);
     return writer.finish();
   }
@@ -264,7 +268,10 @@ export class QueueService {
     return { storeMs: storeClock.estimateMs(), wallMs: Math.floor(clock.wallMs()) };
   }
 
-  /** Returns undefined if no other node leads, or if it does not answer. */
+  /**
+   * Sends a status query to the leader, and returns its answer. Returns undefined if this node is the leader,
+   * knows no leader, or gets no answer.
+   */
   async #askLeader<T>(query: object, answerSchema: z.ZodType<T>): Promise<T | undefined> {
     const { raft, logger } = this.#replicator;
     if (raft.leader === 0 || raft.role === 'leader') return undefined;
@@ -312,9 +319,10 @@ export class QueueService {
   }
 
   /**
-   * Passes a call to the queue's dispatcher, or forwards it to the leader.
-   * @param user Who is charged for the memory that the call holds while it waits for a job. Without a user,
-   * the queue is charged.
+   * Serves a worker's call. On the leader, it passes the call to the queue's dispatcher, which hands out the
+   * jobs. On any other node, it forwards the call to the leader.
+   * @param user A call that waits for a job holds memory, which counts against this user's share
+   *   (wait_budget.ts). Without a user, it counts against the queue's share.
    */
   async #route(request: WorkRequest, deadlineMs: number, user?: string): Promise<WorkResponse> {
     this.#replicator.checkOpen();

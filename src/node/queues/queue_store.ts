@@ -53,8 +53,8 @@ export interface Entry {
 }
 
 /**
- * Called after a batch's commit, with whether the comparisons of one job's nested transaction held, and the
- * commit's revision.
+ * Called after a batch has committed, once for each job's nested transaction in it. `succeeded` tells whether
+ * the comparisons of that nested transaction held, and `revision` is the revision of the commit.
  */
 type OnCommitted = (succeeded: boolean, revision: number) => void;
 
@@ -116,8 +116,9 @@ export class QueueStore {
   }
 
   /**
-   * Whether the queue's writes must add as little data as possible, because the disk is low or a quota covers
-   * the queue. Most of them are exempt from those limits, so nothing else restrains them.
+   * True if the disk is low or a quota covers the queue. The queue's writes must then add as little data as
+   * they can, as by shortening error messages. Most of them are exempt from the disk limit and from quotas,
+   * so that workers can drain the queue, and nothing else would limit their size.
    */
   get isShortOfSpace(): boolean {
     return this.#submitter.isShortOfSpace || this.#replicator.stateMachine.quotas.covers(this.keys.prefix);
@@ -144,9 +145,12 @@ export class QueueStore {
   }
 
   /**
-   * Reads the other keys that are needed to end a worker's hold on a job, such as the job's notes and a job
-   * with the same id that is queued to run next. The transaction that ends the hold must include the returned
-   * `guards`: comparisons that fail if a producer changes that next job meanwhile.
+   * Reads what is needed to end a worker's claim on a job. That includes any job that a producer has added
+   * under the same id, to run after this one (`next`). If the job has failed, it also includes the job's own
+   * rules and last failure (`notes`).
+   *
+   * The transaction that ends the claim must include the returned `guards`. These comparisons fail if a
+   * producer adds or changes that next job in the meantime.
    */
   async claim(
     id: string,
@@ -228,8 +232,9 @@ export class QueueStore {
   }
 
   /**
-   * Returns a batch that also counts as full `MAX_TIMED_BATCH_MS` after `isFull` is first read. That bounds
-   * the time spent on changes whose CPU cost depends on user input, such as a schedule's cron pattern.
+   * Returns a batch with a time limit: it counts as full `MAX_TIMED_BATCH_MS` after the first check of
+   * `isFull`. Use it where the CPU cost of building a write depends on user input, such as a schedule's cron
+   * pattern, so that filling the batch cannot block the event loop for long.
    */
   timedBatch(): Batch {
     const { clock } = this.#replicator;

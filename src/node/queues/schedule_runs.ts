@@ -51,8 +51,8 @@ export class ScheduleRuns {
   #unchecked: Range | undefined;
   readonly #changed = new Set<string>();
   /**
-   * The most that the wall clock has been ahead of the store clock since the last scan of all schedules
-   * began. A drop below this shows that the wall clock has gone back.
+   * The largest value of `wallMs - storeMs` since the last scan of all schedules began. The store clock never
+   * goes back, so a difference well below this shows that the wall clock has been set back.
    */
   #aheadMs = Number.POSITIVE_INFINITY;
 
@@ -82,9 +82,12 @@ export class ScheduleRuns {
   }
 
   /**
-   * Adds writes to the batch, until it is full, that restore a schedule's missing `due` key (its entry in the
-   * index of next runs), or correct its next run after the clock went back. If the batch is not committed,
-   * the caller must call `checkAll` to start over.
+   * Checks schedules, and adds their repairs to the batch until it is full. There are two repairs:
+   * - It restores a missing `due` key, the schedule's entry in the index of next runs.
+   * - It corrects the time of the next run after the wall clock has gone back.
+   *
+   * A checked schedule is not checked again. So if the batch is not committed, the caller must call
+   * `checkAll`.
    */
   async check(batch: Batch, now: Clocks): Promise<void> {
     const store = this.#store;
@@ -97,7 +100,8 @@ export class ScheduleRuns {
     let range = this.#unchecked;
     if (range === undefined) return;
     for await (const entry of store.entries(range)) {
-      // Also stop if `checkAll` has restarted the scan during an await.
+      // Stop if the batch is full. Also stop if `checkAll` has replaced `#unchecked` during an await: the
+      // scan of all schedules must then start over, and this loop must not overwrite its position.
       if (batch.isFull || range !== this.#unchecked) return;
       range = { start: keyAfter(store.keys.key(entry.parts)), end: range.end };
       this.#unchecked = range;
@@ -144,8 +148,8 @@ export class ScheduleRuns {
       const entry = await store.get(['schedule', name]);
       const record = scheduleOf(entry?.value);
       const isCurrent = duePartsOf(name, record)?.join('\0') === parts.join('\0');
-      // Skip this run if no worker has claimed the previous one yet, so that a slow handler builds no
-      // backlog.
+      // If the job from this schedule's previous run is still waiting for a worker, add no job for this run.
+      // Otherwise a schedule that fires faster than its jobs are handled would build up a backlog.
       const waiting = isCurrent ? await this.#unclaimedRun(name, record!) : undefined;
       const guards = [moves.unchanged(['schedule', name], entry?.modRevision ?? 0)];
       if (waiting !== undefined) guards.push(moves.unchanged(waiting.parts, waiting.modRevision));

@@ -21,17 +21,24 @@ import { type Batch, type Entry, MAX_BATCH_MOVES, type QueueStore } from './queu
 const MAX_STEP_BYTES = 16 * 1024 * 1024;
 /** The overhead that each job counts towards `MAX_STEP_BYTES` and `MAX_CALL_BYTES`, besides its payload. */
 const JOB_BYTES = 1_024;
-/** When space is short, a failure's message, stack and cause are each truncated to this length. */
+/**
+ * When the disk is low or a quota covers the queue, a failed job's error message, stack and cause are each
+ * truncated to this length before they are stored.
+ */
 const SHORT_FAILURE_LENGTH = 300;
 
 export class Step<T extends PendingCall> {
   readonly batch: Batch;
   /**
-   * The call that the batch's first nested transaction belongs to. A rejected batch is retried at half the
-   * size, and this call fails if the store rejects even that first part alone.
+   * The worker call that added the batch's first write. If the store rejects the batch, the dispatcher
+   * retries with half as many writes. If the store rejects even the first write alone, this call gets the
+   * error.
    */
   firstOwner: T | undefined;
-  /** True if a call that got no job from this batch may get one from the next. */
+  /**
+   * True if this batch may have left a worker without a job although one is available, as when the batch was
+   * full. Such workers' calls are served again in the next batch.
+   */
   isIncomplete = false;
   /** True if this batch hands out jobs and more are ready. */
   hasLeftJobs = false;
@@ -50,8 +57,9 @@ export class Step<T extends PendingCall> {
   }
 
   /**
-   * Adds the job results that the call reports to the batch. Returns false if some of them must wait for the
-   * next batch.
+   * Adds to the batch the writes for the job results that a worker's call reports, such as acknowledgements
+   * and failures. Returns false if some results must wait for the next batch, because this one is full or
+   * already changes the same job.
    */
   async addChanges(call: T): Promise<boolean> {
     for (const [at, change] of call.request.changes.entries()) {
@@ -63,9 +71,11 @@ export class Step<T extends PendingCall> {
   }
 
   /**
-   * Adds the nested transaction for one job result that a worker has reported. It adds one even if the worker
-   * no longer holds the job. The commit proves that this node still leads, so a deposed leader cannot tell
-   * the worker from old data that it has lost the job.
+   * Adds the nested transaction for one job result that a worker has reported.
+   *
+   * If the worker seems to have lost the job, this still adds a transaction, possibly an empty one, and the
+   * worker gets that answer only after the commit. The commit proves that this node still leads. A deposed
+   * leader has stale data, and could wrongly tell a worker that it has lost its job.
    */
   async #addChange(call: T, at: number, { id, fence, action: given }: JobChange): Promise<void> {
     const store = this.#store;
@@ -166,8 +176,9 @@ export class Step<T extends PendingCall> {
     if (this.batch.has(id)) return false;
     const active = await this.#store.get(['active', id]);
     if (active !== undefined || payload === undefined) {
-      // An import by an earlier release can leave a `ready` key for a job that is already running, or whose
-      // payload is not written yet. Remove the key in the first case, and set the job aside in the second.
+      // The job has a `ready` key but cannot be handed out, which an import by an earlier release can cause.
+      // If the job is already running, remove the stray `ready` key. If its payload is missing, delay the
+      // job, because the import may still write the payload. Each delay uses up one of the job's attempts.
       const [cause, writes] =
         active === undefined
           ? [moves.unchanged(['value', id], 0), moves.park(parts, place, attempts, rules, nowMs)]
@@ -197,8 +208,9 @@ export class Step<T extends PendingCall> {
 }
 
 function freeSlot(taken: ReadonlySet<string>, concurrency: number): string | undefined {
-  // Under a concurrency limit, each running job holds a numbered slot. Also compare the count of taken slots:
-  // after the limit was lowered, jobs may still hold slots with numbers above it.
+  // Under a concurrency limit of N, each running job holds one of the slots 0 to N - 1. A free number is not
+  // enough, so also count the taken slots: if the limit was lowered from 5 to 2, jobs may still hold the
+  // slots 3 and 4, and no further job may start.
   for (let slot = 0; slot < concurrency && taken.size < concurrency; slot++)
     if (!taken.has(String(slot))) return String(slot);
   return undefined;

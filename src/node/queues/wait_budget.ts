@@ -14,8 +14,8 @@ import { callHeap, heapShareBytes } from '../../storage/process_memory.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 
 /**
- * The heap charged for each call that waits for a job. It is what such a call takes over REST, the costliest
- * protocol.
+ * The heap that is counted for each worker's call while it waits for a job. This is what such a call uses
+ * over REST, which needs more memory than the other protocols.
  */
 const CALL_HEAP_BYTES = 8 * 1024;
 const FENCE_HEAP_BYTES = 8;

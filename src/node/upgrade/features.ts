@@ -104,8 +104,8 @@ export function levelCommand(level: number): Command & { readonly type: 'write' 
 }
 
 /**
- * An upper bound on the encoded size of a `levelCommand`, even with the wrapper that names the cluster itself
- * as the caller.
+ * An upper bound on the encoded size of the command that sets the feature level (`levelCommand`), including
+ * the `asUser` wrapper that names its caller. `levelSetBy` skips longer commands without decoding them.
  */
 const MAX_LEVEL_COMMAND_BYTES = 32;
 
@@ -136,7 +136,9 @@ function holdsLevelKey(data: Uint8Array, start: number, end: number): boolean {
   return false;
 }
 
-/** Returns the feature level that a record holds, or 0 if it has another key. */
+/**
+ * If the record is the one that stores the cluster's feature level, returns that level. Otherwise returns 0.
+ */
 export function levelOfRecord({ key, value }: Pick<StoredRecord, 'key' | 'value'>): number {
   const isLevel = key.length === LEVEL_KEY.length && holdsLevelKey(key, 0, key.length);
   return isLevel ? new ByteReader(value).varint() : 0;

@@ -33,7 +33,10 @@ interface LevelCheck {
   query(peer: NodeId): void;
 }
 
-/** Whether a frame is an append or a snapshot chunk. A Raft message begins with its version and type. */
+/**
+ * Whether a frame is a Raft append or a snapshot chunk. `parts[0]` begins with the kind of frame. `parts[1]`
+ * is the Raft message, whose first byte is its version and whose second is its type.
+ */
 function carriesData(parts: readonly Uint8Array[]): boolean {
   const type = parts[0]?.[0] === FRAME_RAFT ? parts[1]?.[1] : undefined;
   return type === TYPE_NUMBERS.appendRequest || type === TYPE_NUMBERS.snapshotChunkRequest;
@@ -46,8 +49,9 @@ export class GuardedTransport implements Transport {
   readonly #refused = new Map<NodeId, PeerRejection>();
   readonly #raftBlockedPeers = new Set<NodeId>();
   /**
-   * Peers from which entries or snapshots were withheld. Their next Raft message shows that they are
-   * reachable, and triggers a query for their feature level.
+   * The peers that were not sent log entries or a snapshot, because they are not known to support this node's
+   * feature level. When a Raft message arrives from such a peer, the peer is reachable, so this node asks it
+   * for its feature level.
    */
   readonly #waitingPeers = new Set<NodeId>();
   #closed = false;

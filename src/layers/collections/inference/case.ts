@@ -1,8 +1,9 @@
 /**
- * A `Case` holds what is known about one record that `update` or `migrate` is changing: its cells, and the
- * means to run the schema again. inference.ts builds it, and the other files of this folder decide from it.
+ * A `Case` holds what is known about one record that `update` or `migrate` is changing: the record's parts
+ * ("cells", cells.ts), and functions that run the collection's schema again. inference.ts builds it. The
+ * other files of this folder use it to find the stored values that the schema would transform a second time.
  *
- * They decide by experiment. For example, to learn whether the schema transforms `price` on every pass,
+ * They find them by experiment. For example, to learn whether the schema transforms `price` on every run,
  * verdicts.ts calls `passWith` to run the schema with its own output for `price` as the input.
  */
 import { typeName } from '../../../client/codecs.ts';
@@ -20,16 +21,25 @@ export type Verdict = 'take' | 'keep' | 'refuse';
 export interface Case {
   readonly schema: StandardSchema;
   readonly root: Cell;
-  /** The parts of the record that are not divided further. Each gets a `Verdict` of its own. */
+  /**
+   * The parts of the record that are judged as a whole, such as a number or a sorted list. Each gets one
+   * `Verdict`: store the schema's output, keep the stored value, or fail the write.
+   */
   readonly leaves: readonly Cell[];
-  /** The record's objects and lists whose fields or items are judged one by one. */
+  /**
+   * The objects and lists in the record that are not judged as a whole. For each of their fields or items,
+   * there is a separate choice between the schema's output and the stored value.
+   */
   readonly branches: readonly Cell[];
-  /** Runs the schema. If `runsInParts` (zod 4), fields that equal the stored ones skip their transforms. */
+  /**
+   * Runs the schema on a value. With zod 4 (`runsInParts`), a field that still equals its stored value skips
+   * its transform, so that it is not transformed twice.
+   */
   readonly run: Run;
   /** Runs the schema in the ordinary way, with every transform. */
   readonly whole: Run;
   readonly runsInParts: boolean;
-  /** The schema's output for the stored record, with every transform applied. */
+  /** The result of running the schema again on the stored record, without skipping any transform. */
   readonly wholeAgain: unknown;
   /**
    * The paths (by `keyOf`) of the stored values that a migration converts for the first time, such as text
@@ -38,8 +48,9 @@ export interface Case {
   readonly converted: ReadonlySet<string>;
   readonly stamps: Stamps;
   /**
-   * There is no usable output of the schema for the stored record, usually because the schema rejects it.
-   * Without that baseline, no comparison shows which fields are affected by what the update has changed.
+   * True if the schema gives no usable output for the stored record, usually because it rejects that record.
+   * Normally, comparing that output with the output for the new record shows which fields an update affects.
+   * Without it, that is unknown.
    */
   readonly isBlind: boolean;
   readonly isMigration: boolean;
@@ -51,8 +62,9 @@ export const passOver = async ({ run }: Case, value: unknown): Promise<unknown> 
   outputOf(await tryRun(run, value));
 
 /**
- * Runs the schema on the record that the update's function has returned, with the parts `cells` replaced by
- * `valueFor`. Returns the output, or undefined if the schema rejects that record.
+ * Runs the schema on a variation of the record that the update's function has returned: each part in `cells`
+ * is replaced by the value that `valueFor` gives for it. Returns the schema's output, or undefined if the
+ * schema rejects the variation.
  */
 export function passWith(
   given: Case,

@@ -2,10 +2,11 @@
  * Divides a changed record into "cells": the parts for which verdicts.ts decides, one by one, between the
  * schema's output and the stored value.
  *
- * A cell holds the values at one path: the stored one, the function's, and those from four passes of the
- * schema. If the schema multiplies `price` by 100 and an update leaves the stored 500 alone, that cell has
- * `stored` and `input` 500, and `again` and `output` 50,000. The division starts at the whole record, and
- * descends only into the objects and lists that the schema changes.
+ * A cell holds the values at one path: the stored value, the value that the update's function returns
+ * (`input`), and the schema's outputs for the stored record (`again`) and for the new one (`output`). If the
+ * schema multiplies `price` by 100 and an update leaves the stored 500 alone, that cell has `stored` and
+ * `input` 500, and `again` and `output` 50,000. The division starts at the whole record, and descends only
+ * into the objects and lists that the schema changes.
  *
  * Invariant: a list whose items the schema moves or removes stays one cell. Its positions do not correspond
  * between input and output, so deciding field by field would give one item the fields of another.
@@ -29,10 +30,13 @@ import { outputOf, type Run, tryRun } from '../schema_runs.ts';
 import { sourcesOf } from './sources.ts';
 
 /**
- * One part of a record that is being updated, with its values in four runs of the schema: on the stored
- * record (`again`), on the new one (`output`), and then on each once more (`laterAgain`, `laterOutput`), to
- * expose values from the clock or from chance. The last run is skipped if the schema leaves the stored record
- * as it is.
+ * One part of a record that is being updated, such as a field or a list item. It holds the part's stored and
+ * new value, and its value in the outputs of four runs of the schema:
+ * - `again`, from a run on the stored record, and `output`, from a run on the new record.
+ * - `laterAgain` and `laterOutput`, from repeating those two runs. A value that differs in the repeat comes
+ *   from the clock or a random generator.
+ *
+ * If the schema leaves the stored record as it is, the fourth run is skipped, and `laterOutput` is `output`.
  */
 export interface Cell {
   readonly path: Path;
@@ -44,13 +48,16 @@ export interface Cell {
   readonly stored: unknown;
   /** The part's value in the record that the function of `update` or `migrate` has returned. */
   readonly input: unknown;
-  /** The schema's result for the stored record. */
+  /** The part's value after running the schema again on the stored record. */
   readonly again: unknown;
-  /** The schema's result for the new record, which the update's function has returned. */
+  /** The part's value after running the schema on the record that the update's function has returned. */
   readonly output: unknown;
   readonly laterAgain: unknown;
   readonly laterOutput: unknown;
-  /** The cell lies in a list that the schema sorts, although the sort has moved no item this time. */
+  /**
+   * True if this part of the record is inside a list that the schema sorts. The list was already in order, or
+   * it would not have been divided into parts.
+   */
   readonly isSorted: boolean;
 }
 
@@ -58,10 +65,10 @@ export const isReproduced = ({ stored, again, laterAgain }: Cell): boolean =>
   isSame(stored, again) && isSame(stored, laterAgain);
 
 /**
- * Divides a record into parts, and returns those that are not divided further (`leaves`), and the objects and
- * lists that are (`branches`).
- * @param isBlind The schema has no usable output for the stored record, so each part's `again` comes from
- *   another run on the new record.
+ * Divides a changed record into parts, so that each can get either the schema's output or its stored value.
+ * Returns the parts that are not divided further (`leaves`), and the objects and lists that are (`branches`).
+ * @param isBlind True if the schema gives no usable output for the stored record. `Cell.again`, which
+ *   normally holds that output, then holds the output of an extra run on the new record.
  */
 export async function cellsOf(
   run: Run,
@@ -85,7 +92,11 @@ export async function cellsOf(
   return found;
 }
 
-/** Whether a cell can be divided: it is a container that the schema changes, but not in kind or length. */
+/**
+ * Whether to divide this part of the record into its fields or items. It must be an object or list that the
+ * schema changes. It must also keep its type, and a list its length, so that the fields or items of input and
+ * output can be paired.
+ */
 function isOpen(cell: Cell, isBlind: boolean): boolean {
   const { stored, input, again, output } = cell;
   if (isReproduced(cell) || ![input, again, output].every((one) => isAlike(stored, one))) return false;
@@ -128,8 +139,9 @@ function rotated(list: unknown): unknown {
 }
 
 /**
- * Whether `found` equals `first` wherever `first` equals `last`. Those two are the schema's outputs for the
- * same input, so the parts in which they differ come from the clock or from chance, and are ignored.
+ * Whether `found` equals `first`, ignoring the values that come from the clock or a random generator. `first`
+ * and `last` are two outputs of the schema for the same input, so such values differ between them. For
+ * example, if `first` is `{ n: 1, id: 'x' }` and `last` is `{ n: 1, id: 'y' }`, only `n` is compared.
  */
 export function fits(found: unknown, first: unknown, last: unknown): boolean {
   if (!isAlike(first, last)) return !isSame(first, last) || isSame(found, first);
@@ -138,8 +150,9 @@ export function fits(found: unknown, first: unknown, last: unknown): boolean {
 }
 
 /**
- * Returns the lists that the schema reorders. The test rotates each list by one item: if the schema keeps the
- * order that it is given, its output rotates too.
+ * Returns the lists that the schema reorders, even if they happen to be in order already. The test gives the
+ * schema each list rotated by one item, `[2, 3, 1]` for `[1, 2, 3]`. A schema that keeps the order returns a
+ * rotated output, and one that sorts does not.
  */
 async function sortedAmong(
   run: Run,
@@ -156,8 +169,9 @@ async function sortedAmong(
   const passes: unknown[] = [];
   for (const one of [value, turned, value]) passes.push(outputOf(await tryRun(run, one)));
   const kinds = [...groupsOf(long, ({ path }) => patternOf(path)).values()];
-  // The schema has rejected the rotated record, probably because one list is a tuple. Test the lists field by
-  // field, so that the tuple does not hide a sorted list.
+  // The schema has rejected the record in which all lists were rotated at once. Probably one of them is a
+  // tuple, such as `[string, number]`, which is invalid in another order. Test the lists of each field
+  // separately, so that the tuple does not spoil the test of the other lists.
   if (passes[1] === undefined && kinds.length > 1) {
     const found = await Promise.all(kinds.map((kind) => sortedAmong(run, value, kind, pathOf)));
     return new Set(found.flatMap((cells) => [...cells]));
@@ -167,7 +181,8 @@ async function sortedAmong(
       const [given, first, found, last] = [value, ...passes].map((one) => partAt(one, pathOf(cell)));
       const origins = originsOf(itemsOf(first), itemsOf(given));
       const isPermuted = !origins.includes(undefined) && origins.some((from, at) => from !== at);
-      // A tuple has a schema for each position, so rotating it yields new values. That is no sign of a sort.
+      // A tuple has its own schema for each position, so a rotated item gets another transform and comes out
+      // as a new value. The output then differs from the rotated original, although nothing was sorted.
       const values = new Set(itemsOf(first));
       const isTuple = itemsOf(found).some((item) => typeof item !== 'object' && !values.has(item));
       return (

@@ -24,20 +24,22 @@ const YEAR_MS = 365.25 * DAY_MS;
 /** A time this close to now counts as the present. Two days cover today's date in any time zone. */
 const NEAR_MS = 2 * DAY_MS;
 /**
- * How far a record's dates are moved back, to see whether a time in the schema's output follows them or the
- * clock. A multiple of four, so that February 29 stays a valid date.
+ * To test whether a schema computes a time from the record or reads it from the clock, the record's dates are
+ * moved back by this many years. Only a computed time moves with them. The number is a multiple of four, so
+ * that February 29 stays a valid date.
  */
 const YEARS_BACK = 12;
 /**
- * A record's numbers are divided by this, to see whether a time in the schema's output follows them or the
- * clock. It exceeds 10, so a number that looked like a Unix time (1e9 to 1e10 seconds) no longer does.
+ * To test whether a schema computes a time from the record or reads it from the clock, the record's numbers
+ * are divided by this. Only a computed time changes with them. The divisor exceeds 10, so that a number that
+ * looks like a Unix time (1e9 to 1e10 seconds) leaves that range.
  */
 const DIVISOR = 16;
 
 /**
- * Returns a smaller number or an earlier date, and any other value unchanged.
- * @param round The caller tries several roundings, because none suits all schemas: some reject a fraction or
- *   0, and rounding up leaves a 1 as it is.
+ * Divides a number by `DIVISOR`, moves a date back by `YEARS_BACK`, and returns any other value unchanged.
+ * @param round Rounds the divided number. The caller tries up, down and not at all, because no one way suits
+ *   every schema: some reject a fraction or 0, and rounding up does not shrink a 1.
  */
 function shrunk(value: unknown, round: (number: number) => number): unknown {
   if (typeof value === 'number') return round(value / DIVISOR);
@@ -47,7 +49,10 @@ function shrunk(value: unknown, round: (number: number) => number): unknown {
   return value.replace(/^2\d{3}(?=-\d\d)/, (year) => String(Number(year) - YEARS_BACK));
 }
 
-/** Reads `value` as a time in the form and unit of `like`. */
+/**
+ * Converts `value` to a Unix time in milliseconds, assuming that it has the same form and unit as the time
+ * `like`. For example, if `like` is in seconds, `value` is multiplied by 1,000.
+ */
 function timeLike(value: unknown, like: unknown): number {
   if (typeName(value) !== typeName(like)) return Number.NaN;
   return Number.isNaN(Number(like))
@@ -56,8 +61,9 @@ function timeLike(value: unknown, like: unknown): number {
 }
 
 /**
- * Whether a time looks rounded: it is the start of a minute, or 1 ms or 1 s before that. Two or more years
- * from now, it must be such a boundary of a day, in UTC or local time.
+ * Whether a time looks rounded, like 12:30:00.000, or like the end of a period, 23:59:59 or 23:59:59.999.
+ * Within two years of now, any boundary of a minute counts. Further away, only a boundary of a day does, in
+ * UTC or local time.
  */
 function isRounded(atMs: number, nowMs: number): boolean {
   const unitMs = Math.abs(atMs - nowMs) < 2 * YEAR_MS ? MINUTE_MS : DAY_MS;
@@ -66,8 +72,9 @@ function isRounded(atMs: number, nowMs: number): boolean {
 }
 
 /**
- * Guesses which times in one record the schema takes from the clock in coarse units, such as seconds or days.
- * Two runs in a row give the same value for those, as they do for a value derived from other fields.
+ * Guesses which times in one record the schema reads from the clock in coarse units, such as
+ * `Math.floor(Date.now() / 1000)`. An update must not overwrite such a `createdAt`. But it is hard to tell
+ * from a value that is computed from other fields, because both are the same in two runs in a row.
  */
 export class CoarseStamps {
   readonly #given: Case;
@@ -79,10 +86,10 @@ export class CoarseStamps {
   }
 
   /**
-   * Whether the schema's output for a part of the record holds a later time than the stored one, and may have
-   * taken it from the clock.
-   * @param isChanged The update's own change may be what has moved the time. Then this is true only for a
-   *   time near the present.
+   * Whether the schema would replace a stored time in this part of the record by a later one that may come
+   * from the clock, as when it sets `createdAt` anew.
+   * @param isChanged True if the later time may instead result from what the update has changed. Then only a
+   *   time near the present counts as coming from the clock.
    */
   async isRenewed(cell: Pick<Cell, 'stored' | 'output' | 'path'>, isChanged: boolean): Promise<boolean> {
     const { stored, output, path } = cell;
@@ -111,9 +118,10 @@ export class CoarseStamps {
   }
 
   /**
-   * Whether the schema derives a field's times from the record and not from the clock: they move years back
-   * when the record's other numbers shrink and its dates move back. Within a list, the values are sorted
-   * before they are compared, because the schema may reorder the items.
+   * Whether the schema computes the times in a field from the rest of the record, and not from the clock. The
+   * test runs the schema on a copy of the record with smaller numbers and earlier dates. A computed time then
+   * moves years back, and a reading of the clock does not. If the field is in the items of a list, its values
+   * are sorted before they are compared, because the schema may reorder the items.
    */
   async #isDerived(pattern: string): Promise<boolean> {
     const { root, run, stamps } = this.#given;

@@ -14,9 +14,13 @@ import { fieldsRead } from './fields_read.ts';
 import { sourcesOf } from './sources.ts';
 
 /**
- * Returns the paths of the values that an update has changed, and that the schema would silently replace by a
- * fallback, as zod's `catch` does. A value is suspect if it has the stored value's type, and is a `Date` or
- * yields the same output as the stored value. It is reported if the schema rejects nothing at its path.
+ * Returns the paths at which an update has set a value that the schema would silently replace by a fallback,
+ * as zod's `catch` does. For example, the update sets a `Date` in a field that stores a `Date` but accepts
+ * only text.
+ *
+ * A changed value is suspect if it has the type of the stored value, and either is a `Date` or gives the same
+ * output as the stored value does. A suspect is returned if the schema accepts even an invalid value at its
+ * path, which is the sign of a fallback.
  */
 export async function changesLostToFallbacks({
   root,

@@ -53,9 +53,10 @@ export async function fieldsRead(schema: StandardSchema, value: unknown): Promis
           return watched(Reflect.get(target, name), [...path, String(name)]);
         },
         ownKeys(target) {
-          // A schema that lists the keys after it has read named fields is only copying the undeclared ones,
-          // so its further reads of them are not recorded. One that lists the keys first, like `z.record`,
-          // validates them all.
+          // The order of a schema's reads shows what they are for. A schema that reads named fields first and
+          // lists the keys afterwards, like `z.looseObject`, is only copying the undeclared fields. Those do
+          // not count as read. A schema that lists the keys first, like `z.record`, validates every field, so
+          // all count.
           isCopying = hasNames;
           return Reflect.ownKeys(target);
         },
@@ -68,9 +69,10 @@ export async function fieldsRead(schema: StandardSchema, value: unknown): Promis
 }
 
 /**
- * Corrects `read`, the fields that a proxy saw the schema read, from the schema's definition wherever it has
- * a step like `z.preprocess`. Such a step may copy an object. The proxy then sees every field being read, and
- * none of the reads that the next step makes on the copy.
+ * Corrects `read`, the set of fields that a schema was seen to read through a `Proxy`, where the schema has a
+ * step like `z.preprocess`. Such a step may copy the object, as in `{ ...value }`. The proxy then sees a read
+ * of every field, and misses the real reads, which go to the copy. So below such a step, this takes the
+ * fields from the schema's definition instead.
  */
 function correctBelowPreprocess(
   read: Map<string, Path>,

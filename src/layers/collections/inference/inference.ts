@@ -37,7 +37,7 @@ import { runsInParts, StoredParts } from './zod_parts.ts';
 interface Change {
   readonly stored: unknown;
   readonly input: unknown;
-  /** The schema's output for the stored record, if it has one. */
+  /** The result of running the schema again on the stored record. Undefined if the schema rejects it. */
   readonly again: unknown;
   readonly isMigration: boolean;
 }
@@ -59,9 +59,10 @@ export class Inference {
   }
 
   /**
-   * Corrects the schema's output for an updated record, in which the unchanged fields, already transformed
-   * when they were stored, have been transformed again. Warns once that the collection needs the option
-   * `stored`.
+   * Corrects the schema's output for an updated record. The unchanged fields were transformed when they were
+   * stored, so validating the updated record transforms them twice: a price in cents would be multiplied by
+   * 100 again. Also warns, once, that the collection needs the option `stored`, a second schema for its
+   * stored records.
    * @param plain The uncorrected outcome of running the schema on the updated record.
    */
   async revise(plain: Outcome, change: Change): Promise<Outcome> {
@@ -69,8 +70,9 @@ export class Inference {
     const parts = new StoredParts(this.#schema, change.stored, change.isMigration);
     const run: Run = (value) => parts.parse(value);
     const result = await this.#inferred(plain.run, parts, change);
-    // No warning if the schema rejects the stored record and inference has changed nothing in the outcome.
-    // That record is probably just invalid, which is no evidence that the schema transforms.
+    // Warn that the collection's schema transforms stored records, with one exception: the schema rejects the
+    // stored record, and the corrected result equals the uncorrected one. Then the record is probably just
+    // invalid, and the schema may have no transform at all.
     if (change.again !== undefined || !isSame(outputOf(result), outputOf(plain.result)))
       warnings.warnOnce(
         this.#collection,
@@ -102,8 +104,9 @@ export class Inference {
       isSorted: false,
     };
     const root = isReproduced(first) ? first : { ...first, laterOutput: await pass(input) };
-    // The schema validates and then drops a field of the stored record, and does so again with its own
-    // output. So it renames fields on every run, and they cannot be matched with the stored ones.
+    // Refuse the write if the schema renames fields on every run, as when it turns `a` into `b`, and `b` into
+    // `a` the next time. The fields of its output then cannot be matched with the stored fields. The sign is
+    // that the schema validates and then drops a field, both in the stored record and in its own output.
     if ((await consumes(run, stored, again)) && (await consumes(run, output, await pass(output))))
       return { issues: [{ message: UNDECIDED }] };
 
@@ -128,8 +131,9 @@ export class Inference {
 }
 
 /**
- * Whether the schema validates a field of `value` and then omits it from `output`, as a rename does. Fields
- * that the schema does not declare are ignored, because it strips them without validating them.
+ * Whether the schema validates a field of `value` and then omits it from `output`. A schema that renames
+ * `{ mail }` to `{ email }` does that to `mail`. An undeclared field does not count, because the schema
+ * strips it without validating it.
  */
 async function consumes(run: Run, value: unknown, output: unknown): Promise<boolean> {
   const stripped = strippedFields(value, output);
@@ -151,7 +155,10 @@ async function onlyAddsOrStrips(
   return (await lostInputs(run, stored, await fieldsRead(schema, stored))).length === 0;
 }
 
-/** Whether two values differ only in fields that one of them lacks. */
+/**
+ * Whether two values are equal, ignoring the object fields that only one of them has. For example, `{ a: 1 }`
+ * agrees with `{ a: 1, b: 2 }`, but not with `{ a: 2 }`.
+ */
 function agree(a: unknown, b: unknown): boolean {
   if (!isAlike(a, b)) return isSame(a, b);
   if (isList(a) && partsOf(a).length !== partsOf(b as object).length) return false;

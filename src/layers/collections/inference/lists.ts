@@ -2,10 +2,10 @@
  * Finds the lists that a schema only "tidies": it sorts or filters them, but does not transform an item a
  * second time.
  *
- * A list that the schema reorders is one cell (cells.ts), so verdicts.ts must take or keep it whole. Suppose
- * that the stored list is `[1, 3]` and an update appends 2. If the schema only sorts, its output `[1, 2, 3]`
- * is right. If it also multiplies each item by 100, its output has multiplied 1 and 3 a second time, and must
- * not be taken.
+ * If the schema reorders a list, verdicts.ts cannot judge its items one by one. It must take the schema's
+ * output for the whole list, or keep the whole stored list. Suppose that the stored list is `[1, 3]` and an
+ * update appends 2. If the schema only sorts, its output `[1, 2, 3]` is right. If it also multiplies each
+ * item by 100, its output has multiplied 1 and 3 a second time, and must not be taken.
  */
 import { isPlain } from '../../../client/rich_codec.ts';
 import { originsOf } from '../item_origins.ts';
@@ -31,14 +31,19 @@ import type { Cell } from './cells.ts';
 import type { CoarseStamps } from './coarse_stamps.ts';
 import { isRespelt, leavesIn, timeOf } from './values.ts';
 
-/** For each stored list: the list without the fields that the schema strips, and the output for that. */
+/**
+ * For each list of a stored record: `before` is the list without the fields that the schema strips from its
+ * items, and `after` is the schema's output for `before`.
+ */
 export type BareLists = ReadonlyMap<Cell, Readonly<Record<'before' | 'after', unknown>>>;
 
 /**
  * Removes from the stored record the fields that the schema drops, runs the schema on the rest, and returns
- * each list before and after that run. For example, list items may hold the old name of a renamed field.
- * Dropping it changes those items only once, and must not look like a transform that changes them on every
- * run.
+ * each list as it is before and after that run.
+ *
+ * This separates a one-time conversion from a transform that changes the items on every run. For example, a
+ * schema converts the stored item `{ oldName: 'a' }` to `{ name: 'a' }`. That changes the item only once, so
+ * it is no reason to distrust the schema's output for the list.
  */
 export async function bareListsOf(given: Case, cells: readonly Cell[]): Promise<BareLists> {
   const { root, isBlind } = given;
@@ -56,9 +61,13 @@ export async function bareListsOf(given: Case, cells: readonly Cell[]): Promise<
 }
 
 /**
- * Returns the lists that the schema only sorts or filters, so that its output is safe to store. A further run
- * must change nothing, and each remaining item must keep its values, apart from letter case, outer spaces,
- * type ('5' and 5) and numbers that the schema derives. A list of strings needs only the first condition.
+ * Returns the lists that the schema only sorts or filters, so that its output for them is safe to store.
+ * Turning `[3, 1]` into `[1, 3]` is safe. Turning it into `[100, 300]` is not, because the stored numbers
+ * were already scaled. A list must meet two conditions:
+ * - Running the schema on its own output changes the list no further.
+ * - Each item in the output has the values that it had in the input. Differences in letter case, outer spaces
+ *   or type ('5' and 5) are allowed, and so are numbers that the schema computes, such as a total. A list of
+ *   strings is exempt from this condition.
  */
 export async function tidiedLists(
   given: Case,
@@ -95,17 +104,18 @@ export async function tidiedLists(
       );
     const [old, items] = [itemsOf(before), itemsOf(after)];
     if (old.every((item) => typeof item === 'string')) return true;
-    // The schema has emptied a nested list of numbers, perhaps by scaling them a second time and then
-    // filtering them. The check for that below covers only the outermost lists, so assume the worst.
+    // The schema has emptied a list of numbers inside another list. It may have scaled the stored numbers a
+    // second time and then filtered them out, which would lose data. Only outermost lists are tested for that
+    // (`emptied` below), so treat a nested one as unsafe.
     if (!given.runsInParts && items.length === 0 && typeof old[0] === 'number' && !outermost.has(keyOf(path)))
       return false;
     return originsOf(items, old, true).every(
       (from, at) => from !== undefined && isTidied(old[from], items[at], [...path, at]),
     );
   }
-  // A list that comes out empty has no item to compare. The schema may have scaled its stored numbers a
-  // second time, and then filtered them out. So run it with every number set to 1, and see if it changes the
-  // ones.
+  // If the schema empties a list, no item is left to show whether it only filters. It may have scaled a
+  // stored `[500]` a second time to `[50000]`, and then dropped that as too large. To find out, run the
+  // schema with every number in the list set to 1. If a 1 comes out as another number, the schema scales.
   const emptied = given.runsInParts ? [] : lists.filter(({ again }) => itemsOf(again).length === 0);
   const small = await passWith(given, emptied, ({ stored }) => withOnes(stored));
   const converted = new Set(

@@ -45,9 +45,10 @@ const SAMPLES = [
 ];
 
 /**
- * Returns the paths of the lost inputs: the fields that the schema asks for, that `value` lacks, and that the
- * schema would not return. To tell them from optional fields that are merely absent, it sets each to
- * undefined. An optional field then appears in the output, and a lost input does not.
+ * Returns the paths of the "lost inputs" of `value`: fields that the schema reads but leaves out of its
+ * output, such as a `discount` that only goes into a total. A stored record lacks them, but it may also lack
+ * ordinary optional fields. To tell the two apart, this sets each missing field to undefined and runs the
+ * schema. An optional field then appears in the output, and a lost input does not.
  */
 export async function lostInputs(run: Run, value: unknown, read: ReadonlyMap<string, Path>): Promise<Path[]> {
   const absent = [...read.values()].filter((path) => partAt(value, path) === undefined);
@@ -66,8 +67,9 @@ export async function lostInputs(run: Run, value: unknown, read: ReadonlyMap<str
 }
 
 /**
- * A sample value for each field that the schema reads but does not store, keyed by its path without list
- * positions. A field for which the schema accepts no sample has no entry.
+ * Made-up values for the fields that a schema reads but does not store, such as 3 for a `discount`. Running
+ * the schema with them shows which stored fields depend on those inputs. The key is a field's path without
+ * list positions. A field has no entry if the schema rejects every value that was tried for it.
  */
 type Filling = ReadonlyMap<string, unknown>;
 
@@ -94,7 +96,8 @@ async function fillingsOf(
   const fitting = new Map<string, unknown[]>();
   const examples = new Map(lost.map((path) => [patternOf(path), `${keyOf(path)}\0`]));
   for (const sample of [...SAMPLES, ...own]) {
-    // Try no further string once every field has a sample, because the schema may hash it, which is slow.
+    // Stop at the next string sample once the schema has accepted a sample for every field. The schema may
+    // hash a string as a password, which is slow.
     if (typeof sample === 'string' && fitting.size === examples.size) break;
     const result = await tryRun(
       run,
@@ -116,10 +119,12 @@ async function fillingsOf(
 }
 
 /**
- * Whether running the schema on a stored list again preserves every value that it once derived from a field
- * that is not stored.
+ * Whether the schema can run on a stored list again without changing a value that came from an input that is
+ * not stored. For example, an item's `total` came from a `discount` that the schema has dropped. If another
+ * run changes that `total`, the result is false.
  * @param again The schema's output for the stored list, without the fields that the schema strips.
- * @param tried The schema's outputs for the new list, with sample values for the fields that are not stored.
+ * @param tried The schema's outputs for the new list, with made-up values for the inputs that are not stored.
+ *   A value that varies with those depends on such an input.
  */
 function keepsDependentValues({ stored, output }: Cell, again: unknown, tried: readonly unknown[]): boolean {
   if (!isList(again) || tried.some((list) => itemsOf(list).length !== itemsOf(output).length)) return false;
@@ -137,9 +142,10 @@ function keepsDependentValues({ stored, output }: Cell, again: unknown, tried: r
 }
 
 /**
- * Decides on the parts of a record that the schema derives from a field that it does not store, such as a
- * total from a discount. Such a part keeps its stored value if the update does not affect it, whichever
- * sample value stands in for that field. Otherwise the write is refused.
+ * Decides what to store in the parts of a record that the schema computes from an input that it does not
+ * store, such as a `total` from a `discount`. The real discount is gone, so this runs the schema with made-up
+ * ones. If the update affects the total under none of them, the stored total is kept. If it does, the right
+ * total is unknown, and the write is refused.
  */
 export async function verdictsOnLostInputs(
   given: Case,

@@ -26,9 +26,9 @@ interface Transformed {
 }
 
 /**
- * Lists the objects within `value` that have a field whose value the schema has changed in `output`. It
- * ignores a change of only letter case, outer spaces or type ('5' to 5). A change within a nested object
- * lists only that object.
+ * Lists the objects within `value` in which the schema has changed a field, given the schema's `output`. For
+ * example, if `{ item: { price: 5 } }` becomes `{ item: { price: 500 } }`, it lists `item`, but not the
+ * object around it. A change of only letter case, outer spaces or type ('5' to 5) does not count.
  */
 function transformedIn(value: unknown, output: unknown, path: Path = []): Transformed[] {
   if (value === output || !isAlike(value, output)) return [];
@@ -41,8 +41,9 @@ function transformedIn(value: unknown, output: unknown, path: Path = []): Transf
 }
 
 /**
- * Returns the paths of the stored objects that an update has moved to another field, where the schema has
- * taken them for new input and transformed them a second time in `result`.
+ * Returns the paths of the stored objects that the schema has transformed a second time because an update has
+ * moved them to another field. For example, `{ price: 500 }` moves from `cart` to `saved`, looks like new
+ * input there, and has the price 50,000 in `result`.
  * @param again The schema's output for `stored`.
  */
 export function movedAndRedone(stored: unknown, again: unknown, input: unknown, result: unknown): Path[] {

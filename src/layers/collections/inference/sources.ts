@@ -11,18 +11,22 @@ import { isPlain } from '../../../client/rich_codec.ts';
 import { digestOf, fieldsOf, isContainer, isSame, listOf, type Name, positionsBy } from '../record_parts.ts';
 
 /**
- * Bounds the search for the stored list item that an edited item comes from: for each of its fields, at most
- * this many stored items with the same value in that field are compared.
+ * When an update edits an item of a list, `sourcesOf` looks for the item's stored original among the stored
+ * items that share a field value with it. For each field it compares at most this many, so that a long list
+ * in which all items have `done: false` does not take quadratic time.
  */
 const MAX_CANDIDATES = 16;
 
 /**
- * Returns a function that tells which field or item of `old`, the stored value, a field or item of `given`
- * comes from, or undefined for a new item. A field is matched by name. An item is matched with an equal
- * stored item, or else the unmatched one that shares the most field values with it, or else the unmatched one
- * at the same position.
+ * Returns a function that maps each field or item of `given`, a new value, to its origin in `old`, the stored
+ * value. A field of an object maps to its own name. An item of a list maps to a stored position, or to
+ * undefined if it is new: for `old = [a, b]` and `given = [c, a, b]`, the positions 0, 1 and 2 map to
+ * undefined, 0 and 1.
  *
- * Returns undefined unless both values are containers of the same kind.
+ * An item's origin is an equal stored item if there is one. The second choice is the unmatched stored item
+ * that shares the most field values with it, and the third is the unmatched one at the same position.
+ *
+ * Returns undefined instead of a function unless both values are containers of the same kind.
  */
 export function sourcesOf(given: unknown, old: unknown): ((name: Name) => Name | undefined) | undefined {
   if (!isContainer(given) || typeName(given) !== typeName(old)) return undefined;
@@ -39,8 +43,9 @@ export function sourcesOf(given: unknown, old: unknown): ((name: Name) => Name |
     const alike = sources[at] === undefined ? (equals.get(digestOf(item)) ?? []) : [];
     while (alike.length > 1 && taken.has(alike.at(-1))) alike.pop();
     const from = alike.findLast((one) => isSame(item, stored[one]));
-    // Several equal objects may match one stored item, because they are almost surely copies of it. A
-    // repeated number or string may well be new input, so each needs a stored item of its own.
+    // Several equal objects in the new list may share one stored original, because they are almost surely
+    // copies of it. Numbers and strings may not: if the stored `[5]` becomes `[5, 5]`, the second 5 may well
+    // be new input, which still needs the schema's transform.
     if (from !== undefined && (!taken.has(from) || isContainer(item))) take(at, from);
   }
   const digestsOf = (item: unknown): string[] =>

@@ -16,17 +16,21 @@ import type { Cell } from './cells.ts';
 import { timeOf } from './values.ts';
 
 /**
- * The most event loop turns to wait for the wall clock's next millisecond. That never comes if an
- * application's test fakes the clock.
+ * The most event loop turns to wait for the wall clock to reach its next millisecond. Without a limit, the
+ * wait would never end in an application's test that freezes the clock.
  */
 const MAX_TURNS = 20_000;
 const MAX_PASS_MS = 60_000;
 const MAX_REMEMBERED = 1_000;
 
 /**
- * Whether the schema's output for a part of the record differs because of what the update has changed, and
- * not because of the clock or chance. If the part differs in every run of the schema, this is true only for a
- * time outside the interval between the two runs on the stored record, where a clock reading would lie.
+ * Whether an update's change affects the schema's output for one part of the record, as a new `count` affects
+ * a derived `total`. This compares the output for the new record with the two outputs for the stored record,
+ * which were made before and after it.
+ *
+ * A value from the clock or a random generator differs in every run, so there a difference proves nothing.
+ * Such a value counts as affected only if it is a time that does not lie between those of the two runs on the
+ * stored record. A plain reading of the clock would lie between them.
  */
 export function isAffected({ again, output, laterAgain, laterOutput }: Cell): boolean {
   if (isSame(output, again) || isSame(output, laterAgain)) return false;
@@ -38,8 +42,8 @@ export function isAffected({ again, output, laterAgain, laterOutput }: Cell): bo
 export class Stamps {
   readonly #ports: Pick<Ports, 'clock' | 'timers'>;
   /**
-   * Caches whether the schema takes a field from the clock or from chance, so that a migration does not wait
-   * for the clock at every record.
+   * For each field, whether the schema fills it from the clock or a random generator. Finding that out means
+   * waiting for the clock to tick, so the answer is cached, and a migration does not wait at every record.
    */
   readonly #known = new Map<string, boolean>();
   readonly #slow = new Map<string, Promise<boolean>>();
@@ -49,9 +53,10 @@ export class Stamps {
   }
 
   /**
-   * Returns the parts of a record that the schema takes from the clock or from chance: those that differ in
-   * each of three runs, made in different milliseconds. Two runs would not do: a time in whole seconds
-   * differs between them if the second happens to roll over.
+   * Returns the parts of a record that the schema fills from the clock or a random generator. It compares
+   * three runs of the schema, made in different milliseconds, and returns the parts that change both times.
+   * One change is not enough: a time in whole seconds would then be returned only when the second happens to
+   * roll over, and the answer would depend on luck.
    */
   async among(cells: readonly Cell[], pass: () => Promise<unknown>): Promise<Set<Cell>> {
     const nameOf = ({ path, output }: Cell): string =>
@@ -73,8 +78,9 @@ export class Stamps {
   }
 
   /**
-   * Whether the schema's output for a field changes over one second, which this waits for once per field. If
-   * the clock stands still, the answer is true, because the value may still come from the clock.
+   * Whether the schema's output for a field changes within one second, which shows that it comes from the
+   * clock. The first call for a field waits for that second, and later calls reuse the answer. If the clock
+   * is frozen, nothing can be ruled out, so the answer is true.
    * @param pattern The field's path without list positions.
    * @param pass Runs the schema, and returns the field's values.
    */

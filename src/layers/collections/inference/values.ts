@@ -22,16 +22,17 @@ const FIRST_SECOND = 1e9;
 const LAST_SECOND = 1e10;
 
 /**
- * Whether a run of the schema has turned a truthy value into 0, '', false, null or undefined, as zod's
- * `catch` may, or scaling and rounding a stored number once more.
+ * Whether a run of the schema has turned a truthy value into 0, '', false, null or undefined. That suggests
+ * lost data. For example, a fallback (zod's `catch`) turns a stored `Date` into null, or a schema that rounds
+ * grams to whole kilograms turns a stored 5 into 0.
  */
 export const isErased = (before: unknown, after: unknown): boolean =>
   Boolean(before) && !after && (after === null || after === undefined || typeof after === typeof before);
 
 /**
- * Returns 1 or '1', in the type of `like`, as a probe for why the schema has turned a value into 0 or ''. A
- * harmless transform such as trimming or a lower bound leaves the probe unchanged, and a change of unit does
- * not.
+ * Returns 1 if `like` is a number, and '1' if it is a string. The caller runs the schema on this test value,
+ * to learn why the schema has turned a stored value into 0 or ''. A harmless transform, such as trimming or
+ * `Math.max(0, n)`, leaves the 1 unchanged. A change of unit, such as from grams to kilograms, does not.
  */
 export const unitOf = (like: unknown): unknown =>
   typeof like === 'number' ? 1 : typeof like === 'string' ? '1' : like;
@@ -62,13 +63,18 @@ export const leavesIn = (value: unknown, path: Path = []): { path: Path; value: 
     ? partsOf(value).flatMap(([name, part]) => leavesIn(part, [...path, name]))
     : [{ path, value }];
 
-/** Groups a value's leaves by their path without list positions, so all items' `price` form one column. */
+/**
+ * Groups the primitive values within `value` by their path, ignoring list positions. For
+ * `[{ price: 1 }, { price: 2 }]`, both prices form one group, like a column of a table.
+ */
 export const columnsOf = (value: unknown) => groupsOf(leavesIn(value), ({ path }) => patternOf(path));
 
 /**
- * Whether two outputs of a schema are equal, except for times that differ because the clock has advanced.
- * @param later The output for the same input as `b`, made after `a`. A time from the clock differs between
- *   `b` and `later`. An amount that only looks like a time does not, so it must be equal in `a` too.
+ * Whether `a` and `b`, two outputs of a schema, are equal except for times that the schema reads from the
+ * clock, such as `updatedAt: Date.now()`.
+ * @param later A third output, made after `a` from the same input as `b`. It shows which values come from the
+ *   clock: they differ between `b` and `later`. A number that only looks like a time, such as a size of 2e9
+ *   bytes, is the same in both, and so is not exempt.
  */
 export function isSameButForTimes(a: unknown, b: unknown, later: unknown): boolean {
   if (!isAlike(a, b)) return isSame(a, b) || (timeOf(a) > 0 && timeOf(b) > 0 && !isSame(b, later));

@@ -1,11 +1,12 @@
 /**
- * Decides for each cell (cells.ts) of a changed record whether to take the schema's output, keep the stored
- * value, or refuse the write.
+ * Decides what to store in each part ("cell", cells.ts) of a record that `update` or `migrate` has changed.
+ * The stored values have been through the schema's transform once, so the schema's new output may have
+ * transformed them twice. The verdict is to take that output, keep the stored value, or refuse the write.
  *
- * Only "disturbed" cells need a decision: those that the schema changes when it runs on the stored record.
- * The main test for them is to feed the schema's output for those cells back in as input. A cell "settles" if
- * it then comes out the same. Trimmed text settles. A price that is multiplied by 100 on every pass does not,
- * nor does a total that is derived from that price.
+ * Only "disturbed" cells need a verdict: those that the schema changes when it runs on the stored record. The
+ * main test feeds the schema's output for such a cell back in as input. The cell "settles" if it then comes
+ * out the same. Trimmed text settles. A price that is multiplied by 100 on every run does not, nor does a
+ * total that is derived from that price.
  *
  * Suppose that one transform of the whole record multiplies `price` by 100, and derives `total` from that and
  * `count`. If an update changes neither field, `price` and `total` keep their stored values. If it changes
@@ -43,9 +44,10 @@ export async function verdictsOn(given: Case): Promise<{ kept: Cell[]; refused: 
 
   const kept = disturbed.filter((cell) => verdicts.get(cell) === 'keep');
   const redone = kept.filter((cell) => read.has(keyOf(cell.path)));
-  // `settles` detects a value that is transformed twice by feeding the schema its own output. But a fallback,
-  // a value rounded to 0, or a sorted or filtered list comes out the same on every further run. A value
-  // derived from one of those then passes that test although it may be wrong.
+  // Look for a wrong second transform that the test `settles` misses. That test runs the schema on its own
+  // output, and trusts a value that comes out the same. But three kinds of wrong value also come out the
+  // same: a fallback from `catch`, a number that was rounded to 0, and a sorted or filtered list. If the
+  // record has one, the fields that the schema derives may be wrong too, so the write is refused below.
   const hasHiddenErrors = redone.some(
     (cell) =>
       facts.settles(cell) &&
@@ -80,15 +82,16 @@ async function factsAbout(
   const stripped = new Set(dropped.map(({ path }) => keyOf(path)));
   const named = alone.filter((cell) => isRead(cell) && !isConverted(cell) && !stripped.has(keyOf(cell.path)));
   const ignored = new Set(await uncheckedAmong(run, root.input, named));
-  // These fields accept any value, as if they had a fallback (`catch`). But if a field's own schema leaves
-  // the stored value unchanged, no fallback has replaced it: a transform of an enclosing object has.
+  // The schema accepts any value in the fields in `ignored`, which suggests a fallback such as zod's `catch`.
+  // Find those whose stored value is valid and passes the field's own schema unchanged. No fallback has
+  // changed such a field: a transform of an enclosing object has overwritten it.
   const overwritten = new Set<Cell>();
   for (const cell of ignored)
     if (await passesUnchanged(given.schema, cell.path, cell.stored)) overwritten.add(cell);
   const feeding = alone.filter((cell) => ignored.has(cell) || (hasSameType(cell) && !isConverted(cell)));
-  // The next run feeds the schema its own output, to see what changes again. A field with a fallback
-  // (`catch`) gets its stored value as text instead: only a valid input avoids the fallback, and most parse
-  // text.
+  // Run the schema on its own output, to see which values change a second time. A field with a fallback
+  // (zod's `catch`) gets its stored value as text instead, such as a `Date` as an ISO string. Its output
+  // would probably be invalid input and only trigger the fallback, whereas most such fields parse text.
   const feedOf = (cell: Cell): unknown => (ignored.has(cell) ? textOf(cell.stored) : cell.output);
   const fed = await passWith(given, feeding, feedOf);
   const unaided = dropped.length > 0 ? await passOver(given, withoutFields(root.input, dropped)) : undefined;
@@ -102,8 +105,10 @@ async function factsAbout(
   );
   const isWholeList = (cell: Cell): boolean =>
     isRead(cell) && !ignored.has(cell) && [cell.stored, cell.input, cell.output].every(isList);
-  // Whether lists that the update has not changed are stored as the schema sorts or filters them. The schema
-  // derives other values from the sorted or filtered lists, so both must change together or not at all.
+  // Whether this write should store the schema's sorted or filtered form of every list, even of a list that
+  // the update has not changed. It should in a migration, if the update changes one of those lists, or if a
+  // derived field may get a new value. A derived field such as `first: list[0]` is computed from the sorted
+  // list, so it would not match a list that stayed unsorted.
   const tidies =
     given.isMigration ||
     cells.some((cell) => isWholeList(cell) && !isUntouched(cell)) ||
@@ -116,26 +121,32 @@ async function factsAbout(
   const followsLists = tidies && cells.some(isWholeList);
   return {
     /**
-     * Whether the schema reads this part as input. If not, it derives the part, or generates it like an id.
+     * Whether the schema reads this part of the record as input, like `price`. If not, the schema computes
+     * the part, like a `total`, or generates it, like an id.
      */
     isRead,
     isConverted,
     /** The update has added a field that the schema reads but does not store, such as a password. */
     hasNewInputs,
     /**
-     * Comparing the schema's outputs for the stored and the new record cannot show what the update affects:
-     * the schema has no output for the stored record, or the update adds an input that is never stored.
+     * True if there is no way to see which fields the update affects. Normally that shows as a difference
+     * between the schema's outputs for the stored and the new record. The comparison fails if the schema has
+     * no output for the stored record, or if the update adds an input that is never stored, such as a
+     * password.
      */
     isChangeHidden,
-    /** A part of the record may need a new value even if the update does not seem to affect it. */
+    /**
+     * True if a field may need a new value although the update does not visibly affect it. That is so in a
+     * migration, and when the effects of the update cannot be determined.
+     */
     mayRenew,
     isWholeList,
     tidies,
     followsLists,
     coarse,
     /**
-     * Whether the cell's output depends on an input field that the schema drops. Keeping the stored value
-     * would lose the effect of that field.
+     * Whether the schema computes this part of the record from an input field that it then drops, as it may
+     * compute `hash` from `password`. Keeping the stored `hash` would lose the new password.
      */
     consumes: ({ path, output }: Cell): boolean =>
       unaided !== undefined && !agrees(partAt(unaided, path), output, partAt(last, path)),
@@ -143,11 +154,13 @@ async function factsAbout(
     settles: (cell: Cell): boolean =>
       fed !== undefined && fits(partAt(fed, cell.path), cell.output, partAt(last, cell.path)),
     /**
-     * The parts that a second transform has reduced to nothing, as when 5 is divided by 1,000 and rounded.
+     * The stored values that the schema turns into 0, '' or the like by transforming them a second time. For
+     * example, a schema that rounds grams to whole kilograms turns a stored 5 into 0.
      */
     erased: new Set(emptied.filter((cell) => !isSame(partAt(units, cell.path), unitOf(cell.stored)))),
     /**
-     * The cells that the schema reads but never rejects, which indicates a fallback such as zod's `catch`.
+     * The parts of the record that the schema reads, but where it accepts even an invalid value. That
+     * indicates a fallback such as zod's `catch`, which replaces invalid input without an error.
      */
     ignored,
     overwritten,
@@ -162,15 +175,17 @@ async function verdictOn(cell: Cell, given: Case, facts: Facts): Promise<Verdict
   const { stored, output } = cell;
   if (facts.isWholeList(cell)) return verdictOnList(cell, given, facts);
   if (!isUntouched(cell) || isSame(output, stored)) return 'take';
-  // The schema strips this field. Either it does not declare the field, which `update` then restores, or it
-  // reads and drops the field for the first time, as with the old name of a renamed field.
+  // Accept that the schema's output lacks this stored field, because nothing is lost. If the schema does not
+  // declare the field, `update` restores it later. If the schema has read and then dropped the field, it is
+  // an old form that is being converted, such as the old name of a renamed field.
   if (output === undefined && !facts.ignored.has(cell)) return 'take';
   if (isAffected(cell) || facts.consumes(cell)) return facts.settles(cell) ? 'take' : 'refuse';
   const follows = facts.followsLists && !facts.isRead(cell);
   if (!(facts.mayRenew || follows) || facts.erased.has(cell)) return 'keep';
-  // A value that differs on every run of the schema keeps its stored value, so that a random id stays. But
-  // the salted hash of a password looks just as random, and must not stay if the update has given a new
-  // password. So that case is refused.
+  // The schema returns a different value here on every run, like a random id or the current time, so keep the
+  // stored value. The exception is an update that gives a field that is never stored, such as a new password.
+  // Its salted hash looks just as random as an id, and keeping the old hash would lose the new password. So
+  // that write is refused, unless the value is a time.
   if (facts.stamps.has(cell))
     return facts.hasNewInputs && !facts.isRead(cell) && !(timeOf(output) > 0) ? 'refuse' : 'keep';
   if (!facts.mayRenew && (await facts.coarse.isRenewed(cell, false))) return 'keep';
@@ -189,10 +204,12 @@ function verdictOnList(cell: Cell, { isMigration }: Case, facts: Facts): Verdict
   if (facts.lists.has(cell)) return 'take';
   const [old, items] = [itemsOf(cell.stored), itemsOf(cell.output)];
   if (!isAlone || old.length !== items.length) return 'refuse';
-  // The schema reverses the list on every pass, so taking its output would undo the stored reversal.
+  // The schema reverses this list on every run. It has stored the input `[1, 2]` as `[2, 1]`, and its new
+  // output is `[1, 2]` again. So keep the stored list.
   if (isSame(old.toReversed(), items) && !facts.settles(cell)) return 'keep';
-  // A migration must not leave unsorted a list that the schema sorts. If the stored numbers rise and fall as
-  // those of the output do, they are in order already, even if the output has scaled them a second time.
+  // An update keeps the stored list. A migration keeps it only if it is already in the schema's order, and is
+  // refused otherwise. The schema may have scaled the numbers a second time, so compare only where they rise
+  // and fall: a stored `[1, 3]` is in the order of the output `[100, 300]`, and `[3, 1]` is not.
   const stepAt = (all: unknown[], at: number): number => Math.sign(Number(all[at + 1]) - Number(all[at]));
   return !isMigration || old.slice(1).every((_, at) => stepAt(old, at) === stepAt(items, at))
     ? 'keep'

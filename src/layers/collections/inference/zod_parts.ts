@@ -41,7 +41,7 @@ interface Zod extends StandardSchema {
   } & {
     readonly [Child in 'innerType' | 'in' | 'out' | 'element' | 'keyType' | 'valueType' | 'catchall']?: Zod;
   };
-  /** `values` lists all that an enum or a literal allows. */
+  /** For an enum or a literal, `values` holds the allowed values. */
   readonly _zod: { readonly values?: ReadonlySet<unknown> };
   clone(def: object): Zod;
   optional(): Zod;
@@ -60,9 +60,11 @@ const cached = (cache: WeakMap<Zod, Zod>, schema: Zod, make: () => Zod): Zod =>
   cache.get(schema) ?? cache.set(schema, make()).get(schema)!;
 
 /**
- * Returns the "shell" of a schema: a copy that keeps its own checks and transform, but accepts any value for
- * its fields or items, which the caller has parsed already.
- * @param root The record's schema. It supplies `transform`, which a nested schema from zod/mini lacks.
+ * Returns the "shell" of a schema: a copy that keeps the schema's own checks and transform, but accepts any
+ * value in its fields or items. The shell of `z.object({ a }).refine(f)` still runs `f`, but not the schema
+ * `a`. The caller uses it after it has parsed the fields one by one.
+ * @param root The schema of the whole record. Its method `transform` is used to build a schema that accepts
+ *   anything, because a nested schema from zod/mini lacks that method.
  */
 function shellOf(schema: Zod, root: Zod): Zod {
   return cached(shells, schema, () => {
@@ -70,7 +72,8 @@ function shellOf(schema: Zod, root: Zod): Zod {
     const open = root.transform((value) => value).def.out!.optional();
     const shape = def.shape && Object.fromEntries(Object.keys(def.shape).map((name) => [name, open]));
     const catchall = def.catchall && (def.catchall.def.type === 'never' ? def.catchall : open);
-    // A union has no fields to open up, so its shell is a schema that accepts anything, plus its checks.
+    // A union has no fields of its own, and the caller has already parsed the value with the matching option.
+    // So use a schema that accepts anything, and add only the union's own checks.
     if (def.options) return open.clone({ ...open.def, checks: fieldOf(def, 'checks') });
     const first = def.in?.def.type === 'transform' ? { in: open, out: open } : { in: open };
     return schema.clone({
@@ -85,21 +88,26 @@ function shellOf(schema: Zod, root: Zod): Zod {
   });
 }
 
-/** Returns the schema that a `catch` wraps, if any. It looks through wrappers such as `optional`. */
+/**
+ * For `inner.catch(fallback)`, returns `inner`, also if wrappers such as `optional` surround the `catch`.
+ * Returns undefined for a schema without a `catch`.
+ */
 const caughtBy = ({ def }: Zod): Zod | undefined =>
   def.type === 'catch' ? def.innerType : def.innerType && caughtBy(def.innerType);
 
 /**
- * Whether a stored part that the schema rejects as input may be the schema's own output: it has the type that
- * the schema's transform returns.
- * @param isCaught The schema lies within a `catch`. A null from the transform then counts as a fallback,
- *   which says nothing about the type.
+ * Whether a stored value that the schema rejects as input may be the schema's own earlier output, judging by
+ * its type. For example, a schema that turns text into a `Date` rejects a stored `Date`, but has probably
+ * produced it.
+ * @param isCaught True if the schema is wrapped in a `catch`. If the transform then returns null for the
+ *   value, that is taken as a fallback, which does not show the type that the transform normally returns.
  */
 async function isOutput({ def }: Zod, part: unknown, isCaught = false): Promise<boolean> {
   if (def.innerType) return isOutput(def.innerType, part, isCaught);
   if (def.out === undefined || part === undefined) return false;
   if (def.out.def.type !== 'transform') return (await validate(def.out, part)).issues === undefined;
-  // If the transform throws or fails on the part, its type is unknown, and the part may be its output.
+  // Run the transform on the stored value, to see which type it returns. If it throws or fails, that type
+  // stays unknown, so assume that the value may be its output.
   const result = await validate(def.out, part).catch(() => undefined);
   const made = result && outputOf(result);
   return made === undefined || (isCaught && made === null) || typeName(made) === typeName(part);
@@ -114,27 +122,31 @@ export const runsInParts = (schema: StandardSchema): boolean =>
  */
 export class StoredParts {
   /**
-   * True if the update has changed something inside a stored object or list that `parseStored` let through
-   * unparsed. That run then gives no output to compare the changed part with.
+   * True if the update has changed something inside a stored object or list that `parseStored` has passed
+   * through without parsing it. The schema's output for the old content is then unknown, so no comparison can
+   * show what the change affects.
    */
   hasBlindSpot = false;
   /**
-   * The paths of the stored values that a migration transforms for the first time, instead of keeping them.
+   * The paths of the stored values that are still in an older form, and that a migration therefore lets the
+   * schema convert, such as text that becomes a `Date`.
    */
   readonly converted = new Set<string>();
   readonly #schema: StandardSchema;
   readonly #stored: unknown;
   readonly #isMigration: boolean;
   /**
-   * What the schema does to the stored record, and must not do to the parts that an update leaves unchanged.
-   * Each entry is a path, followed by a validation issue or by `CHANGED` for a transform.
+   * The transforms and validation issues that occur when the schema runs on the stored record itself. `parse`
+   * ignores them in the parts that an update leaves unchanged, because the update has not caused them. Each
+   * entry is a path, followed by the issue, or by `CHANGED` for a transform.
    */
   readonly #excused = new Set<string>();
   readonly #sparedWhole = new Set<string>();
 
   /**
-   * @param isMigration If true, only stored parts that may be the schema's own output pass through as they
-   *   are. Any other part is in an older form, which the migration must convert or reject.
+   * @param isMigration If true, a stored value skips the schema only if it may be the schema's own output,
+   *   like a `Date` in a field that turns text into a `Date`. Any other value is in an older form, which the
+   *   migration must convert or reject.
    */
   constructor(schema: StandardSchema, stored: unknown, isMigration: boolean) {
     this.#schema = schema;
@@ -162,10 +174,11 @@ export class StoredParts {
   }
 
   /**
-   * Parses one part of the record. Returns it as it is if it equals the stored part, and the schema only
-   * repeats a transform or issue that was recorded for that.
-   * @param learns True in the run over the stored record, which records those transforms and issues.
-   * @param parse A result to use instead of running the part's schema. Given for a missing field.
+   * Parses one part of the record, such as a field. If the update has not changed the part, and the schema
+   * transforms or rejects it just as in the run on the stored record, this returns the part as it is. So a
+   * stored price is not multiplied twice, and a stored `Date` is not rejected for not being text.
+   * @param learns True in the run on the stored record, which records those transforms and rejections.
+   * @param parse For a missing field, the result to use instead of running the field's schema.
    */
   async #parse(place: Place, learns: boolean, parse?: Promise<Result>): Promise<Result> {
     const [schema, input, stored, path] = place;
@@ -189,10 +202,10 @@ export class StoredParts {
   }
 
   /**
-   * For a migration: whether a stored part has been through the schema's transform before. Such a part must
-   * stay as it is, or a price in cents would be multiplied by 100 twice. In doubt the answer is yes. It is no
-   * only if converting is safe: the transform changes the part's type, or a second run changes nothing more,
-   * as with trimming.
+   * For a migration: whether a stored value has already been through the schema's transform. Such a value
+   * must stay as it is, or a price in cents would be multiplied by 100 twice. In doubt, this returns true. It
+   * returns false where applying the transform is safe: the transform changes the value's type, as from text
+   * to `Date`, or repeating it changes nothing more, as with trimming.
    */
   async #wasConverted(schema: Zod, part: unknown, result: Result): Promise<boolean> {
     if (result.issues)
@@ -212,13 +225,15 @@ export class StoredParts {
       isContainer(input) && typeName(input) === typeName(stored) && (await this.#inner(place, learns));
     if (!inner) return validate(schema, input);
     if (inner.issues) return inner;
-    // Run the container's own checks and transform. They may throw on a stored part that was let through
-    // unparsed, whose type they do not expect. The full schema then reports that part, or throws again.
+    // The fields or items are parsed, so run the checks and transform of the object or list itself. They may
+    // throw, because an unchanged field has skipped parsing, and may have a type that they do not expect. In
+    // that case run the full schema, which reports the field as invalid, or throws again.
     return validate(shellOf(schema, this.#schema as Zod), inner.value).catch(() => validate(schema, input));
   }
 
   /**
-   * Parses a schema's fields, items or wrapped schema. Undefined if this kind of schema cannot be split up.
+   * Parses a value with the schemas nested in `schema`: those of its fields or items, or the one that it
+   * wraps. Returns undefined if `schema` cannot be taken apart, and so must run as a whole.
    */
   async #inner([schema, input, ...source]: Place, learns: boolean): Promise<Result | undefined> {
     const { def } = schema;
@@ -274,8 +289,9 @@ function containerTypeOf({ def }: Zod): string | undefined {
 }
 
 /**
- * Returns the option that a union uses for a value: the first whose issues, or lack of issues, match those of
- * the union.
+ * Returns the option of a union that zod applies to `value`. zod does not report that, so this runs each
+ * option, and returns the first that gives the same validation issues as the whole union. For a valid value,
+ * that is the first option without issues.
  */
 async function optionOf(union: Zod, value: unknown): Promise<Zod | undefined> {
   const complaints = complaintsOf(await validate(union, value));
@@ -286,7 +302,10 @@ async function optionOf(union: Zod, value: unknown): Promise<Zod | undefined> {
   return undefined;
 }
 
-/** Returns the result for a missing field, which zod may treat differently from an undefined one. */
+/**
+ * Returns what zod makes of `field` when an object lacks that key, by parsing `{}` with a one-field object
+ * schema. Parsing `undefined` with `field` would not do, because zod may treat a missing key differently.
+ */
 async function withoutField(object: Zod, field: Zod): Promise<Result> {
   const holder = cached(holders, field, () => object.clone({ type: 'object', shape: { field } }));
   const result = await validate(holder, {});
