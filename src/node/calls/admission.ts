@@ -7,10 +7,11 @@
  * transaction waits for a disk read and a put arrives after it, the put awaits `earlier` until the
  * transaction has called `leave`.
  *
- * A write keeps its ticket (`Place`) from its first wait in this queue to its last. The wait for memory comes
- * before those, in a separate queue (`Line`) for each connection (write_memory.ts).
+ * A write that waits for several things in a row keeps one ticket (`Place`), and thus its position. Only the
+ * wait for memory is different: it comes first, and uses a separate queue (`Line`) for each connection
+ * (write_memory.ts).
  *
- * Invariant: the writes that wait here and those that are proposed but not applied share one limit in bytes.
+ * Invariant: one limit in bytes covers both the waiting writes and the proposed but unapplied writes.
  */
 import type { Proposals } from '../replication/proposals.ts';
 
@@ -72,7 +73,10 @@ export class Admission implements Line {
     place.waitsFor = what;
   }
 
-  /** Removes a ticket from its queue, and wakes the next write if that becomes the first. Idempotent. */
+  /**
+   * Removes a write's ticket from its queue. If the write was first in the queue, wakes the write behind it.
+   * A second call for the same ticket does nothing.
+   */
   leave(place: Place): void {
     const { previous, next, hasLeft } = place;
     if (hasLeft) return;

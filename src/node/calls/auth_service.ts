@@ -9,7 +9,8 @@
  * - Passwords are hashed before any proposal and never leave this service.
  * - A change is authorized before its password is hashed.
  * - Reads of users and roles are linearizable.
- * - A token is issued only while the user has the password that was verified, or to renew such a token.
+ * - A login gets a token only if the verified password is still the user's password. The only other way to
+ *   get a token is to renew a valid one.
  * - A node configured for JWTs accepts no simple token by default, because every backup contains the secret
  *   that signs them.
  */
@@ -44,7 +45,10 @@ interface AuthServiceOptions {
   readonly random: Random;
   readonly limits: ClientCommandLimits;
   readonly tokenTtlMs: number;
-  /** Whether a node that is set to JWTs also accepts simple tokens, which the cluster's own secret signs. */
+  /**
+   * Whether a node that is configured for JWTs also accepts simple tokens. Those are Kvorum's own token
+   * format, and are signed with a secret in the cluster's replicated state.
+   */
   readonly acceptSimpleTokens: boolean;
   /** Issues and verifies JWTs. Undefined if the node uses only simple tokens (Kvorum's own format). */
   readonly jwt: JwtTokens | undefined;
@@ -86,12 +90,14 @@ export class NodeAuthService implements AuthService {
       checkClientPresent(options);
       options?.checkLockout?.();
     });
-    // Check the lockout again, because concurrent logins may have reached the limit of failed attempts. The
-    // caller must then not learn whether the password was right.
+    // Check again whether too many failed logins have locked the caller out, because concurrent logins may
+    // have failed while this password was verified. A locked-out caller must not learn whether the password
+    // was right.
     options?.checkLockout?.();
     if (!auth.enabled) throw notEnabled();
-    // Reject the login if the password changed during the verification. A password change replaces the user's
-    // `generation`, but so does a new token secret, so an equal hash also counts as unchanged.
+    // Reject the login if the password changed while it was being verified. A user's `generation` is a number
+    // that changes with the password, but also when the secret that signs tokens is replaced. So the password
+    // also counts as unchanged if its hash is the same.
     const current = auth.user(name);
     const isUnchanged =
       current?.generation === user?.generation || current?.passwordHash === user?.passwordHash;
@@ -103,14 +109,17 @@ export class NodeAuthService implements AuthService {
   async renew(token: string): Promise<LoginResult> {
     const identity = await this.identify(token);
     if (identity === undefined) throw notEnabled();
-    // An external issuer controls the lifetime of its tokens, so do not extend it.
+    // Return a token from an external identity provider unchanged. The provider decides how long its tokens
+    // last, so this node must not extend their lifetime.
     if ('isOwn' in identity && identity.isOwn === false) return { token, identity };
     return this.#issueToken(identity.user, identity.generation, identity.isKeyWithdrawn);
   }
 
   /**
-   * @param isKeyWithdrawn When a JWT is renewed: reports whether the key that signed it has been revoked. If
-   * this node issues no JWTs itself, the new identity keeps this check, and so ends with that key.
+   * Issues a token for `user`, and returns it with the identity that it stands for.
+   * @param isKeyWithdrawn Given when a JWT is renewed. It reports whether that JWT's signing key has been
+   * revoked. If this node issues no JWTs itself, the returned identity keeps this callback, so that revoking
+   * the key also invalidates the renewed identity.
    */
   async #issueToken(user: string, generation: number, isKeyWithdrawn?: () => boolean): Promise<LoginResult> {
     const { gate, clock, jwt, tokenTtlMs } = this.#options;
@@ -130,8 +139,8 @@ export class NodeAuthService implements AuthService {
 
   identify(token: string, options?: CallOptions): MaybePromise<Identity | undefined> {
     if (options?.acceptsExpired !== true) return this.#identify(token, false);
-    // Repeat a failed check after a read barrier: a lagging node may not know a new user yet, and some
-    // clients never retry a rejected token renewal.
+    // If the token is rejected, wait for a read barrier and check it again. A lagging node may not know a
+    // newly added user yet, and some clients never retry when the renewal of their token is rejected.
     const barrier = (): Promise<void> => this.#options.barrier(options);
     const check = (): MaybePromise<Identity | undefined> => this.#identify(token, true);
     // The `then` only flattens the nested promise type for the compiler.
@@ -162,8 +171,9 @@ export class NodeAuthService implements AuthService {
       });
     return {
       user: commonName,
-      // Always report the user's current generation. A password change or a new token secret replaces it to
-      // invalidate tokens, but must not end a certificate's access, or the watches opened with it.
+      // An identity is valid only while its `generation` equals its user's. A password change or a new token
+      // secret changes the user's number, to invalidate tokens. Neither must lock out a client certificate or
+      // end its watches, so this getter always returns the user's current number.
       get generation() {
         return (auth.user(commonName) ?? user).generation;
       },
@@ -186,8 +196,9 @@ export class NodeAuthService implements AuthService {
     this.#options.gate.checkChange(options.identity, request);
     const change = await this.#toAuthChange(request, options);
     checkAuthChange(change, this.#options.limits);
-    // A role may get an admin action (a right such as `users`) only once all members understand it. Older
-    // releases would deny the call to everyone but root.
+    // An admin action is a right to make certain administrative calls, such as `users` for managing users.
+    // Grant one to a role only once all members support admin actions, because a member on an older release
+    // would still deny those calls to everyone but root.
     const action = change.type === 'roleGrant' ? actionOf(change.grant) : undefined;
     if (action !== undefined)
       await this.#options.features.require(action === 'replica' ? 'replicaAction' : 'actionRights');

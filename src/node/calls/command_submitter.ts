@@ -9,7 +9,7 @@
  * A follower forwards the command to the leader. The leader never forwards it again.
  *
  * Invariants:
- * - When a call returns a promise, the caller leaves the command's bytes unchanged.
+ * - If `submit` returns a promise, its caller must leave the command's bytes unchanged.
  * - While a write waits for the feature level, disk space or its preflight, later ones queue behind it
  *   (admission.ts).
  */
@@ -44,7 +44,10 @@ import { LARGE_PUT_BYTES } from './write_costs.ts';
 import { WriteMemory } from './write_memory.ts';
 import { trueOutcome } from './write_outcome.ts';
 
-/** Set in a random lease id, to keep it 16 hex digits long like the ids that the state machine generates. */
+/**
+ * This bit is set in every randomly chosen lease id. It makes the id 16 hex digits long, like the ids that
+ * the state machine generates.
+ */
 const DRAWN_LEASE_BIT = 1n << 62n;
 const SPACE_REFUSALS: readonly string[] = ['QUOTA_EXCEEDED', 'NO_SPACE', 'ALARM_NO_SPACE'];
 
@@ -84,7 +87,10 @@ interface Submission {
   readonly decoded: Command;
   readonly shape: CommandShape | undefined;
   readonly call: CallOptions | undefined;
-  /** Set lazily before the first wait, so that the many writes that never wait here do not read the clock. */
+  /**
+   * When the write times out, on the monotonic clock. Undefined until the deadline is first needed, so that
+   * the many writes that never wait do not pay for reading the clock.
+   */
   deadlineMs: number | undefined;
   costBytes: number;
   /**
@@ -132,9 +138,11 @@ export class CommandSubmitter {
   }
 
   /**
-   * Counts a large transaction's operations against the heap limit for pending transactions, then reserves
-   * memory for the stored values that the write touches. In-process callers are exempt from the heap limit:
-   * they already hold the operations in this heap, and would not retry after OVERLOADED.
+   * Reserves memory for the stored values that the write touches, and then calls `proceed`.
+   *
+   * A transaction with many operations first counts against the heap limit for pending transactions
+   * (operation_heap.ts). Callers in this process are exempt from that limit, because their operations are in
+   * this heap already, and they would not retry after OVERLOADED.
    */
   #admit(
     submission: Submission,
@@ -166,8 +174,9 @@ export class CommandSubmitter {
   }
 
   /**
-   * Returns a copy of the transaction with the flag `allowsEmptyRanges`, which lets a non-root user name an
-   * empty range without a permission. Returns undefined if the flag would make no difference.
+   * Returns a copy of the transaction with the flag `allowsEmptyRanges` set. With that flag, a non-root user
+   * needs no permission for a range that can contain no key, such as ["a", "a"). Returns undefined if the
+   * flag would make no difference.
    */
   #withEmptyRanges({ decoded, call }: Submission): PlainCommand | undefined {
     const { gate } = this.#options;
@@ -195,18 +204,20 @@ export class CommandSubmitter {
   async #awaitFeatures(submission: Submission): Promise<void> {
     const { decoded, call } = submission;
     const { gate, features, barrier } = this.#options;
-    // Authorize first: the calls below may raise the feature level for good, which a caller without
-    // permission must not cause.
+    // Authorize the write before asking for the features that it needs. Asking may raise the cluster's
+    // feature level, which cannot be undone, so a caller without permission must not be able to trigger it.
     if (gate.auth.enabled && decoded.type !== 'asUser')
       await authorizeWrite(gate, barrier, allowingEmptyRanges(decoded), call?.identity);
-    // A non-root user may name an empty range without a permission only from a certain feature level on. If
-    // that level cannot be reached, the transaction is still submitted, and is then denied.
+    // Try to activate the feature `emptyRanges`, which lets a non-root user's transaction contain an empty
+    // range without a permission for it. Ignore the result: if the feature stays off, the normal permission
+    // check denies the transaction later.
     if (this.#lacksEmptyRanges(submission)) await features.allows('emptyRanges');
     if (!this.#lacksAtomicWrites(decoded)) return;
-    // `require` may raise the feature level of an upgraded single node, which rules out a downgrade. An
-    // increment must not cause that: clients of earlier releases offer it too, and fall back to
-    // compare-and-set on UNSUPPORTED. So it uses `allows`. So does every write in a cluster, because `allows`
-    // caches a refusal instead of querying all members each time.
+    // The write needs the feature `atomicWrites`, and there are two ways to ask for it. `features.require`
+    // may raise the feature level of an upgraded single node, after which the node cannot be downgraded.
+    // `features.allows` never does that. A plain increment uses `allows`, because earlier releases offer
+    // increments too, and the client falls back to compare-and-set on UNSUPPORTED. In a cluster every write
+    // uses `allows`, because it caches a refusal instead of querying all members each time.
     const operation = decoded.type === 'write' ? decoded.operation : undefined;
     const hasFallback = operation?.type === 'increment' && !(operation.keepTtl && operation.ttlMs > 0);
     if (!hasFallback && this.#replicator.isSingleNode()) return features.require('atomicWrites');
@@ -220,7 +231,9 @@ export class CommandSubmitter {
   async #submitImport(submission: Submission, command: ImportCommand): Promise<CommandResult> {
     const { gate, features, barrier } = this.#options;
     this.#fixDeadline(submission);
-    // Check the import command first, because one that will be rejected must not raise the feature level.
+    // Authorize and validate the import before asking for the feature `etcdImport`. Asking may raise the
+    // cluster's feature level, which cannot be undone, so an import that will be rejected must not get that
+    // far.
     await barrier();
     await authorizeWrite(gate, barrier, command, submission.call?.identity);
     const refusal = this.#replicator.stateMachine.imports.refusalWhenIdle(command);
@@ -230,8 +243,9 @@ export class CommandSubmitter {
   }
 
   /**
-   * Submits a write with a fingerprint, the hash that detects a reused Idempotency-Key. Drops the fingerprint
-   * while a member may run a release that cannot decode it.
+   * Submits a write that has a fingerprint: a hash by which the state machine detects that a client has
+   * reused an Idempotency-Key for a different write. If a member may still run a release that cannot decode
+   * fingerprints, the write is submitted without its fingerprint.
    */
   async #submitFingerprinted(
     submission: Submission,
@@ -239,14 +253,19 @@ export class CommandSubmitter {
   ): Promise<CommandResult> {
     const { gate, features } = this.#options;
     this.#fixDeadline(submission);
-    // `allows` may raise the feature level for good, which a caller without permission must not cause.
+    // Check the caller's permission before calling `features.allows`. That call may raise the cluster's
+    // feature level, which cannot be undone, so a caller without permission must not be able to trigger it.
     if (gate.mayAccess(submission.call?.identity, command) && (await features.allows('writeFingerprints')))
       return this.#authorize(submission);
     const decoded = { ...command, id: { ...command.id, fingerprint: undefined } };
     return this.#authorize({ ...submission, decoded, bytes: encodeCommand(decoded) });
   }
 
-  /** Submits a command that clients may not send themselves: this node has built it for the caller. */
+  /**
+   * Submits a command that this node has built itself, such as a change of users with the password already
+   * hashed. Unlike `submit`, it accepts command types that clients may not send. The identity in `call` is
+   * still authorized.
+   */
   async submitInternal(command: Command, call: CallOptions): Promise<CommandResult> {
     const bytes = encodeCommand(command);
     // Decode the bytes again instead of passing `command`, which may refer to buffers that the caller reuses.
@@ -259,11 +278,12 @@ export class CommandSubmitter {
   }
 
   /**
-   * Submits the operations that change the states of a job queue's jobs, as one transaction under the
-   * unrestricted internal identity.
-   * @param mayExempt Whether the transaction may bypass quotas and a full disk. That needs a feature level,
-   * which is raised only after the transaction was rejected for lack of space.
-   * @throws KvError as any write, also if the state machine refuses it
+   * Submits `moves`, the operations that move a job queue's jobs from one state to another, as one
+   * transaction. It runs under the node's internal identity, which has every permission.
+   * @param mayExempt Whether the transaction may bypass quotas and the checks for a full disk. Bypassing
+   * needs the feature `exemptTxns`. If that is not active yet, the node activates it only after the
+   * transaction has been rejected for lack of space, and then retries.
+   * @throws KvError the errors of any write. A refusal by the state machine is thrown too, not returned.
    */
   async submitMoves(moves: readonly TxnOp[], mayExempt: boolean): Promise<CommandResult> {
     const { features } = this.#options;
@@ -329,8 +349,9 @@ export class CommandSubmitter {
         return this.#authorize({ ...submission, decoded: allowing, bytes: encodeCommand(allowing) });
     }
     if (decoded.type === 'leaseGrant' && decoded.lease === 0n) {
-      // Choose a random lease id. The state machine's ids are sequential, so another user could guess the
-      // next one, attach a key to the still empty lease, and so lock its owner out.
+      // The client left the lease id open, so choose a random one. The state machine would choose the next id
+      // in sequence, which another user could guess. That user could attach a key to the new lease, and its
+      // owner could then no longer use it, for lack of permission on that key.
       const lease = Buffer.from(this.#replicator.ports.random.bytes(8)).readBigUInt64BE() >> 2n;
       const named = { ...decoded, lease: lease | DRAWN_LEASE_BIT };
       return this.#authorize({ ...submission, decoded: named, bytes: encodeCommand(named) });
@@ -352,8 +373,9 @@ export class CommandSubmitter {
       return this.#inLine(submission, needsSpace ? 'space' : 'reads', async (held, place) => {
         if (needsSpace) await this.#awaitSpace(held);
         this.admission.waitFor(place, 'reads');
-        // Only the leader checks a write's disk space and read cost. A follower may become leader while the
-        // write is queued, so it waits for the earlier writes first, and looks at its role after that.
+        // Only the leader checks a write's disk space and read cost. A follower may become leader while this
+        // write is queued. So a follower first waits until the earlier writes have left the queue, and only
+        // then decides by its role whether to run those checks.
         if (raft.role !== 'leader') await place.earlier;
         checkOpen();
         return this.#proposeInOrder(held, place, raft.role === 'leader' ? this.#check(held) : undefined);
@@ -368,15 +390,17 @@ export class CommandSubmitter {
   }
 
   /**
-   * Holds a ticket in the admission queue until `proceed` settles. Reuses the write's ticket if it has one.
+   * Runs `proceed` while the write holds a ticket in the admission queue, so that later writes cannot
+   * overtake it. If the write already has a ticket, it keeps that one.
    */
   async #inLine(
     submission: Submission,
     waitsFor: Awaited,
     proceed: (held: Submission, place: Place) => Promise<CommandResult>,
   ): Promise<CommandResult> {
-    // Start the write's timeout, unless the node is still deleting the keys that expired while it was closed
-    // or asleep. The wait for that must not make the write time out.
+    // Start the write's timeout. The exception is a node that is still deleting the keys that expired while
+    // it was closed or asleep (`expiry.backlog`). The write may have to wait for those deletions, and that
+    // wait must not count against its timeout.
     if (this.#options.expiry.backlog === undefined) this.#fixDeadline(submission);
     const place = submission.place ?? this.admission.enter(submission.bytes.length, waitsFor);
     try {
@@ -391,8 +415,10 @@ export class CommandSubmitter {
   }
 
   /**
-   * Whether the write must wait for disk space. Even a write that cannot grow the store does so behind an
-   * earlier write that waits for space, so that its timeout error names the real cause.
+   * Whether the write must wait until the leader has freed disk space. A write that cannot grow the store,
+   * such as a delete, normally need not. But if an earlier write is waiting for space, the delete is stuck
+   * behind it anyway. It then counts as waiting for space too, so that its timeout error names the real
+   * cause.
    */
   #needsSpace(command: Command): boolean {
     const { health, raft } = this.#replicator;
@@ -411,8 +437,9 @@ export class CommandSubmitter {
   }
 
   /**
-   * Runs the leader's checks before a proposal: disk space, session limits and preflight reads. Returns
-   * undefined if they passed synchronously.
+   * Runs the leader's checks before it proposes a write. Rejects a growing write if the disk is full, evicts
+   * sessions that exceed their limits, and reads the data that the write will read (preflight.ts). Returns
+   * undefined if all checks passed synchronously, and otherwise a promise for their outcome.
    */
   #check(submission: Submission): Promise<unknown> | undefined {
     const { engine, stateMachine, health, logRoom } = this.#replicator;
@@ -431,7 +458,8 @@ export class CommandSubmitter {
     const { raft, readyLoop } = this.#replicator;
     await reading;
     await place.earlier;
-    // Leaving the queue wakes the next write, but only asynchronously, so it cannot overtake this one.
+    // Leave the admission queue before proposing. That wakes the next queued write, but only asynchronously,
+    // so the current write is still proposed or forwarded first.
     this.admission.leave(place);
     if (raft.role !== 'leader') return this.#forward(held);
     return readyLoop.propose(held.bytes, this.#fixDeadline(held), held.call, held.decoded, held.costBytes);
@@ -439,8 +467,9 @@ export class CommandSubmitter {
 
   #forward(submission: Submission): Promise<CommandResult> {
     const { raft, proposals } = this.#replicator;
-    // Do not forward a pipelined write while this former leader has uncommitted proposals. They may be lost,
-    // and the client's retries of them would then be applied after this write, out of order.
+    // This node has lost the leadership, and some writes that it proposed are still uncommitted and may be
+    // lost. Reject a write whose client still awaits earlier writes, instead of forwarding it. If it were
+    // forwarded, the client's retries of the lost writes would be applied after it, out of order.
     if (followsPendingWrite(submission.decoded) && proposals.pendingCount > 0)
       throw new KvError('NO_LEADER', 'this node has stepped down before earlier writes were committed', {
         details: raft.leader === 0 ? {} : { leader: raft.leader },
@@ -458,8 +487,9 @@ function followsPendingWrite(command: Command): boolean {
 }
 
 /**
- * Whether the write needs no memory reserved: it is a put that reads no stored value, and is so small that
- * the memory estimates of later writes need not track its value.
+ * Whether the write can skip the reservation of memory (write_memory.ts). That holds for a small put that
+ * reads no stored value. A large put cannot skip it, because its size must be recorded for later writes that
+ * may read its value.
  */
 function isSmallPut({ bytes, decoded }: Submission): boolean {
   if (decoded.type !== 'write' || bytes.length > LARGE_PUT_BYTES) return false;
@@ -477,7 +507,10 @@ function withoutLimitedGets(submission: Submission): Submission {
   return { ...submission, bytes, decoded, shape: shapeOf(decoded) };
 }
 
-/** Wraps a command in its author's name, so that the state machine can check the permissions again. */
+/**
+ * Wraps a command in an `asUser` command that names the user who sent it. The state machine then checks that
+ * user's permissions again when it applies the command.
+ */
 function asUser(submission: Submission, command: PlainCommand, author: Identity | undefined): Submission {
   if (author === undefined) return submission;
   const { user, generation } = author;

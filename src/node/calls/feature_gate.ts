@@ -11,13 +11,13 @@
  * that supports the feature level, the first use of a feature raises it automatically. Until then nothing is
  * written, so a downgrade remains possible.
  *
- * A cluster that has never had a member below a feature level needs only a majority to raise it. To know
- * that, each node stores the lowest feature level that it has heard of (last_release.ts), and reports it to
- * its peers.
+ * Normally every member must confirm that it supports the new feature level. If the cluster has never had a
+ * member on an older release, answers from a majority are enough. To detect that case, each node stores the
+ * lowest feature level that it has seen any member support (last_release.ts), and reports it to its peers.
  *
  * Separated values (large values stored apart from their keys) are a special case: they affect only a node's
- * own directory, and no call triggers their first use. A node enables them when their feature level is
- * active, or at once if a release that supports them created its directory.
+ * own directory, and no client call asks for them. A node enables them when their feature level is active. It
+ * enables them at once if its directory was created by a release that supports them.
  *
  * Invariants:
  * - The active feature level never decreases.
@@ -54,16 +54,18 @@ const FINISH_HINT = 'run "kvorum upgrade finish"';
 const REFUSAL_MS = 10_000;
 const RETRY_MS = 100;
 /**
- * Part of the error for a member whose feature level is unknown. Do not reword: `needsOperator` tells that
- * UNAVAILABLE error from a lost connection only by this text, which leaders of earlier releases send too.
+ * Part of the message of the UNAVAILABLE error for a member whose supported feature level is unknown. Do not
+ * reword it. A lost connection has the same error code, so `needsOperator` recognizes the error by this text,
+ * also when it comes from a leader on an earlier release.
  */
 const NOT_REPORTED = 'did not report its level';
 
 const levelSchema = lazy(() => z.number().int().min(0));
 /**
- * A peer's upgrade query. With `raise`, it asks the leader to raise the feature level. Without, it only asks
- * for this node's release. `firstUse` describes the feature that triggers the raise, and is absent when an
- * operator finishes the upgrade.
+ * The schema of a peer's request about an upgrade. If `raise` is set, the peer asks this node, as leader, to
+ * raise the cluster's feature level to that number. If not, the peer only asks which release this node runs.
+ * `firstUse` describes the feature whose first use triggered the raise. It is absent if an operator ran
+ * `kvorum upgrade finish`.
  */
 const querySchema = lazy(() =>
   z.object({
@@ -98,13 +100,17 @@ export class FeatureGate {
   /** The highest active feature level that this node has seen. */
   #level = 0;
   #lastRaise: Promise<unknown> = Promise.resolve();
-  /** For each feature, the last failure of `allows` to raise the feature level, cached until `untilMs`. */
+  /**
+   * For each feature, the last failed attempt of `allows` to raise the feature level. It is cached until
+   * `untilMs`, so that not every call queries all members. `isRefusal` is true if only an operator can fix
+   * the cause, such as an unfinished upgrade.
+   */
   readonly #failures = new Map<Feature, { readonly untilMs: number; readonly isRefusal: boolean }>();
   readonly #warnings: BoundedWarnings;
   #separatesValues = false;
-  /** Peers whose release has been queried since they connected. */
+  /** The peers that this node has asked for their release since they last connected. `run` asks the rest. */
   readonly #queriedPeers = new Set<NodeId>();
-  /** The feature levels that peers have reported since they connected. */
+  /** The highest feature level that each peer supports, as it has reported since it last connected. */
   readonly #connectedLevels = new Map<NodeId, number>();
 
   constructor(replicator: Host, rpc: PeerRpc) {
@@ -128,14 +134,16 @@ export class FeatureGate {
     });
     const { levelMark } = replicator.storage;
     replicator.transport.levelCheck = {
-      // A peer gets log entries only if it supports the feature level. `levelMark`, the feature level noted
-      // in the data directory, also covers a raise that is logged but not yet applied.
+      // Send log entries to a peer only if it supports the cluster's feature level. `#level` knows only
+      // applied raises. So also compare with `levelMark`, the feature level recorded in the data directory,
+      // which rises as soon as a raise is logged.
       passes: (peer) => (this.#connectedLevels.get(peer) ?? 0) >= Math.max(levelMark.level, this.#level),
       query: (peer) => this.#beginCheck(peer),
     };
     const isNew = this.#own.firstLevel >= FEATURES.separatedValues.since;
-    // `levelMark` is the feature level noted in the data directory. At startup it is no higher than the one
-    // in the log or the tree, so it proves that the cluster has raised the feature level that far.
+    // Start storing large values apart from their keys at once if the cluster's feature level allows it.
+    // `levelMark`, the feature level recorded in the data directory, is proof enough: at startup it is never
+    // higher than the feature level in the log or the tree.
     const isMarked = replicator.storage.levelMark.level >= FEATURES.separatedValues.since;
     if (isMarked || (isNew && replicator.config.upgrade.finish !== 'manual')) this.#separateValues();
   }
@@ -162,9 +170,11 @@ export class FeatureGate {
   }
 
   /**
-   * Like `require`, but returns false instead of throwing if the feature is unavailable. Use it for a feature
-   * that only improves a call that earlier releases support too. Such a call must not rule out a downgrade,
-   * so this raises the feature level only if a release with the feature created this node's directory.
+   * Returns whether the feature may be used. Unlike `require`, it returns false instead of throwing.
+   *
+   * Use it where a call also works without the feature, as it did in earlier releases. Making such a call
+   * must not cost the operator the option to downgrade. So `allows` raises the feature level only if this
+   * node's directory was created by a release that already had the feature.
    * @param isOptional If false, a failure that has nothing to do with the upgrade, such as a full disk, is
    * thrown instead of returning false.
    * @throws KvError NO_LEADER, NOT_LEADER
@@ -194,7 +204,7 @@ export class FeatureGate {
 
   /**
    * Raises the feature level to the highest that this node supports. Returns the active feature level.
-   * @throws KvError as `require`
+   * @throws KvError the errors of `require`
    */
   async finish(): Promise<number> {
     return (await this.#activeLevel()) >= SUPPORTED_LEVEL
@@ -226,8 +236,8 @@ export class FeatureGate {
   }
 
   /**
-   * Handles a peer's upgrade query.
-   * @throws KvError PROTOCOL, and as `require`
+   * Answers a peer that either asks which release this node runs, or asks it to raise the feature level.
+   * @throws KvError PROTOCOL, or the errors of `require`
    */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     const { success, data } = querySchema().safeParse(decodeJson(body));
@@ -238,7 +248,10 @@ export class FeatureGate {
     return encodeJson({ upgrade: { inForce: await this.#raise(raise, firstUse) } });
   }
 
-  /** Marks a disconnected peer for another check, because it may reconnect with a different release. */
+  /**
+   * Forgets which release a disconnected peer runs, so that the peer is asked again. It may have been
+   * upgraded or downgraded by the time it reconnects.
+   */
   onDisconnect(peer: NodeId): void {
     this.#queriedPeers.delete(peer);
     this.#connectedLevels.delete(peer);
@@ -250,8 +263,10 @@ export class FeatureGate {
    */
   run(): void {
     const { raft, logger, storage } = this.#replicator;
-    // The feature level noted in the data directory (`levelMark`) rises before the log entry that raises it
-    // is applied. So poll the applied one: `#activeLevel` starts to store large values apart once it may.
+    // A node stores large values apart from their keys once it has applied the feature level that allows it.
+    // `levelMark`, the feature level recorded in the data directory, rises earlier and shows that this is
+    // about to happen. From then on, poll `#activeLevel`, which reads the applied feature level and enables
+    // the separation.
     if (!this.#separatesValues && storage.levelMark.level >= FEATURES.separatedValues.since)
       this.#activeLevel().catch((error: unknown) =>
         logger.debug('failed to read the feature level', { error }),
@@ -281,7 +296,8 @@ export class FeatureGate {
     const inForce = await this.#activeLevel();
     if (level >= inForce) return transport.admit(peer);
     const message = `release ${release} does not support the cluster's feature level ${inForce}: upgrade node ${peer} to a newer release`;
-    // Query the peer again next time: it may be upgraded at any moment.
+    // Have the next periodic check ask this outdated peer for its release again, because it may be upgraded
+    // at any moment.
     this.#queriedPeers.delete(peer);
     if (transport.refuse(peer, { code: 'UNSUPPORTED_VERSION', message }))
       logger.warn(`rejected node ${peer}: ${message}`, weighty('KVORUM_MEMBER_CUT_OFF', { peer, release }));
@@ -302,8 +318,8 @@ export class FeatureGate {
   }
 
   /**
-   * Asks the leader to raise the feature level. Retries across a leader change, because a raise is
-   * idempotent.
+   * Asks the leader to raise the feature level, and retries if the leader changes. Retrying is safe, because
+   * raising to the same feature level twice has no further effect.
    */
   async #raiseOnLeader(level: number, firstUse: string | undefined): Promise<number> {
     const { raft, waiters, clock, deadline } = this.#replicator;
@@ -348,7 +364,8 @@ export class FeatureGate {
   #raise(level: number, firstUse: string | undefined): Promise<number> {
     const raised = this.#lastRaise.then(() => this.#raiseNow(level, firstUse));
     this.#lastRaise = raised.catch(() => {
-      // The caller receives the error through the returned promise.
+      // Ignore the error here: `#lastRaise` only makes the next attempt wait for this attempt. The caller
+      // gets the error from `raised`.
     });
     return raised;
   }
@@ -365,8 +382,9 @@ export class FeatureGate {
     if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
     if ((await this.#activeLevel()) >= level) return this.#level;
     const members = this.#decidingMembers(await this.#releases.queryAll(), level);
-    // Require answers from a majority of the voters. The cluster may have a member on an older release that
-    // only the silent voters have heard of.
+    // Raise the feature level only if a majority of the voters have reported their releases. With fewer
+    // answers, the cluster might have a member on an older release, known only to the voters that did not
+    // answer.
     const { voters } = raft.status().configuration;
     if (2 * members.filter(({ id }) => voters.includes(id)).length <= voters.length)
       throw new KvError('UNAVAILABLE', 'no majority has answered the leader; try again');
@@ -392,15 +410,17 @@ export class FeatureGate {
   }
 
   /**
-   * Returns the members that must support the feature level before it is raised. Normally those are all
-   * members. If the cluster has never had an older member, those that responded are enough.
+   * Returns the members whose support is needed to raise the feature level to `level`. Normally that is all
+   * members. If the cluster has never had a member on an older release, it is only the members that answered
+   * the query for their release.
    */
   #decidingMembers(members: readonly MemberRelease[], level: number): readonly MemberRelease[] {
     const { config, raft, storage } = this.#replicator;
     const present = members.filter(({ problem }) => problem === '');
-    // An unreachable member may still run an older release. Ignoring it is safe only if any future leader
-    // would withhold log entries from it. So no member may ever have been seen below `MARKED_LEVEL`, and the
-    // peers that responded must be new enough to report the lowest feature level that they have seen.
+    // An unreachable member may run a release that does not support `level`. It can be ignored only if every
+    // future leader would refuse to send it log entries, as releases from `MARKED_LEVEL` on do. So two things
+    // must hold. No member has ever been seen below `MARKED_LEVEL` or `level`. And each peer that answered
+    // has reported the lowest feature level that it has seen (`lowestLevel`).
     const isNewCluster =
       storage.release.lowestLevel >= Math.max(level, MARKED_LEVEL) &&
       present.every(({ id, releaseInfo }) => id === raft.id || releaseInfo?.lowestLevel !== undefined);
@@ -408,8 +428,9 @@ export class FeatureGate {
   }
 
   /**
-   * Returns whether the first use of a new feature finishes the upgrade automatically, because no member
-   * needs a rollback path to an earlier release.
+   * Whether the first use of a new feature may raise the feature level to `level` without an operator. It may
+   * on a single node, or if every member's directory was created by a release that supports `level`, so that
+   * no member has an earlier release to return to. The setting `upgrade.finish: manual` turns this off.
    */
   #isAutomatic(members: readonly MemberRelease[], level: number): boolean {
     if (this.#replicator.config.upgrade.finish === 'manual') return false;
@@ -440,9 +461,12 @@ function needsOperator({ code, message }: KvError): boolean {
 }
 
 /**
- * Whether this member loses no downgrade if the cluster goes to `MARKED_LEVEL` although it needs only
- * `level`. From `MARKED_LEVEL` on, earlier releases refuse to open the data directory. So this is false if
- * such a release created the member's directory and supports `level`: the member could still return to it.
+ * Whether this member allows the cluster to raise its feature level to `MARKED_LEVEL` when only the lower
+ * `level` is needed. From `MARKED_LEVEL` on, earlier releases refuse to open the data directory.
+ *
+ * The answer is false if the member is not known to support `MARKED_LEVEL`. It is also false if the member's
+ * directory was created by an earlier release that supports `level`, because the extra raise would prevent a
+ * downgrade to that release.
  */
 function givesUpEarlierReleases({ releaseInfo }: MemberRelease, level: number): boolean {
   if (releaseInfo === undefined || releaseInfo.level < MARKED_LEVEL) return false;
@@ -507,8 +531,8 @@ interface ReleaseInfo {
    */
   readonly firstLevel: number;
   /**
-   * The lowest feature level that the node has heard of in its cluster. Releases up to 0.5.0 do not report
-   * it.
+   * The feature level of the oldest release that the node has ever seen or heard of in its cluster. Releases
+   * up to 0.5.0 do not report it.
    */
   readonly lowestLevel?: number | undefined;
 }

@@ -52,13 +52,16 @@ import type { Uses } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
-/** How long a follower that forwarded a write delays the response, until it has applied the write itself. */
+/**
+ * After the leader has answered a forwarded write, the follower waits at most this long to apply the write
+ * itself before it answers the client. The wait lets the client's next read on this follower see the write.
+ */
 const LOCAL_APPLY_WAIT_MS = 1_000;
 const EMPTY_BODY = new Uint8Array(0);
 
 /**
- * A number in a peer's response. Only unsigned integers pass, because the response may be relayed to a
- * client, and the client protocol can encode no others.
+ * The schema of a number in a peer's response. It accepts only unsigned integers, because this node may relay
+ * the response to a client, and the client protocol cannot encode negative or fractional numbers there.
  */
 const uintSchema = lazy(() => z.number().int().min(0));
 const clusterId = lazy(() =>
@@ -102,13 +105,16 @@ const memberAddedSchema = lazy(() =>
 );
 const idSchema = lazy(() => z.object({ id: z.number().int().min(0) }));
 const idWithIdentitySchema = lazy(() => z.object({ id: uintSchema(), identity: identitySchema() }));
-/** Releases before 0.7.0 neither send nor read `force`. */
+/**
+ * A forwarded request to remove a member. `force` is optional, because releases before 0.7.0 neither send nor
+ * read it.
+ */
 const memberRemoveSchema = lazy(() => idWithIdentitySchema().extend({ force: z.boolean().optional() }));
 const memberUpdateSchema = lazy(() =>
   z.object({
     id: uintSchema(),
     peerAddress: z.string(),
-    // Older releases neither send nor read this field.
+    // `clientAddress` is optional, because older releases neither send nor read it.
     clientAddress: z
       .string()
       .optional()
@@ -206,7 +212,8 @@ export class Forwarding {
 
   /**
    * Waits until this follower has applied the write that it forwarded, so that even an `eventual` read here
-   * sees it. Ignores a timeout, such as on a partitioned node, because the write is committed.
+   * sees the write. If the wait times out, for example during a partition, the call still succeeds, because
+   * the leader has committed the write.
    */
   async #awaitApplied(revision: number): Promise<void> {
     const { waiters, clock, stateMachine, health } = this.#replicator;
@@ -314,7 +321,10 @@ export class Forwarding {
     await this.#rpc.call(id, PEER_REMOVED, EMPTY_BODY, STATUS_TIMEOUT_MS);
   }
 
-  /** Sends a request to the leader, waiting for one if necessary. `trace` applies only to writes. */
+  /**
+   * Sends a request to the leader. If no leader is known, waits for one until the deadline. Pass `trace` only
+   * with a write, because a traced request is always sent as PEER_TRACED_WRITE.
+   */
   #toLeader(
     operation: PeerOperation,
     body: Uint8Array,
@@ -367,7 +377,8 @@ export async function answerPeer(
     target.removed();
     return EMPTY_BODY;
   }
-  // `body` stays valid for this event loop turn, during which the command is copied into the log entry.
+  // The forwarded command is passed on as a view of `body`, without a copy. That is safe: `body` stays valid
+  // for this event loop turn, and the command is copied within the turn.
   if (operation === PEER_WRITE || operation === PEER_TRACED_WRITE) {
     const reader = new ByteReader(body);
     const trace = operation === PEER_WRITE ? undefined : readTrace(reader);

@@ -3,9 +3,9 @@
  * that hands each call to the component in charge: `write` to command_submitter.ts, `get` to
  * reads/key_reads.ts, `memberAdd` to membership.ts, and so on.
  *
- * Writes go to the leader's log. Linearizable reads are served locally after a read index. Weaker reads are
- * served locally, either immediately or once their precondition holds. A follower forwards writes and
- * membership calls, and the receiver never forwards them again.
+ * Writes go to the leader's log. Linearizable reads are served locally after a read index. Eventual reads are
+ * served at once, and sequential reads once the node has reached the last revision that the client has seen.
+ * A follower forwards writes and membership calls, and the receiver never forwards them again.
  */
 
 import { KvError } from '../../foundation/errors.ts';
@@ -74,7 +74,10 @@ import type { Watches } from './reads/watches.ts';
 import { AuthWatches, leftBehindError } from './reads/watches.ts';
 import type { ReclaimService } from './reclaim/reclaim_service.ts';
 
-/** A normal election ends within this many election timeouts: two rounds of the longest randomized wait. */
+/**
+ * A node without a leader reports that an election is in progress for this many election timeouts. That is
+ * long enough for two rounds of voting, each after the longest randomized wait.
+ */
 const ELECTION_TIMEOUTS = 4;
 const MIN_ELECTION_MS = 3_000;
 /**
@@ -216,8 +219,8 @@ export class KvService implements LocalService {
   }
 
   /**
-   * Starts a watch. Without a start revision, it begins at the next one that this node applies, so it misses
-   * no later write.
+   * Starts a watch. If the request names no start revision, the watch begins at the next revision that this
+   * node applies, so that it misses no later write.
    */
   async watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle> {
     const { checkOpen, health, waiters, deadline } = this.#replicator;
@@ -227,7 +230,7 @@ export class KvService implements LocalService {
       await waiters.until(() => !health.policy.isLeftBehind, deadline(WATCH_REFUSAL), leftBehindError);
     if (this.#gate.auth.enabled) {
       await checkWithBarrierRetry(() => this.#reads.readBarrier(options), check);
-      // Permissions may have changed during the wait.
+      // Check the caller's permission once more, because it may have been revoked during the `await` above.
       check();
     }
     return this.#options.watches.start(request, sink, options);
@@ -286,8 +289,9 @@ export class KvService implements LocalService {
   lineage(): Lineage {
     const { applier, config, storage } = this.#replicator;
     const known = storage.lineage.at(applier);
-    // Without fsync, a crash may lose the newest entries. Report only the first entry of each term, so that a
-    // client that compares this history with what it saw does not conclude that the store was rolled back.
+    // Clients compare the log history reported here with what they saw earlier, to detect a store that was
+    // rolled back. Without fsync, an ordinary crash may lose the newest entries, which would look like a
+    // rollback. So in that mode, report only the first entry of each term.
     return config.storage.durability === 'fsync' ? known : termStarts(known);
   }
 
@@ -356,8 +360,9 @@ export class KvService implements LocalService {
   }
 
   /**
-   * Authorizes a call that concerns only this node. Only a denial is checked again after a read barrier, so
-   * an allowed call works without a leader.
+   * Throws unless the caller has the administrative right `action`, or `instead`. The check uses this node's
+   * own copy of the permissions, so an allowed call works even without a leader. If the check fails, it is
+   * repeated after a read barrier, because that copy may be stale.
    */
   async #authorizeLocally(
     action: AdminAction,

@@ -31,7 +31,10 @@ import { buildListing, LISTED_ITEM_BYTES } from './reads/read_memory.ts';
 const PAGE_KEYS = 1_000;
 const SAMPLE_KEYS = 8;
 const PAGE_BYTES = 1024 * 1024;
-/** How many of a lease's keys `#checkKeys` reads at once. Few, because most leases have no more keys. */
+/**
+ * How many of a lease's keys are read at once to check the caller's permission on them. The number is small
+ * because most leases have only a few keys.
+ */
 const CHECK_PAGE_KEYS = 4;
 
 type Host = Uses<
@@ -68,12 +71,13 @@ export class NodeLeaseService implements LeaseService {
     if (gate.auth.enabled)
       await this.#checkKeys(options, 'write', lease).catch(async (error: unknown) => {
         if (!(error instanceof KvError)) throw error;
-        // The user or the permission may be committed but not yet applied here.
+        // The permission check failed, but this node may not have applied a new user or a new grant yet.
+        // Catch up with a read barrier, and check again.
         await barrier(options);
         await this.#checkKeys(options, 'write', lease);
       });
-    // On a single node, the read barrier also revokes the leases that expired while the machine was
-    // suspended, so that such a lease is not renewed.
+    // On a single node, pass a read barrier before renewing. The barrier revokes the leases that expired
+    // while the machine was suspended, so that a keep-alive cannot revive one of them.
     if (this.#replicator.isSingleNode()) await barrier(options);
     const ttlMs = await this.#renewals.renew(lease, deadline(options));
     return { revision: stateMachine.revision, ttlMs };
@@ -104,9 +108,9 @@ export class NodeLeaseService implements LeaseService {
   }
 
   /**
-   * Checks that the caller has `permission` on all keys attached to a lease. The keys are scanned in order,
-   * and each page starts after the granted range that covered the previous key. The cost therefore grows with
-   * the number of the user's grants, not of the keys.
+   * Checks that the caller has `permission` on all keys attached to a lease. It scans the keys in order, and
+   * skips ahead where it can: if the key `a/1` lies in the user's granted range `a/`, the next page starts
+   * after all of `a/`. So the cost grows with the number of the user's grants, not with the number of keys.
    * @throws KvError PERMISSION_DENIED, USER_EMPTY, UNAUTHENTICATED
    */
   async #checkKeys(options: CallOptions | undefined, permission: KeyPermission, id: bigint): Promise<void> {
@@ -114,9 +118,9 @@ export class NodeLeaseService implements LeaseService {
     const { gate } = this.#options;
     if (!gate.auth.enabled) return;
     const user = gate.userOf(options?.identity);
-    // The setting `auth.checkLeaseRights` can limit this check to calls through etcd's API (which set
-    // `needsLeaseKeys`). Programs written for earlier releases may rely on renewing other users' leases
-    // through Kvorum's own APIs.
+    // The setting `auth.checkLeaseRights` says which calls need permission on a lease's keys. With `etcd`,
+    // only calls through etcd's API do, and those set `needsLeaseKeys`. The setting exists because programs
+    // written for earlier releases may renew other users' leases through Kvorum's own APIs.
     const scope = config.auth.checkLeaseRights;
     if (user === '' || !(scope === 'all' || (scope === 'etcd' && options?.needsLeaseKeys === true))) return;
     const { root, [permission]: granted } = gate.auth.permissionsOf(user);
@@ -278,7 +282,10 @@ export class LeaseRenewals {
     return (await batch.done)[at] as number;
   }
 
-  /** Like `renew`, for a batch forwarded by a peer. */
+  /**
+   * Renews the leases whose keep-alives a follower has forwarded. Returns their TTLs in the same order, with
+   * 0 for a lease that does not exist.
+   */
   async renewAll(leases: readonly bigint[], deadlineMs: number): Promise<readonly number[]> {
     if (leases.length === 0) return [];
     if (leases.length > MAX_BATCH)
@@ -325,7 +332,7 @@ export class LeaseRenewals {
   }
 
   #send(batch: Batch): void {
-    // The batch filled up and was sent before its timer fired.
+    // Do not send a batch twice. Its timer still fires if the batch filled up and was sent early.
     if (this.#batch !== batch) return;
     this.#batch = undefined;
     this.#lastSentMs = this.#options.clock.monotonicMs();

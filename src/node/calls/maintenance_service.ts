@@ -37,7 +37,7 @@ import { hashRange } from './reads/key_hash.ts';
 import { startDownload } from './reads/snapshot_download.ts';
 
 const MAX_HASHES = 4;
-/** Long, because hashing reads the whole store. */
+/** The default timeout for hashing the keyspace. It is long because a hash reads the whole store. */
 const HASH_TIMEOUT_MS = 120_000;
 /**
  * `clusterHash` stops waiting this long before its caller's timeout, so that it can still report which member
@@ -112,7 +112,8 @@ export class MaintenanceService {
   }
 
   /**
-   * Serves a peer's hash request. The revision is known to exist, so this waits until it is applied locally.
+   * Hashes this node's keyspace for a peer that compares all members. The peer has already applied the
+   * requested revision, so a lagging node waits for that revision instead of failing with FUTURE_REVISION.
    * @throws KvError PROTOCOL, or the errors of `hash`
    */
   async answerHash(body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
@@ -191,7 +192,10 @@ export class MaintenanceService {
     return { ...request, members, differing };
   }
 
-  /** Like `changeAlarm`, but on the node's own behalf, so that no user's permission is needed. */
+  /**
+   * Raises or clears an alarm on the node's own initiative. Unlike `changeAlarm`, it needs no user's
+   * permission.
+   */
   async changeAlarmAsCluster(action: AlarmCommand['action'], alarm: Alarm): Promise<AlarmsResponse> {
     const { raft, readyLoop, deadline } = this.#replicator;
     const bytes = this.#replicator.encodeAsCluster({ type: 'alarm', action, alarm });
@@ -206,7 +210,8 @@ export class MaintenanceService {
   }
 
   /**
-   * Raises or clears an alarm and returns it. The list is empty if there was nothing to clear.
+   * Raises or clears an alarm. The response lists that alarm, or nothing if the alarm to clear was not
+   * active.
    * @throws KvError OVERLOADED
    */
   async changeAlarm(

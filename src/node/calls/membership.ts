@@ -6,7 +6,7 @@
  *
  * The Raft core runs joint consensus (raft/leader.ts). This module waits until a change is applied and
  * reports the outcome. It refuses a change of voters that leaves no working majority (working_voters.ts). The
- * changes of `Membership` require that this node is leader.
+ * methods of `Membership` that change something must be called on the leader.
  */
 
 import {
@@ -81,8 +81,9 @@ export class Membership {
     checkClientAddress(request.clientAddress);
     for (const address of [request.peerAddress, request.clientAddress])
       if (isWildcard(address)) throw wildcardAddressError(address, 'the new member');
-    // `ownHost` is where the new member can reach this node, in case this node advertises a wildcard like
-    // 0.0.0.0. In-process callers have no `reachedAt`, but a member on the same machine can use loopback.
+    // If this node advertises a wildcard address such as 0.0.0.0, replace it with a host that the new member
+    // can connect to. Use the host at which the caller reached this node (`reachedAt`). A caller in this
+    // process has none, but if the new member is on the same machine, the loopback address works.
     const ownHost = reachedAt ?? (isLoopback(request.peerAddress) ? '127.0.0.1' : undefined);
     await this.#resolveOwnWildcard(ownHost, deadlineMs);
     try {
@@ -100,8 +101,8 @@ export class Membership {
   }
 
   /**
-   * Replaces this node's wildcard addresses with `host`. A single node may be registered with a wildcard, but
-   * a second member could not connect to that.
+   * Replaces a wildcard host such as 0.0.0.0 in this node's registered addresses with `host`. A wildcard is
+   * harmless while the node is alone, but a second member could not connect to it.
    */
   async #resolveOwnWildcard(host: string | undefined, deadlineMs: number): Promise<void> {
     const { raft } = this.#replicator;
@@ -118,9 +119,10 @@ export class Membership {
   }
 
   /**
-   * Returns the learner at this address if it has never received an entry, so that a repeated `add` can reuse
-   * its ID. Such a learner lost the response to its first `add`, or was added before it started. The reuse is
-   * safe even if it has lost its disk, because learners do not vote.
+   * Returns the learner with this peer address, if it has never received a log entry. A repeated `add` then
+   * reuses that learner's ID instead of failing. This happens when a joining node missed the response to its
+   * first `add`, or when an operator added the node before starting it. Reusing the ID is safe even if the
+   * node has lost its disk, because learners do not vote.
    */
   #pendingLearner(peerAddress: string): Member | undefined {
     const { learners, members } = this.#replicator.applier.appliedConfiguration;
@@ -131,8 +133,8 @@ export class Membership {
   }
 
   /**
-   * Sets the client address of a previously added learner. If it was added through etcd's API, which has no
-   * such field, its peer address has served as a placeholder.
+   * Sets the client address of a previously added learner. etcd's API adds a member without a client address,
+   * so such a learner has its peer address there as a placeholder.
    * @throws `exists` if the member already has a different client address
    */
   async #claimLearner(
@@ -176,8 +178,9 @@ export class Membership {
   }
 
   /**
-   * Promotes learner `by` and removes voter `id` in one change. If Raft cannot take the change now, this
-   * fails instead of waiting, because the caller has judged it safe only for the cluster's current state.
+   * Promotes learner `by` and removes voter `id` in one change. If Raft cannot accept the change at once, the
+   * call fails instead of waiting. The caller has checked that the replacement is safe in the cluster's
+   * current state, and that may not hold after a wait.
    * @throws KvError MEMBERSHIP_CHANGE_IN_PROGRESS, LEARNER_NOT_READY, TIMEOUT
    */
   async replace(id: NodeId, by: NodeId, deadlineMs: number): Promise<void> {
@@ -210,8 +213,9 @@ export class Membership {
       try {
         await waiters.until(moved, attemptMs, () => timeoutError);
       } catch (error) {
-        // Retry only if this attempt timed out. Any other error means that the node has stopped or has too
-        // many waiting calls, and would recur at once, forever.
+        // Retry the leadership transfer only if this attempt timed out. Any other error means that the node
+        // has stopped or has too many waiting calls. A retry would then fail again at once, in an endless
+        // loop.
         if (error !== timeoutError || raft.role !== 'leader' || clock.monotonicMs() >= deadlineMs)
           throw error;
       }
@@ -220,9 +224,9 @@ export class Membership {
   }
 
   /**
-   * Throws if the voter that is to take over the leadership is down, or reports that it will not lead
-   * (`aside`) because it is slow or its disk has stalled. A futile attempt is costly, because the leader
-   * accepts no writes during a transfer.
+   * Throws if voter `id` cannot take over the leadership: it is down, or it reports that it is too slow or
+   * stalled to lead (candidacy `aside`). Checking first is worthwhile, because the leader accepts no writes
+   * while it attempts a transfer.
    */
   async #checkSuccessor(id: NodeId, deadlineMs: number): Promise<void> {
     const { raft, health, waiters, clock } = this.#replicator;
@@ -230,7 +234,8 @@ export class Membership {
     const mayStand = (): boolean =>
       health.facts.peers.find((peer) => peer.id === id)?.report?.condition.candidacy !== 'aside';
     const message = `cannot transfer leadership: node ${id} is slow or stalled, and will not lead; choose another voter`;
-    // Wait for a fresh health report from the target, because the last one may be a second old.
+    // If the target voter has reported that it will not lead, wait briefly before failing. Its last health
+    // report may be a second old, and it may have recovered since.
     const untilMs = Math.min(deadlineMs, clock.monotonicMs() + TRANSFER_ATTEMPT_MS);
     await waiters.until(mayStand, untilMs, () => new KvError('MEMBER_UNAVAILABLE', message));
     const shortfall = await awaitMajorities(this.#replicator, [[id]], 0, deadlineMs);
@@ -257,7 +262,8 @@ export class Membership {
       changesVoters && !force ? this.#proposeIfSafe(change, deadlineMs) : raft.proposeConfiguration(change);
     let result = await propose();
     while (!result.ok && result.reason === 'changeInProgress') {
-      // Another change, or the first entry of a new leader, has to be applied first.
+      // Raft accepts no membership change until the previous one, or a new leader's first entry, is applied.
+      // Wait until another entry is applied, and propose again.
       const refusal = changeRefusal(result);
       const before = applier.appliedIndex;
       await waiters.until(
@@ -317,8 +323,8 @@ export class Membership {
 type VoterChange = Extract<ConfigurationChange, { type: 'promote' | 'remove' }>;
 
 /**
- * Returns the voters after the change. Returns undefined if they stay the same, or if Raft is sure to reject
- * the change.
+ * Returns the voters that the cluster would have after promoting or removing node `id`. Returns undefined if
+ * the voters would stay the same, or if Raft is sure to reject the change.
  */
 function votersAfter(
   { type, id }: VoterChange,
@@ -428,8 +434,9 @@ export class MembershipCalls {
       return withReachableAddresses(options, members);
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
-      // Do not return the local member list, which may be stale. Attach it to the error instead, so that the
-      // client can dial those members and find the majority.
+      // The leader's member list is unavailable. Do not return this node's own list as the result, because it
+      // may be stale. Attach that list to the error instead, so that the client can dial those members and
+      // find one that reaches the leader.
       throw withMemberHints(error, withReachableAddresses(options, membership.members()).members);
     }
   }
@@ -476,8 +483,9 @@ export class MembershipCalls {
   }
 
   /**
-   * Throws unless all members can use this form of peer address. Anything but a single HOST:PORT needs a
-   * feature level, because release 0.1.0 supports no other form.
+   * Throws unless all members understand the form of `peerAddress`. Every release understands a single
+   * HOST:PORT. Other forms, such as a NATS address or a list of addresses, need a high enough feature level,
+   * because release 0.1.0 does not support them.
    */
   async #checkAddressSupported(peerAddress = ''): Promise<void> {
     if (!isPeerAddress(peerAddress) || isAddress(peerAddress)) return;
@@ -501,12 +509,14 @@ export class MembershipCalls {
     const { raft } = this.#replicator;
     const { forwarding } = this.#options;
     const local = raft.status().configuration;
-    // This node may not have heard of a new member yet.
+    // If `id` is above every member ID that this node knows, the member may have just been added. Get the
+    // member list from the leader in that case.
     const { members } = id > local.lastId ? await forwarding.members(deadlineMs) : local;
     const known = members.find((member) => member.id === id);
     if (known === undefined)
       throw new KvError('MEMBER_NOT_FOUND', `node ${id} is not a member of the cluster`);
-    // A leader on an older release requires the peer address and ignores the client address.
+    // Always send a peer address, even an unchanged one, because a leader on an older release requires it.
+    // Such a leader also ignores the client address, so check in the response that it was updated.
     const addresses = { peerAddress: peerAddress ?? known.peerAddress, clientAddress };
     const response = await forwarding.memberUpdate(id, addresses, deadlineMs, identity);
     const updated = response.members.find((member) => member.id === id);
@@ -549,8 +559,9 @@ export class MembershipCalls {
   }
 
   /**
-   * Authorizes a call, and runs it here if this node leads, or else forwards it. A root user's identity is
-   * forwarded too, and the leader checks it again. Other users are checked only here.
+   * Authorizes a membership call, and then runs it if this node is the leader, or forwards it to the leader.
+   * For a root user, the identity is forwarded too, and the leader checks it again. Any other user is checked
+   * only on this node, and the call is forwarded under the unrestricted internal identity.
    */
   async #onLeader<T>(
     call: AdministrationCall,
@@ -570,8 +581,8 @@ export class MembershipCalls {
 }
 
 /**
- * Replaces wildcard member addresses, which a single node may have, with the host that the caller connected
- * to.
+ * Replaces a wildcard host such as 0.0.0.0 in the members' addresses with the host that the caller connected
+ * to. A single node may be registered with a wildcard, which a client cannot dial.
  */
 function withReachableAddresses<T extends Pick<MembersResponse, 'members'>>(
   options: CallOptions | undefined,

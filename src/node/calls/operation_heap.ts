@@ -1,11 +1,12 @@
 /**
- * Bounds the heap that the pending transactions of remote clients take, by counting their operations.
+ * Limits the heap used by remote clients' pending transactions, by counting their operations.
  *
- * The limit on pending bytes is not enough for that. A put of a short key takes about twenty bytes in a
- * request, but a waiting write holds it as several objects, and in up to three copies. So each operation is
- * charged `OPERATION_BYTES`: a transaction of 1,000 puts counts as about 1 MB until it has its outcome.
+ * The limit on the encoded size of pending writes (`node.maxPendingBytes`) does not protect the heap. A put
+ * of a short key takes about twenty bytes in a request, but a waiting write holds it as several objects, and
+ * in up to three copies. So each operation is charged `OPERATION_BYTES`: a transaction of 1,000 puts counts
+ * as about 1 MB until it has its outcome.
  *
- * Invariant: while nothing is held, a transaction of any size is admitted.
+ * Invariant: if no other transaction is being counted, a transaction of any size is admitted.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
@@ -14,8 +15,8 @@ import { heapShareBytes } from '../../storage/process_memory.ts';
 const OPERATION_BYTES = 1024;
 /**
  * A transaction with up to this many operations does not count towards the heap limit for pending
- * transactions, so it is admitted even when large ones fill that limit. The fixed amount of heap that a
- * listener sets aside for each running call covers it.
+ * transactions, so it is admitted even when large transactions have filled that limit. It needs no counting,
+ * because the server already sets aside a fixed amount of heap for every running call.
  */
 export const UNCOUNTED_OPERATIONS = 16;
 
@@ -25,7 +26,8 @@ export class OperationHeap {
 
   /**
    * Calls `submit`, and counts the transaction's operations towards `limitBytes` until it has its outcome.
-   * @throws KvError OVERLOADED if they do not fit beside those of the other pending transactions
+   * @throws KvError OVERLOADED if the operations of all pending transactions would together exceed
+   * `limitBytes`
    */
   hold<T>(operations: number, submit: () => MaybePromise<T>): MaybePromise<T> {
     const bytes = operations * OPERATION_BYTES;

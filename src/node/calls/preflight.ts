@@ -30,9 +30,9 @@ import type { ExpiryBacklog } from '../background/expiry.ts';
 import type { Uses } from '../replication/replicator.ts';
 
 /**
- * For a command with more key ranges than this, the leader measures the read cost only after the writes in
- * flight are applied. Each range may visit the keys that those writes add, so an earlier measurement could be
- * too low many times over.
+ * If a command has more key ranges than this, the leader waits until all writes in flight are applied before
+ * it measures how much the command reads. Those writes may add keys, and every one of the ranges may scan
+ * them. A measurement without those keys could therefore be many times too low.
  */
 const MAX_RANGES_BESIDE_WRITES = 16;
 
@@ -59,8 +59,9 @@ export interface PendingWrite {
 }
 
 /**
- * Handles a command that was found to read or delete too much. `mayPass` is true if measuring it again could
- * give a result within the limits.
+ * A callback for a command that reads or deletes more than one write may. `refusal` is the error for the
+ * client. `mayPass` is true if a second measurement could be within the limits. The callback rejects to
+ * refuse the command, and resolves to let it through.
  */
 type OnRefusal = (refusal: unknown, mayPass: boolean) => Promise<void>;
 
@@ -76,8 +77,9 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /**
-   * Reads what the write will read before it is logged, to reject it if that is too costly or unreadable.
-   * Returns undefined if it passed synchronously, and otherwise a promise.
+   * Reads the data that a write will read, before the write is logged. Rejects the write if the data exceeds
+   * the read budget, or if a single node cannot read it. Returns undefined if the write passed synchronously,
+   * and otherwise a promise.
    * @param earlier Settles when the writes queued before this one have been proposed.
    * @throws KvError REQUEST_TOO_LARGE, CORRUPT, TIMEOUT; synchronously or as a rejection
    */
@@ -88,8 +90,9 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /**
-   * Deletes an expired key before a write that requires the key to be absent, as `ifAbsent` does. Otherwise
-   * the comparison would fail, and the client's retry would be applied after its later writes, out of order.
+   * If the write requires a key to be absent, as `ifAbsent` does, and that key has expired but is still
+   * stored, deletes the key first. Without this, the write's comparison would find the expired key and fail.
+   * The client would retry, and the retry would be applied after the client's later writes, out of order.
    */
   #expireIfCreating(command: Command): Promise<void> | undefined {
     const { engine, stateMachine, storeClock } = this.#replicator;
@@ -158,7 +161,8 @@ export class Preflight<W extends PendingWrite> {
 
   /**
    * Reads what the command will read, and calls `onRefusal` if it reads or deletes more than one write may.
-   * @param isBusy Whether earlier writes are still unapplied, so that a range may yet lose keys.
+   * @param isBusy Whether earlier writes are still unapplied. They may delete keys, so a range delete that is
+   * too large at the moment may be within the limit after them.
    */
   #read(
     command: Command,
@@ -180,8 +184,8 @@ export class Preflight<W extends PendingWrite> {
     };
     const onError = (error: unknown): Promise<void> | undefined => {
       if (deletesLeft < 0) return onRefusal(error, isBusy);
-      // If this scan has found many tombstones, the engine remembers their ranges. A second scan skips them,
-      // and may then stay within the read budget.
+      // The engine remembers the key ranges in which a scan found only tombstones, and later scans skip them.
+      // So if this scan has found many, a second attempt may stay within the read budget.
       const hasLearned = engine.knownDeadKeys - knownDead > budget.keys / 8;
       if (budget.isExceeded) return onRefusal(error, hasLearned && shape.ranges <= MAX_RANGES_BESIDE_WRITES);
       replicator.checkOpen();
@@ -200,9 +204,9 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /**
-   * Returns the handler that gives a command, rejected as too costly, a second chance once the earlier writes
-   * are applied. The handler resolves if the command is the retry of an applied write, or if it is within the
-   * limits when measured again.
+   * Returns the callback that decides about a command whose reads were measured as too costly. It gives the
+   * command a second chance after the earlier writes are applied. The command passes if it is the retry of a
+   * write that was already applied, or if a second measurement is within the limits.
    */
   #reconsider(command: Command, shape: CommandShape, deadlineMs: number): OnRefusal {
     const plain = command.type === 'asUser' ? command.command : command;
@@ -226,8 +230,8 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /**
-   * Throws if the write's deadline has passed. Its client may have resent it, and the leader must not repeat
-   * the costly reads for every stale copy.
+   * Throws if the write's deadline has passed. By then the client may have resent the write, and the leader
+   * should not run the write's costly reads once for every timed-out copy.
    */
   #checkDeadline(deadlineMs: number): void {
     if (this.#replicator.clock.monotonicMs() > deadlineMs) throw timedOut();
@@ -235,15 +239,19 @@ export class Preflight<W extends PendingWrite> {
 }
 
 /**
- * Ignores a failure to read a key's expiry time. `#checkReads` reports an unreadable key, or the node repairs
- * itself before it applies the write.
+ * An error handler that ignores a failure to read a key's expiry time before a write. The failure is handled
+ * elsewhere: on a single node `#checkReads` rejects the write, and a cluster member repairs itself before it
+ * applies the write.
  */
 const leaveToApply = (): undefined => undefined;
 
 const timedOut = (): KvError =>
   new KvError('TIMEOUT', 'the write timed out before it was proposed; it did not take effect');
 
-/** Calls `count` for each key of a range that the command deletes unconditionally. */
+/**
+ * Returns `reads`, changed so that the scan calls `count` for each key that the command's range deletes will
+ * remove. A transaction with comparisons is left alone, because its deletes may not run.
+ */
 function withDeleteCounter(reads: LoadRequest, command: Command, count: () => boolean): LoadRequest {
   const txn = txnOf(command);
   if (txn?.compares.length !== 0 || !reads.ranges.some(({ deletedBy }) => deletedBy !== undefined))

@@ -6,7 +6,7 @@
  * background (`QuotaCounter`) and proposes the totals. Until then, `list` reports `counted: false`.
  *
  * Invariants:
- * - Every call requires the `quotas` action.
+ * - Every call requires the administrative right `quotas`, or the root role.
  * - A listing sees everything that was committed before the call.
  */
 import { refusalError } from '../../foundation/errors.ts';
@@ -151,7 +151,8 @@ export class QuotaCounter {
       });
       for (const { key, value } of page.records) bytes += quotaBytes(key, value.length);
       keys += page.records.length;
-      // Abort if the quota was recreated or removed, or if compaction may have dropped scanned data.
+      // Abandon the count if the quota was removed or set anew during the scan. Also abandon it if `revision`
+      // has been compacted, because the scan may then have missed keys.
       if (!this.#isCountPending(prefix, revision) || stateMachine.compactRevision > revision) return;
       const last = page.records.at(-1);
       if (!page.more || last === undefined) break;

@@ -1,14 +1,14 @@
 /**
- * Bounds what write sessions take, by evicting on the leader. A session caches the results of a client's
- * writes, so that a retry is applied only once (kv/sessions.ts).
+ * Lets the leader limit the memory and the number of write sessions. A session caches the results of a
+ * client's writes, so that a retry is applied only once (kv/sessions.ts).
  *
  * The leader closes sessions when their results take too much heap, or when one user crowds out the others.
  * For example, if `limits.maxSessions` is reached and Bob opens a session, the leader closes the least
  * recently active session of the user who has the most. A client whose session is closed opens a new one.
  *
- * The leader also drops the oldest large results, by acknowledging them on behalf of their clients, once they
- * exceed a share of its memory. They are costly because every flush copies them several times, as a part of
- * the state machine's metadata.
+ * If large cached results exceed a share of its memory, the leader also drops the oldest of them. It does so
+ * by acknowledging them on behalf of their clients. Cached results are costly because they are part of the
+ * state machine's metadata, which every flush copies several times.
  *
  * Invariant: both kinds of eviction use ordinary commands, so members of every release apply them alike.
  */
@@ -20,11 +20,14 @@ import { heapShareBytes } from '../../storage/process_memory.ts';
 import type { Uses } from '../replication/replicator.ts';
 
 /**
- * When sessions exceed a memory limit, the leader frees enough to get this fraction below the limit, so that
- * it rarely has to.
+ * When write sessions exceed a memory limit, the leader evicts until they are this fraction below the limit.
+ * The margin keeps it from having to evict again at once.
  */
 const FREED_SHARE = 0.1;
-/** The share of `storage.memoryBytes` for the records in write results that sessions cache for retries. */
+/**
+ * Sessions cache the results of writes, to answer retries. The keys and values in those results may take this
+ * share of `storage.memoryBytes`.
+ */
 const RESULTS_SHARE = 1 / 16;
 
 type Host = Uses<'encodeAsCluster' | 'readyLoop' | 'stateMachine' | 'storage'>;
@@ -33,7 +36,7 @@ export class SessionEviction {
   readonly #replicator: Host;
   readonly #warnings: BoundedWarnings;
   readonly #maxHeapBytes: number;
-  /** Sessions whose close is proposed and not yet applied. */
+  /** The sessions for which this leader has proposed a `closeSession` command that is not applied yet. */
   readonly #closing = new Set<number>();
   #isAcknowledging = false;
 
@@ -60,10 +63,12 @@ export class SessionEviction {
   }
 
   /**
-   * Drops about `bytes` of the oldest write results that sessions cache for retries. It proposes an empty
-   * transaction in each such session, whose `acknowledgedBelow` says that the client has those results. Its
-   * sequence number is too far ahead, so the state machine rejects it without using up a number that the
-   * client needs, but still drops the results.
+   * Drops about `bytes` of the oldest write results that sessions cache for retries.
+   *
+   * A session drops a result when its client acknowledges it. So the leader proposes an empty transaction in
+   * the client's session, and acknowledges the results in its `acknowledgedBelow`. The transaction's sequence
+   * number is deliberately too far ahead. The state machine therefore drops the results but rejects the
+   * transaction, which thus uses up none of the client's sequence numbers.
    */
   #acknowledge(bytes: number): void {
     const replicator = this.#replicator;

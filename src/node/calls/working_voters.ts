@@ -5,9 +5,10 @@
  * For example, node 3 of three is down, and an operator removes node 2 by mistake. The remaining voters 1 and
  * 3 would have no quorum, so the removal must be rejected.
  *
- * A configuration takes effect when it is appended, so one without a working majority stops the cluster and
- * cannot be undone. The leader therefore sends heartbeats and waits for the responses. Relying on earlier
- * contact would count a member that has just failed, and would miss one right after an election or a restart.
+ * A configuration takes effect as soon as it is appended to the log. If it has no working majority, the
+ * cluster stops and cannot undo the change. The leader therefore sends fresh heartbeats and waits for the
+ * responses. Earlier contact is no proof: a member may have failed since, and right after an election or a
+ * restart the leader has not yet heard from healthy members.
  */
 import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -15,7 +16,10 @@ import { sleep } from '../../foundation/sleep.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Uses } from '../replication/replicator.ts';
 
-/** The share of a call's time that the check may use, so that a refusal arrives before the timeout. */
+/**
+ * The leader waits for the voters' responses for at most this share of the call's remaining time. The caller
+ * then gets an error that names the silent voters, instead of a plain timeout.
+ */
 const TIME_SHARE = 0.75;
 const MAX_POLL_MS = 50;
 
@@ -25,13 +29,14 @@ type Host = Uses<'raft' | 'readyLoop'>;
 export interface Shortfall {
   readonly voters: readonly NodeId[];
   readonly silent: readonly NodeId[];
-  /** These respond, but lack entries. */
+  /** The voters that answer heartbeats, but have not stored enough of the leader's log. */
   readonly lagging: readonly NodeId[];
 }
 
 /**
  * Waits until a majority of each set of voters has answered a heartbeat and stored the log up to `index`.
- * Returns undefined then, or else, shortly before the deadline, the first set without such a majority.
+ * Returns undefined on success. If a set still has no such majority shortly before the deadline, returns that
+ * set and its silent and lagging voters.
  * @throws KvError NOT_LEADER, UNAVAILABLE
  */
 export async function awaitMajorities(

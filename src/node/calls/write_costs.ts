@@ -8,7 +8,8 @@
  *
  * Invariants:
  * - An estimate only decides how long a write waits. It never refuses one, and apply does not depend on it.
- * - A put counts from `expect` until it is applied, also if its caller has stopped waiting.
+ * - Estimates include a large put from the call of `expect` until the put is applied, even if its caller has
+ *   stopped waiting.
  */
 import { KvError } from '../../foundation/errors.ts';
 import {
@@ -35,38 +36,40 @@ import type { Uses } from '../replication/replicator.ts';
  */
 export const LARGE_PUT_BYTES = 16 * 1024;
 /**
- * The least memory reserved for a write that rewrites or returns a value. Even a tiny value may grow before
- * the write is applied, by a pending put that is too small for estimates to track.
+ * The least memory reserved for a write that rewrites or returns a stored value. A minimum is needed because
+ * a pending put may enlarge a tiny value before the write is applied, and memory estimates do not track
+ * pending puts of up to `LARGE_PUT_BYTES`.
  */
 const MIN_VALUE_BYTES = LARGE_PUT_BYTES / 4;
 /**
- * A write reserves no memory for a record up to this size that it only reads, so that updates of counters
- * never wait for memory.
+ * If a write only reads a record, and the record is no larger than this, the write reserves no memory for it.
+ * Updates of counters therefore never wait for memory.
  */
 const FREE_READ_BYTES = 1024;
 /** The heap overhead of one record's objects. A lease revocation reserves this much per key it deletes. */
 const RECORD_HEAP_BYTES = 640;
 const PAGE = { keys: 1024, bytes: 1024 * 1024 };
 /**
- * The estimate of a write's memory stops scanning after this many keys, because the leader reads a costly
- * command's data again before it logs it. The estimate is then set so high that the command gets a log entry
- * of its own.
+ * Limits the scan that estimates a write's memory. The scan is kept short because the leader reads a costly
+ * command's data again before logging it. A write that exceeds `maxVisitedKeys` gets the highest cost that
+ * one log entry may have, and therefore an entry of its own.
  */
 const ESTIMATE_LIMITS = { maxVisitedKeys: 4_096, maxDeleteRangeKeys: 0 };
 /**
- * To estimate the memory for a range with a limit, this many keys beyond the limit are measured too, because
- * earlier writes may delete the range's first keys.
+ * When a write reads the first N keys of a range, its memory estimate looks at this many keys more. Earlier
+ * pending writes may delete some of the first N, and the write would then read the keys after them.
  */
 const LOOKAHEAD_KEYS = 16;
 /**
- * A write's memory estimate cannot see the unapplied puts that another node proposed. So if at least this
- * many bytes of such entries are unapplied, it first waits for them, for at most `CATCH_UP_MS`.
+ * A write's memory estimate does not see the values in unapplied log entries that another node proposed. So
+ * if at least this many bytes of the log are unapplied, the estimate first waits until they are applied, for
+ * at most `CATCH_UP_MS`.
  */
 const FOREIGN_BYTES = 256 * 1024;
 const CATCH_UP_MS = 1_000;
 
 export interface WriteCost {
-  /** The size of everything that the write reads, rewrites and returns. */
+  /** The memory to reserve for the write: the size of the stored data that it reads, rewrites and returns. */
   heldBytes: number;
   /** The part of `heldBytes` that is returned to the caller. */
   resultBytes: number;
@@ -113,8 +116,9 @@ export class WriteCosts {
   readonly #puts = new Map<number, Set<LargePut>>();
   #putBytes = 0;
   /**
-   * Large puts whose calls failed with an unknown outcome. Memory estimates keep including their values until
-   * the log is applied up to `index`, by when each put is either applied or lost.
+   * Large puts whose calls failed with an unknown outcome, as after a timeout. They may still be applied, so
+   * the memory estimates of other writes keep including their values. That ends when the log is applied up to
+   * `index`, because each of the puts is then either applied or lost.
    */
   readonly #abandoned: { readonly index: number; readonly puts: readonly LargePut[] }[] = [];
 
@@ -187,8 +191,9 @@ export class WriteCosts {
   }
 
   /**
-   * Waits briefly until a large backlog of entries from another leader is applied, so that a write's memory
-   * estimate sees their values. A follower waits only if the write returns stored values.
+   * If many log entries that another node proposed are still unapplied, waits briefly for them, so that a
+   * write's memory estimate sees the values that they store. A new leader waits for the entries of earlier
+   * terms. A follower waits only if the write returns stored values. Returns undefined if no wait is needed.
    */
   #catchUp(uses: readonly DataUse[]): Promise<void> | undefined {
     const { raft, applier, log, waiters, health, clock } = this.#host;
@@ -221,7 +226,8 @@ export class WriteCosts {
       }
       return undefined;
     };
-    // Ignore a failed lookup: the write's preflight or apply meets the same error, and reports it.
+    // If a stored record cannot be looked up, go on with an incomplete estimate. The write meets the same
+    // error later, when the leader checks its reads or when it is applied, and the error is reported there.
     const onError = (error: unknown): void => {
       if (!(error instanceof KvError)) throw error;
       if (budget.isExceeded) cost.heldBytes += MAX_ENTRY_COST_BYTES;
@@ -272,8 +278,8 @@ export class WriteCosts {
         keysLeft -= records.length;
         const last = more && keysLeft > 0 ? records.at(-1)?.key : undefined;
         if (last === undefined) return undefined;
-        // Stop scanning, and estimate as much memory as one log entry may need. The write then gets an entry
-        // of its own, so its exact size does not matter.
+        // The range has more than one page of keys, and its exact size does not matter. Stop scanning, and
+        // add the highest cost that one log entry may have, so that the write gets an entry of its own.
         if (!use.isReturned || sizes.sumBytes > config.limits.maxCommandBytes) {
           cost.heldBytes += MAX_ENTRY_COST_BYTES;
           return undefined;
@@ -312,7 +318,10 @@ export class WriteCosts {
   }
 }
 
-/** Ignores a failed wait in `#catchUp`. The estimate then uses what this node has applied so far. */
+/**
+ * An error handler for the wait for unapplied log entries in `#catchUp`. It ignores the error, so the write's
+ * memory is estimated from what this node has applied so far.
+ */
 const goOn = (): void => undefined;
 
 function copyUse(use: DataUse): DataUse {

@@ -1,18 +1,19 @@
 /**
  * Makes a write wait until this node has memory for the stored values that it reads, rewrites or returns
- * (write_costs.ts). The size of a request does not bound those: a thousand small deletes with `prevKv` may
- * each return a 1 MiB value.
+ * (write_costs.ts). A request's own size says nothing about that memory: a thousand small deletes with
+ * `prevKv` may each return a 1 MiB value.
  *
- * `admit` reserves the write's whole cost from a pool until the write has its result. It also reserves a
- * large result from the connection's response memory. If either is unavailable, the write waits in a queue
- * for its connection.
+ * `admit` reserves the estimated memory from a pool, and holds it until the write has its result. If the
+ * result is large, `admit` also reserves memory for it in the node's budget for responses. If either
+ * reservation is unavailable, the write waits in a queue for its connection.
  *
- * There are three pools. Small costs have their own, so that they never wait behind large ones. Large
- * forwarded writes have their own too, because they have already waited on a follower.
+ * There are three pools. Writes that need little memory use the first, so that they never wait behind large
+ * ones. Large writes use the second. Large writes that a follower forwarded use the third, because they have
+ * already waited for memory on that follower.
  *
  * Invariants:
  * - The writes of one connection keep their order, and never wait in another connection's queue.
- * - A write that holds a share of a pool waits for nothing here, so the waits cannot deadlock.
+ * - A write never waits for more memory while it holds memory from a pool, so the waits cannot deadlock.
  * - An unused pool admits a write of any cost.
  */
 import { AwaitedClaim, ByteSemaphore, type WaitLimit } from '../../foundation/byte_semaphore.ts';
@@ -33,7 +34,8 @@ import { LARGE_PUT_BYTES, type WriteCost, WriteCosts } from './write_costs.ts';
 
 /**
  * A write that needs up to this much memory takes it from a separate pool, so that it never waits behind
- * large writes. A result up to this size waits only if the memory for responses is exhausted.
+ * large writes. Likewise, a write whose result is up to this size waits for response memory only if the
+ * node's budget for responses is exhausted.
  */
 const SMALL_BYTES = 64 * 1024;
 /**
@@ -52,8 +54,9 @@ interface CostedWrite {
 }
 
 /**
- * Where a write comes from: a client of this node, a follower that forwards it, or the job queues. Writes
- * without a connection wait for memory in one queue per source.
+ * Where a write comes from: a client of this node (`caller`), a follower that forwards it (`peer`), or the
+ * job queues (`queue`). Writes normally wait for memory in one queue per connection. Writes that have no
+ * connection share one queue per source.
  */
 type Source = 'caller' | 'peer' | 'queue';
 
@@ -82,7 +85,10 @@ export class WriteMemory<W extends CostedWrite> {
   readonly #gate: Pick<AuthGate, 'mayAccess'>;
   readonly #costs: WriteCosts;
   readonly #pools: Readonly<Record<'small' | 'large' | 'peer', ByteSemaphore>>;
-  /** The queue of writes that wait for memory, for each connection (or else `Source`) that has any. */
+  /**
+   * The writes that wait for memory, in one queue per connection. Writes that have no connection are queued
+   * by their `Source`. An empty queue is removed.
+   */
   readonly #lines = new Map<object | Source, SenderLine>();
 
   constructor(host: Host, admission: Admission, gate: Pick<AuthGate, 'mayAccess'>) {
@@ -122,8 +128,9 @@ export class WriteMemory<W extends CostedWrite> {
   }
 
   /**
-   * Reserves `cost` in `hold`. Returns undefined on success. Otherwise returns a promise, after which the
-   * caller must estimate the cost again and repeat this call.
+   * Tries to reserve the memory that `cost` estimates for a write, and records it in `hold`. Returns
+   * undefined on success. If the memory is not free, returns a promise to wait for. Stored values may change
+   * during that wait, so the caller must then estimate the cost again and repeat this call.
    */
   #reserve(hold: Hold, cost: WriteCost, write: W, source: Source): Promise<void> | undefined {
     const { small, large, peer } = this.#pools;
@@ -149,9 +156,11 @@ export class WriteMemory<W extends CostedWrite> {
     const line = this.#lines.get(sender) ?? { last: undefined, ordered: new Set() };
     const { expectedBytes } = this.#costs;
     let waiting = begun?.waiting;
-    // If the queue rejects the write, nothing awaits `waiting`, and its rejection would be unhandled.
+    // Avoid an unhandled rejection. If the admission queue is full and rejects the write below, nothing ever
+    // awaits `waiting`, the pending reservation of memory.
     waiting?.catch(() => undefined);
-    // Likewise avoid an unhandled rejection of `firstCost`. If the write is queued, it is awaited below.
+    // Avoid an unhandled rejection of `firstCost`, the pending memory estimate. It is awaited below only if
+    // the admission queue accepts the write.
     if (firstCost instanceof Promise) firstCost.catch(() => undefined);
     // Copy the bytes and decode the copy, because the caller may reuse its buffers while the write waits.
     const bytes = new Uint8Array(borrowed.bytes);
@@ -180,8 +189,9 @@ export class WriteMemory<W extends CostedWrite> {
         isCurrent = false;
         waiting = cost?.heldBytes ? this.#reserve(hold, cost, write, source) : undefined;
       } while (waiting !== undefined);
-      // A result this large is not cached in the session, so a retry could not get it. Reject the write if
-      // half of its time is gone, rather than apply it just before the client times out.
+      // A session does not cache a result above `MAX_CACHED_RESULT_BYTES`. If such a write were applied just
+      // as its client timed out, a retry could not get the result. So reject the write if it has already
+      // spent half of its timeout waiting for memory.
       const isUnkept = own !== undefined && (cost?.resultBytes ?? 0) > MAX_CACHED_RESULT_BYTES;
       if (isUnkept && this.#host.clock.monotonicMs() > halfTimeMs)
         throw overloaded(this.#host.config.node.maxPendingBytes);
@@ -248,7 +258,8 @@ class Hold {
   }
 
   /**
-   * The bytes claimed for the stored values that the write touches, apart from its response's reservation.
+   * The bytes that the write has claimed from a memory pool, for the stored values that it touches. The
+   * memory reserved for its response is not included.
    */
   get bytes(): number {
     return this.#claim?.sizeBytes ?? 0;

@@ -2,8 +2,9 @@
  * Corrects the outcome of a command that wrote nothing, so that its caller is not told that it took effect.
  *
  * For example, a transaction only reads a large range, and the client retries it. The session could not cache
- * so large a result, and answers the retry with a failure that says "the write took effect". That text is
- * replicated state and cannot change, so the node corrects it on its way to the caller.
+ * so large a result, and answers the retry with a failure that says "the write took effect". That is wrong
+ * for a transaction that only reads. The text is part of the replicated state and must stay as it is, so the
+ * node corrects the failure just before it answers the caller.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
@@ -12,8 +13,9 @@ import { RESULT_NOT_KEPT, type SessionTable } from '../../kv/sessions.ts';
 import { onlyReads, rethrowWithoutEffect, writeIdOf } from '../../kv/write_effects.ts';
 
 /**
- * Returns `outcome`, but corrects a failure that wrongly says that the command took effect. A session answers
- * a retry so if the result was too large to cache, even if the command wrote nothing.
+ * Returns `outcome`, but corrects a failure that wrongly says that the command took effect. A session gives
+ * that failure to the retry of any command whose result was too large to cache, even a command that wrote
+ * nothing.
  * @throws KvError SESSION_EXPIRED with `details.wroteNothing`, after which the client can safely send the
  * command with a new sequence number
  */

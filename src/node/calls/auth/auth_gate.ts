@@ -1,12 +1,12 @@
 /**
  * Authorizes callers against the users and permissions that this node has applied.
  *
- * Services call the gate before they touch data. For example, a get calls
- * `checkKeys(identity, key, undefined)`, which throws PERMISSION_DENIED unless one of the user's roles may
- * read the key. A follower's permissions may be stale, so the helpers below the class repeat a denied check
- * after a read barrier.
+ * Services call the gate before they touch data. For example, a get calls `checkKeys(identity, key,
+ * undefined)`, which throws PERMISSION_DENIED unless one of the user's roles may read the key. A follower's
+ * permissions may be stale, so the helpers below the class repeat a denied check after a read barrier.
  *
- * A read check holds for the state read in the same event loop turn. A write is checked again during apply.
+ * A read's permission check is valid only for data that is read in the same event loop turn, because
+ * permissions may change afterwards. A write's permission is checked again when the write is applied.
  *
  * Invariant: with auth enabled, a caller with a missing or stale identity is always denied.
  */
@@ -41,8 +41,8 @@ export class AuthGate {
   }
 
   /**
-   * Validates the identity and returns its user name, which is empty for peer nodes and in-process callers,
-   * who may do anything.
+   * Validates the identity and returns its user name. The name is empty for peer nodes and for callers in
+   * this process. Those may do anything.
    * REQUIRES: auth is enabled.
    * @throws KvError USER_EMPTY if there is no identity, UNAUTHENTICATED if it is stale or expired
    */
@@ -98,8 +98,8 @@ export class AuthGate {
   }
 
   /**
-   * Like `checkKeys`, for the keys attached to a lease. The error names no key, because the keys may belong
-   * to another user.
+   * Throws PERMISSION_DENIED unless the caller may read all of `keys`, which are attached to a lease. The
+   * error names the lease but no key, because the keys may belong to another user.
    */
   checkLeaseKeys(identity: Identity | undefined, lease: bigint, keys: readonly Uint8Array[]): void {
     if (!this.auth.enabled) return;
@@ -151,8 +151,10 @@ export class AuthGate {
    * @throws the errors of `checkKeys`
    */
   checkChange(identity: Identity | undefined, change: AuthChange | AuthRequest): void {
-    // Only root may replace the secret that signs tokens, which `refuseEscalation` enforces below. Skip
-    // `checkCall` for that, because its error would wrongly suggest that a grantable right is enough.
+    // Changes to users and roles need the admin right that `checkCall` checks. The exception is `rotate`,
+    // which replaces the secret that signs tokens. Only root may do that, as `refuseEscalation` enforces
+    // below. `checkCall` is skipped for it, because its error would wrongly suggest that the admin right is
+    // enough.
     if (change.type !== 'rotate') this.checkCall(identity, 'auth.change');
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
@@ -160,8 +162,8 @@ export class AuthGate {
   }
 
   /**
-   * Authorizes a command. The keys attached to a lease that it names are left out: the state machine checks
-   * those when it applies the command.
+   * Throws unless `user` may run the command. If the command names a lease, the permissions on that lease's
+   * keys are not checked here. The state machine checks them when it applies the command.
    * REQUIRES: auth is enabled.
    * @throws KvError SESSION_EXPIRED, or the errors of `checkKeys`
    */
@@ -180,7 +182,7 @@ function throwIfRefused(refusal: Refusal | undefined): void {
  * Checks permissions before a command is proposed. The state machine checks key permissions again when it
  * applies the command. Administrative actions are checked only here.
  *
- * Invariant: a denial never rests on permissions that are older than the call.
+ * Invariant: a command is denied only after a read barrier, so stale permissions never cause a denial.
  *
  * Returns the identity under which the command is proposed. Rejects with a KvError if it is denied.
  */
@@ -224,10 +226,11 @@ function checkOrRetry<T>(barrier: () => Promise<void>, check: () => T): MaybePro
 /**
  * Returns the identity under which an admin call is proposed or forwarded to the leader.
  *
- * A root user keeps their identity, and is checked again there. Any other user needs an admin action (a right
- * that a role can grant). `check` verifies that here, after a read barrier, and the call proceeds under the
- * unrestricted `INTERNAL_IDENTITY`. Otherwise older releases, which know no such rights, would reject the
- * command during apply, and nodes would diverge.
+ * A root user keeps their identity, which is checked again on the leader or during apply. Any other user
+ * needs an admin action (a right that a role can grant). `check` verifies the right on this node, after a
+ * read barrier, and the call then proceeds under the unrestricted `INTERNAL_IDENTITY`. It cannot proceed
+ * under the user's own identity: members on older releases know no admin actions, so they would reject the
+ * command during apply, and the members would diverge.
  *
  * As a result, revoking the right does not stop a call that is already in flight.
  * @param barrier resolves when this node has applied everything that the cluster had committed
@@ -260,8 +263,8 @@ function hasAction({ root, write }: UserPermissions, action: AdminAction): boole
  * holders, or enable or disable auth. They also cannot obtain an action that they lack, whether by granting
  * it, granting a role with it, or changing the password of a user who has it.
  *
- * Racing with a change by root gains nothing: the outcome is the same as if the user's change had come just
- * before root's.
+ * This check runs before the change is logged, so root may change the permissions in between. The user gains
+ * nothing from that race: the outcome is the same as if the user's change had come just before root's.
  * REQUIRES: auth is enabled, and the user has the `users` action.
  */
 export function refuseEscalation(

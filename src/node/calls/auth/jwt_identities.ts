@@ -1,5 +1,5 @@
 /**
- * Resolves JSON Web Tokens to identities, and creates the users of an external issuer.
+ * Resolves JSON Web Tokens to identities, and creates the users that an external issuer's tokens name.
  *
  * A token comes from a node of this cluster or from an external identity provider. For example, a provider's
  * token may name the user `alice` with the role `reader`. On its first use, the node verifies the signature,
@@ -8,8 +8,8 @@
  * Invariants:
  * - A token is verified once and cached until it expires or the keys change.
  * - Its user is looked up on every use, so user and permission changes apply immediately.
- * - A password change invalidates tokens that a node issued. A token with only a user name maps to the
- *   current user of that name.
+ * - A password change invalidates tokens that a node issued. An external issuer's token is not tied to a
+ *   password, and stands for whichever user currently has its user name.
  * - An expired token creates no user and changes no role.
  */
 
@@ -25,9 +25,9 @@ import type { Identity } from '../../../service/identity.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth_gate.ts';
 
 /**
- * A user's generation is the number that a token must match, and that a password change replaces. This one
- * matches no user, so that a deleted user's token is rejected. `UNKNOWN_USER_GENERATION` would give an error
- * about a client certificate instead.
+ * A token is valid only while its generation number equals its user's, which changes with the password. No
+ * user has this generation, so giving it to a deleted user's token gets the token rejected.
+ * `UNKNOWN_USER_GENERATION` would do that too, but with a misleading error about a client certificate.
  */
 const NO_GENERATION = Number.MAX_SAFE_INTEGER;
 
@@ -76,7 +76,8 @@ export class JwtIdentities {
     const expiresAtMs = acceptsExpired ? Number.POSITIVE_INFINITY : claims.expiresAtMs;
     const identity = identityOf(gate.auth, { ...claims, expiresAtMs });
     if (claims.roles !== undefined && claims.expiresAtMs > clock.wallMs()) {
-      // The user or roles may be committed but not yet applied on this node.
+      // Before comparing the token's roles with the stored ones, pass a read barrier. Changes to the user or
+      // the roles may be committed but not yet applied on this node.
       await barrier();
       if (await claimedRoles.syncRoles(claims)) await barrier();
     }
@@ -105,8 +106,8 @@ function identityOf(auth: AuthTable, token: CheckedToken): JwtIdentity {
 
 const MAX_TRACKED_USERS = 10_000;
 /**
- * The errors that `syncRoles` ignores. They occur when another node sees the same token at the same time, and
- * makes the same changes to its user and roles first.
+ * The errors that `syncRoles` ignores when it creates a token's user or changes that user's roles. They occur
+ * when another node handles the same token at the same time, and makes the same changes first.
  */
 const CONCURRENT_CHANGE_CODES: ReadonlySet<string> = new Set([
   'USER_EXISTS',
@@ -116,13 +117,14 @@ const CONCURRENT_CHANGE_CODES: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Creates users from an external token issuer on first use and syncs their roles with the token's claims.
+ * Keeps the stored users in line with the tokens of an external issuer. It creates a token's user on first
+ * use, and grants and revokes roles until the user has those that the token lists.
  *
  * Invariants:
  * - Only the necessary changes are made, and all go through the log.
  * - The root user and users with a password are never changed.
  * - The root role and unknown roles are never granted.
- * - A token older than the user's newest one seen on this node changes nothing.
+ * - A token changes nothing if this node has already seen a newer token for the same user.
  */
 export class ClaimedRoles {
   readonly #auth: AuthTable;
@@ -158,8 +160,8 @@ export class ClaimedRoles {
 }
 
 /**
- * Returns the changes that leave the user with exactly the `wanted` roles. Does not create a user without
- * roles.
+ * Returns the changes that leave the user with exactly the `wanted` roles. A missing user is created, unless
+ * `wanted` is empty. A user who has a password is never changed.
  */
 function changesFor(name: string, user: UserState | undefined, wanted: readonly string[]): AuthChange[] {
   if (user?.passwordHash !== undefined) return [];

@@ -57,8 +57,8 @@ interface HashedRange extends KeyRange {
 /**
  * Hashes a range, or as many of its first keys as fit into `maxPages` pages. `next` is the key at which the
  * rest begins.
- * REQUIRES: `compactRevision` <= `revision` <= the store's revision, and the first two are equal if
- * `maxPages` is set.
+ * REQUIRES: `compactRevision` <= `revision` <= the store's revision. If `maxPages` is set, `compactRevision`
+ * must equal `revision`.
  * @throws KvError CORRUPT, or COMPACTED if the store is compacted past `compactRevision` before or during the
  * scan
  */
@@ -88,13 +88,15 @@ export async function hashRange(
     );
     // The records point into the engine's memory, and are valid only until the next await.
     walk.add(page.records);
-    // A page read after compaction may lack versions that the hash must cover.
+    // Fail if the store has been compacted past the hash's compact revision meanwhile. The page just read may
+    // then lack versions that the hash must cover.
     if (stateMachine.compactRevision > compactRevision)
       throw compactedError(compactRevision, stateMachine.compactRevision);
     const last = page.records.at(-1);
     if (!page.more || last === undefined) return undefined;
-    // Of a key's versions at or below the compact revision, only the newest is hashed. Once that is reached,
-    // continue after revision 1 of the key, which skips its older versions unread.
+    // A key's versions come newest first, and of those at or below the compact revision, only the newest is
+    // hashed. If the page ends at or below the compact revision, the key's remaining versions are not needed.
+    // Skip them by starting the next page after revision 1 of that key.
     const modRevision = last.modRevision <= compactRevision ? 1 : last.modRevision;
     return { key: new Uint8Array(last.key), modRevision };
   };
@@ -116,7 +118,10 @@ class VersionHasher {
   readonly #hash: Hash = createHash('sha256');
   readonly #header = new Uint8Array(HEADER_BYTES);
   readonly #view = new DataView(this.#header.buffer);
-  /** The last key seen at or below the compact revision. Its older versions are skipped. */
+  /**
+   * The key whose newest version at or below the compact revision was seen most recently. Any further
+   * versions of this key are older, and are left out of the hash.
+   */
   #doneKey: Uint8Array | undefined;
   #versions = 0;
 

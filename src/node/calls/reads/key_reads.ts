@@ -61,8 +61,8 @@ interface KeyReadsOptions {
 }
 
 /**
- * Tolerated client clock skew. A read of the state at a given time (`atTimeMs`) that lies up to this far in
- * the future waits for the store clock to reach that time, instead of failing.
+ * A client may ask for the state at a given time (`atTimeMs`), and its clock may be ahead of the store clock.
+ * If the requested time is at most this far in the future, the read waits for that time instead of failing.
  */
 const MAX_CLOCK_SKEW_MS = 1_000;
 
@@ -79,8 +79,9 @@ const LARGE_VALUE_BYTES = 64 * 1024;
 const LARGE_PAGE_BYTES = 1024 * 1024;
 const SHORT_PAGE_BYTES = 256 * 1024;
 /**
- * Replaces `LARGE_PAGE_BYTES` for a scan that asks for at most `SHORT_PAGE_BYTES`. Its page can exceed this
- * size only by ending in a value above 1 MiB. The extra 128 KiB allow for that value's key and block.
+ * A scan that asks for at most `SHORT_PAGE_BYTES` reserves response memory in advance only if its page
+ * exceeds this size. A page may overshoot the requested size by its last record, so that happens only if the
+ * last value is above 1 MiB. The extra 128 KiB allow for that value's key and block.
  */
 const LARGE_SHORT_PAGE_BYTES = SHORT_PAGE_BYTES + LARGE_PAGE_BYTES + 128 * 1024;
 
@@ -97,8 +98,9 @@ export class KeyReads {
    */
   readonly #scans: TurnShare;
   /**
-   * How many long pauses this process had had when it last confirmed its contact with a quorum. After a
-   * further pause, a sequential read must confirm the contact again.
+   * The value of `pauseCount()`, the number of long process pauses, when this node last confirmed its contact
+   * with a quorum. If the count has risen since, the node may have been cut off unnoticed, so a sequential
+   * read must confirm the contact again.
    */
   #confirmedPauses = 0;
 
@@ -125,7 +127,7 @@ export class KeyReads {
 
   /**
    * Implements `LocalService.borrow`: reads a record at a revision. The record may refer to the engine's
-   * memory, so it is valid only until the next call.
+   * memory, so the caller must use or copy it before making another call to the store.
    */
   borrow(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined> {
     const { engine, stateMachine } = this.#replicator;
@@ -154,8 +156,9 @@ export class KeyReads {
   }
 
   /**
-   * This method and `#valueWhenRead` keep their closures out of the callers, so that a synchronous read
-   * allocates no closure context.
+   * Reads a key's value once `ready` resolves. This is a separate method for speed, as is `#valueWhenRead`.
+   * If their closures stood in the calling methods, V8 would allocate a closure context for every read, even
+   * a synchronous one.
    */
   #getValueAfter(ready: Promise<void>, key: Uint8Array, isRetry: boolean): Promise<Uint8Array | undefined> {
     return ready.then(() => this.#afterInstall(() => this.#getValue(key, isRetry)));
@@ -176,8 +179,9 @@ export class KeyReads {
   }
 
   scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
-    // Wait until the keys that expired while the node was closed or asleep are deleted. Later pages are read
-    // at the first page's revision, so they would otherwise return those keys.
+    // Before a scan starts, wait until the node has deleted the keys that expired while it was closed or
+    // asleep. All pages of a scan are read at the first page's revision, so a scan that started earlier would
+    // return those expired keys.
     const { backlog } = this.#options.expiry;
     if (backlog !== undefined) return backlog.then(() => this.scan(request, options));
     const ready = this.#awaitReadable(request, options);
@@ -186,9 +190,9 @@ export class KeyReads {
   }
 
   #queueScan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
-    // Scans wait to run in one queue per connection, but only with their first page. If later pages
-    // queued behind the connection's new scans, no scan would finish under load. A request that names a
-    // revision is taken for a later page.
+    // A scan's first page waits in a queue with the other new scans of its connection. Later pages bypass
+    // that queue: if they waited behind new scans, no scan would finish under load. A request that names a
+    // revision is assumed to be for a later page.
     const isFirstPage = request.revision === 0 && options?.isLaterPage !== true;
     const connection = isFirstPage ? options?.responseMemory?.connection : undefined;
     let deadlineMs: number | undefined;
@@ -272,8 +276,9 @@ export class KeyReads {
       pauseCount !== this.#confirmedPauses ||
       this.#replicator.readyLoop.wasPausedFor(this.#replicator.electionTimeoutMs);
     if (!wasPaused || this.#replicator.isSingleNode()) return this.#awaitMinRevision(request, options);
-    // After a process pause, the node may be partitioned while old messages still arrive from its socket
-    // buffers. Confirm contact with a quorum through a read index.
+    // This process has paused for longer than an election timeout. It may have been cut off from the cluster
+    // meanwhile without noticing, because old messages still arrive from its socket buffers. So request a
+    // read index, which confirms contact with a quorum, before serving the sequential read.
     return this.#readIndex(options).then(() => {
       this.#confirmedPauses = Math.max(this.#confirmedPauses, pauseCount);
       return this.#awaitMinRevision(request, options);
@@ -381,8 +386,9 @@ export class KeyReads {
 
   #hidesExpired(request: ReadOptions): boolean {
     if (!readsLatest(request)) return false;
-    // Deleting an expired key needs a quorum. In a cluster, only a linearizable read on the leader waits for
-    // that, because sequential and eventual reads must work without one.
+    // Decide whether this read waits until expired keys are deleted. On a single node it does. In a cluster
+    // the deletion needs a quorum, and sequential and eventual reads must work without one. So there, only a
+    // linearizable read on the leader waits.
     return (
       this.#replicator.isSingleNode() ||
       (request.level === 'linearizable' && this.#replicator.raft.role === 'leader')
@@ -390,8 +396,9 @@ export class KeyReads {
   }
 
   /**
-   * Deletes expired keys. While the node is still deleting those that expired when it was closed or asleep, a
-   * read of one key deletes only that key, so that it need not wait for the rest.
+   * Deletes expired keys before a read. Normally it deletes all that are due. But after the node was closed
+   * or asleep, very many may be due (`expiry.backlog`). A read of one `key` then deletes only that key, so
+   * that it need not wait for the rest.
    */
   #expire(key: Uint8Array | undefined): Promise<void> {
     const { expiry } = this.#options;
@@ -404,8 +411,9 @@ export class KeyReads {
   }
 
   /**
-   * Reads a page, after deleting the expired keys if the requested range has any, even beyond this page.
-   * Later pages are read at this page's revision, and would otherwise return those keys.
+   * Reads one page of a scan. If the requested range has expired keys, even beyond this page, they are
+   * deleted first. Later pages are read at this page's revision, so a deletion after this page would come too
+   * late to hide them.
    */
   #scan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
     const isDue =
@@ -473,7 +481,7 @@ function revisionToRead(
 }
 
 /**
- * Returns the revision to read, which is the newest for 0.
+ * Returns `revision` after checking that it can be read. For 0, returns the store's newest revision.
  * @throws KvError FUTURE_REVISION, COMPACTED (details.compactRevision)
  */
 export function checkedRevision(revision: number, store: StateMachine): number {

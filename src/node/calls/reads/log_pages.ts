@@ -22,7 +22,7 @@ import {
 import type { Uses } from '../../replication/replicator.ts';
 import { buildListing } from './read_memory.ts';
 
-/** Page size limit. A single larger entry may exceed it. */
+/** The size limit of one page of log entries. An entry that is larger than this gets a page to itself. */
 const MAX_PAGE_BYTES = 1024 * 1024;
 const MAX_WAIT_MS = 30_000;
 
@@ -58,8 +58,9 @@ export class LogPages {
     if (reader === REPLICA_READER) hold.recordReplica();
     else hold.recordProgress(reader, archived);
     if (applier.appliedIndex === from - 1) await this.#awaitNextEntry(request, options?.timeoutMs);
-    // An empty page tells the reader that the cluster had no new entry up to `timeMs`. So take the time
-    // first, and then rule out with a read barrier that this node merely lags.
+    // A page without entries tells the backup or replica that the cluster had no new entry up to `timeMs`.
+    // That would be false if this node merely lagged. So read the time first, and then pass a read barrier
+    // before returning an empty page.
     const timeMs = reader === REPLICA_READER ? storeClock.estimateMs() : storeClock.promiseMs();
     if (applier.appliedIndex < from) await barrier(options);
     return buildListing(this.#replicator, options, async (reserve) => {
@@ -112,8 +113,8 @@ export class LogPages {
 }
 
 /**
- * How long entries are retained after a backup's last request. A backup that restarts within this time, even
- * on another machine, resumes without a gap.
+ * How long log entries are retained for a continuous backup after its last request. A backup that restarts
+ * within this time, even on another machine, resumes without a gap.
  */
 export const HOLD_MS = 15 * 60_000;
 const MAX_READERS = 16;
@@ -123,8 +124,9 @@ const MAX_READERS = 16;
 const REPLICA_GONE_MS = 60_000;
 const MARKER_FILE = 'log.archived';
 /**
- * The name for an unknown backup, used if the file `log.archived` exists but names no backup. Releases before
- * 0.6.0 leave the file so.
+ * A placeholder name for a continuous backup. It is used if the file `log.archived` exists but lists no
+ * backup, so that the log is still retained after a restart. Releases before 0.6.0 write no names into that
+ * file.
  */
 const EARLIER_READER = 'before the restart';
 
@@ -150,12 +152,13 @@ interface Reader {
 /**
  * Retains log entries until continuous backups (`kvorum backup start`) have archived them.
  *
- * Each backup polls the members one after another and reports its last archived index. Later entries are
- * retained for `HOLD_MS` after its last request. The marker file `log.archived` preserves the hold across a
- * restart, so that the backup has time to reconnect. It has a line with the name of each backup.
+ * Each backup polls the members one after another and reports its last archived index. The node retains the
+ * entries after that index until `HOLD_MS` after the backup's last request. The file `log.archived` lists the
+ * backups' names, one per line. After a restart, the node retains the log for those backups, so that they
+ * have time to reconnect.
  *
- * Invariant: the hold is released when the log exceeds `maxBytes` or the spare disk space. A stuck backup
- * thus takes at most half of the space that the store has left, and never stops writes.
+ * Invariant: the node stops retaining entries when the log exceeds `maxBytes` or the spare disk space. A
+ * stuck backup thus takes at most half of the space that the store has left, and never stops writes.
  */
 export class ArchiveHold {
   readonly #options: ArchiveHoldOptions;
@@ -163,7 +166,10 @@ export class ArchiveHold {
   /** The content of `log.archived`, which names the backups to retain the log for. Undefined if absent. */
   #mark: string | undefined;
   #isBusy = false;
-  /** True while the log is too large to be retained for backups. Prevents repeated warnings. */
+  /**
+   * True while the log is too large to be retained for backups. The node warns only when this becomes true,
+   * not at every check.
+   */
   #isTooLong = false;
   #replicaSeenMs = Number.NEGATIVE_INFINITY;
 
@@ -218,13 +224,15 @@ export class ArchiveHold {
   /** Records that a backup has archived all entries through index `archived`. */
   recordProgress(reader: string, archived: number): void {
     const untilMs = this.#options.clock.monotonicMs() + HOLD_MS;
-    // Reinsert to keep the map in least-recently-seen order.
+    // Delete and reinsert the backup, so that the map stays ordered by last request. If there are too many
+    // backups, the first in the map, which has been silent longest, is dropped.
     this.#readers.delete(reader);
     this.#readers.set(reader, { archived, untilMs });
     const [oldest] = this.#readers.keys();
     if (this.#readers.size > MAX_READERS && oldest !== undefined) this.#readers.delete(oldest);
-    // Save the backup's name in `log.archived` at once, because a short-lived program may exit before the
-    // periodic `retainAfterIndex` does so.
+    // Save the backup's name in the file `log.archived` at once. The periodic `retainAfterIndex` saves it
+    // too, but a short-lived program may exit before that runs, and would not retain the log at its next
+    // start.
     this.#updateMark();
   }
 
@@ -264,9 +272,10 @@ export class ArchiveHold {
   }
 
   #updateMark(): void {
-    // Once any backup has polled, let `log.archived` list only those that have polled since the restart.
-    // Otherwise a store that never stays open for `HOLD_MS` would retain the log for a vanished backup
-    // forever.
+    // The file `log.archived` names the backups for which the log is retained after a restart. Once any
+    // backup has polled, drop from the file those that have not polled since this node started. Each restart
+    // renews their `HOLD_MS`, so a store that restarts often would retain the log forever for a backup that
+    // no longer exists.
     const names = [...this.#readers].flatMap(([name, { isEarlier }]) => (isEarlier ? [] : `${name}\n`));
     const mark = this.#readers.size > 0 ? names.sort().join('') || this.#mark : undefined;
     if (this.#isBusy || this.#mark === mark) return;
@@ -279,7 +288,8 @@ export class ArchiveHold {
       (error) => {
         this.#isBusy = false;
         if (!(error instanceof DiskError)) throw error;
-        // Not fatal: without `log.archived`, the only risk is truncating unarchived entries after a restart.
+        // Only warn if the file `log.archived` cannot be updated. The worst outcome is that, after a restart,
+        // the node truncates entries that a backup has not archived yet.
         this.#mark = mark;
         this.#options.warn('failed to update the marker file of the continuous backup', { error });
       },

@@ -3,12 +3,13 @@
  * applied events to watches. The hub then calls `deliver` for each revision with events, and the consumer
  * calls `resume` or `cancel`.
  *
- * A node may hold a hundred thousand watches. So one object without closures is the hub's sink, the
- * consumer's handle and the record of the heap that the watch is charged.
+ * A node may hold a hundred thousand watches. To keep each small, a single object without closures has three
+ * roles: it receives the hub's events, serves as the consumer's handle, and records how much heap the watch
+ * counts against the limit.
  *
  * Invariants:
- * - A client's watch is checked against the heap limit before it is registered. Its charge is released
- *   exactly once.
+ * - A client's watch is checked against the heap limit before it is registered. Its share of that limit is
+ *   released exactly once.
  * - An error in a consumer ends only its watch. It never reaches the applier, which delivers events.
  */
 import { KvError } from '../../../foundation/errors.ts';
@@ -45,8 +46,8 @@ export interface WatchHost {
   readonly open: Map<number, OpenWatch>;
   readonly maxQueueBytes: number;
   /**
-   * Whether progress notifications may be sent, which they may not while this node is behind or has no
-   * leader.
+   * Whether watches may send progress notifications. False while this node is behind or has no leader,
+   * because a notification would suggest to the client that it is up to date.
    */
   isCurrent(): boolean;
   report(error: unknown): void;
@@ -86,9 +87,10 @@ export class OpenWatch implements WatcherSink, WatchHandle {
   readonly rangeEnd: Uint8Array | undefined;
   fromRevision = 0;
   /**
-   * The number of revisions that the next read of past events covers while this watch catches up, or
-   * undefined for no limit. The engine returns a key's versions newest first, so an unlimited read would scan
-   * all of them only to keep the oldest few.
+   * While this watch catches up on past events, the number of revisions that its next read from storage
+   * covers. Undefined means no limit. The limit saves work: the watch needs a key's oldest versions first,
+   * but the engine returns the newest first. An unlimited read would scan all versions only to keep the
+   * oldest few.
    */
   passRevisions: number | undefined;
   protected readonly host: WatchHost;

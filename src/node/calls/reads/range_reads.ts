@@ -10,7 +10,7 @@
  * - A response reflects a single revision, despite concurrent writes or compaction.
  * - A read buffers at most about twice the response size limit, and keeps a page only after reserving memory
  *   for it.
- * - An oversized response without a limit is rejected, never truncated.
+ * - If a request has no `limit` and its response would be too large, it is rejected, never truncated.
  * - A response with `more` has at least one record, so that the client can continue after it.
  */
 
@@ -41,13 +41,13 @@ import type {
 } from '../../../wire/messages/messages.ts';
 
 const PAGE_RECORDS = 1_000;
-/** Page size when no values are needed. */
+/** The number of records per page when a range read needs only keys. */
 const KEYS_ONLY_PAGE_RECORDS = 4_000;
 const PAGE_BYTES = 256 * 1024;
 const FREE_PAGE_BYTES = 64 * 1024;
 /**
- * The largest `limit` of a request that `#readOnePage` tries to serve with a single scan. This many records
- * of up to 2 KiB fit in `PAGE_BYTES`.
+ * If a range request's `limit` is at most this, the fast path `#readOnePage` tries to serve it with a single
+ * scan. This many records of up to 2 KiB each fit in one page (`PAGE_BYTES`).
  */
 const ONE_PAGE_RECORDS = 128;
 /** The heap overhead of one buffered record's objects, which far exceeds a small key and value. */
@@ -69,7 +69,10 @@ interface CountedStore {
   readonly rangeCounts: RangeCounts;
 }
 
-/** Signals that the read must restart once response memory is available. */
+/**
+ * Returned instead of a result when a range read finds no free memory for its response. The read must discard
+ * its records, and start again when `reserved` resolves.
+ */
 interface MemoryWait {
   readonly reserved: Promise<void>;
 }
@@ -131,7 +134,8 @@ export class RangeReads {
       options,
     );
     const deadlineMs = reading instanceof Promise ? this.#deadlineOf(options) : undefined;
-    // Avoid awaiting a synchronous result: its records are valid only in this turn.
+    // Await only a real promise. The records of a synchronous scan may point into the engine's memory, which
+    // may be reused during an `await`.
     const { revision, records, more, owned } = reading instanceof Promise ? await reading : reading;
     if ((more && records.length < limit) || totalRecordBytes(records) > this.#maxBytesOf(request))
       return this.#collect(request, options, deadlineMs);
@@ -164,8 +168,9 @@ export class RangeReads {
           if (typeof revision !== 'number') {
             collector.clear();
             await revision.reserved;
-            // `hold` now has the memory that the read waited for. Repeat the read without a reservation per
-            // page, which would queue behind the connection's newer reads.
+            // The wait is over, and `hold`, the reservation for the whole range, has the memory. Repeat the
+            // read with `responseMemory` unset, so that its pages make no reservations of their own. Those
+            // would queue behind the connection's newer reads.
             call = { ...options, responseMemory: undefined };
             continue;
           }
@@ -192,7 +197,8 @@ export class RangeReads {
     collector: RangeCollector,
   ): Promise<number> {
     const response = this.#reads.get(request, options);
-    // Avoid awaiting a synchronous result: its record is valid only in this turn.
+    // Await only a real promise. The record of a synchronous get may point into the engine's memory, which
+    // may be reused during an `await`.
     const { revision, record } = response instanceof Promise ? await response : response;
     if (record !== undefined) collector.add(record);
     return revision;
@@ -210,13 +216,15 @@ export class RangeReads {
   ): Promise<number | MemoryWait> {
     const reverse = scansReverse(request);
     const fullScan = needsFullScan(request);
-    // A read of the latest state reports the scanned revision, so that a watch started from it misses
-    // nothing.
+    // `isHistorical` decides which revision the response reports. A read of a past state reports the store's
+    // current revision. A read of the latest state reports the revision that it scanned, so that a watch
+    // started from there misses no write.
     const isHistorical = !readsLatest(request);
     let from = request.key;
     let to = compareKeys(from, end) < 0 ? end : from;
-    // An unsorted, unfiltered read learns from the page whether more keys follow. Other reads need one extra
-    // record to find out.
+    // `wanted` is the number of records to scan. The response must say whether more keys follow the limit.
+    // For an unsorted, unfiltered read (`isPlain`), the last page's `more` flag says so. Any other read with
+    // a limit scans one extra record to find out.
     const wanted = fullScan ? Number.POSITIVE_INFINITY : request.limit + (collector.isPlain ? 0 : 1);
     let { level, revision, minRevision, atTimeMs } = request;
     let responseRevision = 0;
@@ -226,8 +234,8 @@ export class RangeReads {
     for (let taken = 0; ; ) {
       const keysOnly = needsNoValues(request) || collector.countsOnly;
       const pageSize = keysOnly ? KEYS_ONLY_PAGE_RECORDS : PAGE_RECORDS;
-      // If the number of keys in the range is cached, there is no need to scan them all. Read only the
-      // requested records, plus one to learn whether more follow.
+      // The response may need the number of keys in the range, which normally takes a scan of them all. If
+      // that number is cached, read only the requested records, plus one to learn whether more follow.
       const isKnown = taken === 0 ? counting?.mayBeKnown : collector.total !== undefined;
       const enough = isKnown && request.limit > 0 && collector.isPlain ? request.limit + 1 : wanted;
       const limit = isKnown && request.countOnly ? 1 : Math.min(pageSize, enough - taken);
@@ -245,8 +253,9 @@ export class RangeReads {
           keysOnly,
           continuesLatest: !isHistorical && revision !== 0,
         },
-        // The first page reserves its memory in `hold`, the whole range's reservation, before it is loaded.
-        // Waiting for memory is cheap then, because the read has no records yet to discard.
+        // The first page reserves its response memory before it is loaded, through `hold`, the reservation
+        // for the whole range. This is the cheapest time to wait for memory: a read that waits must discard
+        // its records and start again, and it has none yet.
         taken === 0 && hold !== undefined
           ? { ...options, responseMemory: lend(hold, keysOnly, options?.responseMemory?.connection) }
           : pageOptions,
@@ -295,7 +304,8 @@ export class RangeReads {
           (collector.countsOnly ? 0 : totalRecordBytes(records)),
       );
       if (reserved !== undefined) return { reserved };
-      // A result that keeps only some records of a page copies them, so that it does not hold the rest.
+      // `keepsAll` is true if every record of the page goes into the result. If only some do, the collector
+      // copies each of them, so that a few kept records do not pin the memory of the whole page.
       const keepsAll = collector.isPlain && !collector.countsOnly;
       for (const record of records)
         collector.add(keepsAll && owned !== true ? this.#slab.own(record) : record, keepsAll);
@@ -308,9 +318,12 @@ export class RangeReads {
 }
 
 /**
- * Lets a page's scan reserve memory through `hold`, the reservation of the whole range, which only the range
- * releases. A page with values that is larger than `FREE_PAGE_BYTES` must reserve its memory before it is
- * loaded. That threshold is low, because a loaded page that then gets no memory must be discarded.
+ * Returns a `ResponseMemory` through which the scan of one page reserves its memory in `hold`, the
+ * reservation for the whole range read. Its `release` does nothing, because the range read releases `hold` at
+ * its end.
+ *
+ * A page with values must reserve its memory before it is loaded if it exceeds `FREE_PAGE_BYTES`. That
+ * threshold is low, because a page that is loaded first and then gets no memory must be discarded.
  */
 function lend(hold: ResponseReservation, keysOnly: boolean, connection: object | undefined): ResponseMemory {
   return {
@@ -349,7 +362,9 @@ class Counting {
   }
 
   /**
-   * Caches the range's key count, and that of the remainder which the client's next page will ask for.
+   * Caches the range's key count. Also caches the count of the keys after the returned records, because a
+   * client that pages through the range asks for those next. If 10 of 100 keys were returned, that count is
+   * 90.
    * @param firstRecords The returned records, if a next page may begin after them. Otherwise empty.
    */
   end(count: number, firstRecords: readonly StoredRecord[]): void {
@@ -361,7 +376,10 @@ class Counting {
     this.#begun.counts.remember(rest, this.#begun.revision, count - firstRecords.length);
   }
 
-  /** Tells the cache of key counts not to expect this read's count. Does nothing after `end`. */
+  /**
+   * Tells the cache of key counts that this read ended without counting its range, for example after an
+   * error. Does nothing if `end` has already reported the count.
+   */
   abandon(): void {
     this.#report?.(undefined);
   }
@@ -415,7 +433,8 @@ export async function readRangePage(
   const scanRequest = { level, revision, minRevision, atTimeMs, start: key, end, reverse, keysOnly };
   const limit = request.limit === 0 ? PAGE_RECORDS : Math.min(request.limit, PAGE_RECORDS);
   const response = reads.scan({ ...scanRequest, limit, maxBytes: PAGE_BYTES }, options);
-  // Avoid awaiting a synchronous result: its records are valid only in this turn.
+  // Await only a real promise. The records of a synchronous scan may point into the engine's memory, which
+  // may be reused during an `await`.
   const { records, more, revision: shown } = response instanceof Promise ? await response : response;
   const collector = new RangeCollector({ ...request, limit: 0, counted: false }, Number.POSITIVE_INFINITY);
   for (const record of records) collector.add(record);

@@ -19,7 +19,10 @@ import {
 } from '../../../service/service.ts';
 import type { Uses } from '../../replication/replicator.ts';
 
-/** Thrown to abort a read that must wait for memory. `restart` recognizes it, so no client sees it. */
+/**
+ * Thrown to abort a read that must wait for response memory. `ReadMemory.restart` handles this error by
+ * waiting and repeating the read, so no client sees it.
+ */
 const MUST_WAIT = new KvError('OVERLOADED', 'the read waits for response memory');
 
 type Host = Uses<never>;
@@ -55,7 +58,8 @@ export class ReadMemory implements ReadMeter {
     this.#hold ??= this.#options.responseMemory?.begin();
     if (this.#reserved === undefined) {
       this.#reserved = this.#hold?.grow(bytes, this.#replicator.deadline(this.#options));
-      // Avoid an unhandled rejection: `restart` reports the error, but may be called only in a later turn.
+      // Avoid an unhandled rejection if the wait for memory fails. `restart` awaits this promise and reports
+      // its error, but may not be called until a later turn.
       this.#reserved?.catch(() => undefined);
     }
     if (this.#reserved !== undefined) throw MUST_WAIT;
@@ -67,13 +71,17 @@ export class ReadMemory implements ReadMeter {
     throw MUST_WAIT;
   }
 
-  /** Call with the final size of the response. Like `charge`, throws `MUST_WAIT` if the read must wait. */
+  /**
+   * Call this when the read is done, with the final size of its response. Counts the response against the
+   * memory budget for responses. Throws `MUST_WAIT` if the read must wait for that memory and run again.
+   */
   finish(sizeBytes: number): void {
     this.charge(0, sizeBytes);
     if (this.#hold === undefined && sizeBytes > UNCOUNTED_RESPONSE_BYTES) this.#countMedium(sizeBytes);
-    // Release the reservation later, not here. The listener counts a response against the memory budget only
-    // when it writes it to the socket. All reads that one read index unblocks finish before that, so their
-    // responses would meanwhile be counted nowhere.
+    // Keep the response's memory reserved a little longer. The connection counts a response against the
+    // memory budget only when it writes the response to the socket. One read index can unblock many reads,
+    // which all finish before the first response is written. If each released its memory here, none of those
+    // responses would be counted in between.
     if (this.#hold !== undefined) this.#replicator.ports.timers.soon(() => this.release());
   }
 
@@ -90,8 +98,9 @@ export class ReadMemory implements ReadMeter {
   }
 
   /**
-   * Like `restart`, but only releases the reservation, for a caller that retries with a smaller read instead
-   * of waiting. Rethrows any error but `MUST_WAIT`.
+   * Gives up a read that threw `error`, and releases its reservation. It is for a caller that retries with a
+   * smaller read instead of waiting for memory. Rethrows `error` unless it is `MUST_WAIT`, the signal that no
+   * memory was free.
    */
   cancel(error: unknown): void {
     this.release();
@@ -99,8 +108,8 @@ export class ReadMemory implements ReadMeter {
   }
 
   /**
-   * Call with any error that the read throws. After `MUST_WAIT`, waits for the memory and calls `reread`.
-   * Rethrows other errors.
+   * Handles an error that the read has thrown. If it is `MUST_WAIT`, the signal that no response memory was
+   * free, waits for the memory and then repeats the read by calling `reread`. Rethrows any other error.
    */
   restart<T>(error: unknown, reread: (options: CallOptions) => MaybePromise<T>): Promise<T> {
     if (error !== MUST_WAIT || this.#reserved === undefined) {
@@ -118,7 +127,10 @@ export class ReadMemory implements ReadMeter {
  * against the budget for responses afterwards.
  */
 const FREE_LISTING_BYTES = 64 * 1024;
-/** Building a list response above this size blocks the event loop for tens of milliseconds. */
+/**
+ * Building a list response above this size blocks the event loop for tens of milliseconds. So `buildListing`
+ * first waits briefly, and checks that the client is still connected.
+ */
 const LONG_LISTING_BYTES = 2 * 1024 * 1024;
 /** The memory that one item of a list response takes beyond its own bytes: its objects and its JSON text. */
 export const LISTED_ITEM_BYTES = 128;
@@ -129,7 +141,8 @@ export const LISTED_ITEM_BYTES = 128;
  *
  * A long listing is built only after a short delay, and only if its client is still connected. Node.js
  * accepts one connection per turn, and notices only in a later turn that the client has disconnected. Without
- * the delay, each abandoned connection in the accept queue would cost a whole listing.
+ * the delay, the node would build a whole listing for every waiting connection whose client has already given
+ * up.
  * @param build Calls `reserve` with the listing's size before it builds it. It may run twice.
  * @throws KvError OVERLOADED if the call times out while it waits for memory
  */

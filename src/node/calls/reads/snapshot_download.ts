@@ -5,8 +5,8 @@
  * is read only when the client is ready for it, so a slow client costs little memory.
  *
  * Invariants:
- * - A download over the network holds a share of `chunkMemory` until it ends or its client leaves. Further
- *   downloads wait for a share until their timeout.
+ * - A download over the network reserves memory for one chunk until it ends or its client disconnects. If the
+ *   memory for downloads (`chunkMemory`) is used up, further downloads wait until their timeout.
  * - Between two reads, a download holds one chunk, however large the values are.
  */
 
@@ -69,9 +69,9 @@ function waitLimit({ timers, clock, deadline }: Host, options: CallOptions): Wai
 }
 
 /**
- * Obtains a snapshot, and keeps it readable for this download. Making one begins with a flush, which may
- * never finish on a full or stalled disk. A cluster member then fails with UNAVAILABLE, so that the client
- * tries another node.
+ * Obtains a snapshot, and keeps it readable for this download. Creating a snapshot begins with a flush, which
+ * may never finish on a full or stalled disk. On such a disk, a cluster member fails the call with
+ * UNAVAILABLE instead of waiting, so that the client tries another node.
  */
 async function claimSnapshot(host: Host): ReturnType<Host['snapshots']['claim']> {
   const { snapshots, raft, engine, health, waiters } = host;

@@ -11,7 +11,7 @@
  * - A watcher that waits holds only its bounded event queue (kv/watch/event_queue.ts).
  * - Connections are served round-robin, and so are the watchers of each connection.
  * - A connection has at most one request waiting in the response budget.
- * - A connection charges an encoded batch to the budget before the next batch is admitted.
+ * - A connection counts an encoded batch against the response budget before the next batch is admitted.
  */
 import { ChurnMap } from '../../../foundation/churn_map.ts';
 import type { KvError } from '../../../foundation/errors.ts';
@@ -26,13 +26,14 @@ import type { ResponseMemory, ResponseReservation } from '../../../service/servi
  */
 export const TURN_BYTES = 4 * 1024 * 1024;
 /**
- * Each delivery counts as at least this many bytes towards `TURN_BYTES`, the limit per turn, because even an
- * empty one takes about as long as sending that many.
+ * Each delivery to a watcher counts as at least this many bytes towards `TURN_BYTES`, the limit on bytes
+ * delivered per turn. A delivery has a fixed cost: even an empty one takes about as long as sending this many
+ * bytes.
  */
 export const DELIVERY_BYTES = 2 * 1024;
 /**
- * A batch of this size or more is delivered in a later turn of its own, because encoding it would delay the
- * response to the write that caused it.
+ * A batch of watch events of this size or more is delivered in a later turn of its own. Encoding it at once
+ * would delay the response to the write that caused the events.
  */
 const LARGE_BYTES = 1024 * 1024;
 
@@ -40,7 +41,10 @@ export interface Recipient {
   readonly memory: ResponseMemory;
   /** The memory that the node's budget for responses has reserved for this watcher's next batch of events. */
   grant: ResponseReservation | undefined;
-  /** Returns true if the connection has too much unsent data. It then resumes the watcher once it drains. */
+  /**
+   * Pauses the watcher and returns true if its connection has too much unsent data. The connection resumes
+   * the watcher when that data has been sent.
+   */
   pauseIfFull(): boolean;
   resume(): void;
   fail(error: KvError): void;
@@ -61,10 +65,14 @@ export class WatchDeliveries {
   readonly #timers: Pick<Timers, 'afterIo'>;
   readonly #lines = new ChurnMap<ResponseMemory, Line>();
   /**
-   * The connections whose watchers wait for a later turn, and not for memory. They are served round-robin.
+   * The connections with watchers that can be served in a later turn, in round-robin order. A connection is
+   * left out while one of its watchers waits for response memory.
    */
   readonly #ready = new LinkedMap<Line, true>();
-  /** The bytes of events delivered towards `TURN_BYTES`. `#takeTurn` resets it when it begins and ends. */
+  /**
+   * The bytes of events delivered so far, which `TURN_BYTES` limits. `#takeTurn`, which serves the waiting
+   * watchers, resets the count both before and after it does so.
+   */
   #spentBytes = 0;
   #served: Recipient | undefined;
   #isScheduled = false;
@@ -73,15 +81,19 @@ export class WatchDeliveries {
     this.#timers = timers;
   }
 
-  /** Returns true if the batch may be delivered now. Otherwise the recipient is resumed later. */
+  /**
+   * Returns true if the watcher `recipient` may be sent a batch of events of `bytes` at once. After false,
+   * the watcher is resumed later and asks again.
+   */
   admit(recipient: Recipient, bytes: number, source: BatchSource): boolean {
     const isGranted = recipient.grant !== undefined;
-    // `leave` releases the memory reserved for this batch. That is safe: the delivery follows synchronously,
-    // before the budget for responses can give that memory to another request.
+    // Take the watcher out of its connection's queue. This also releases any response memory reserved for its
+    // batch of events. No other request can take that memory first, because an admitted batch is delivered
+    // synchronously.
     this.leave(recipient);
     if (recipient.pauseIfFull()) return false;
-    // Past events that are read from storage do not count towards `TURN_BYTES` here, because `Watches`
-    // already limits per turn how many it reads.
+    // Past events that are read from storage are exempt from `TURN_BYTES`, the limit on bytes delivered per
+    // turn. The code that reads them (watches.ts) has its own limit per turn.
     const isPaced = source !== 'history';
     if (!isGranted) {
       const isDue = this.#spentBytes < TURN_BYTES && (bytes < LARGE_BYTES || this.#served === recipient);
@@ -106,7 +118,8 @@ export class WatchDeliveries {
   }
 
   /**
-   * Asks the budget for responses for `bytes`. If they are not free, queues the watcher and returns false.
+   * Asks the node's memory budget for responses whether it has `bytes` for a watcher's next batch of events.
+   * Returns true if so. If not, queues the watcher until the memory is free, and returns false.
    */
   #reserve(recipient: Recipient, bytes: number): boolean {
     if (this.#lines.get(recipient.memory)?.request !== undefined) return this.#wait(recipient);
@@ -147,8 +160,8 @@ export class WatchDeliveries {
   }
 
   /**
-   * Schedules a connection's waiting watchers to be served in a later turn, unless it has none, or one of
-   * them waits for response memory.
+   * Updates the schedule after a connection's queue of waiting watchers (`line`) has changed. The connection
+   * is served in a later turn, unless its queue is empty or one of its watchers waits for response memory.
    */
   #place(line: Line): void {
     const isEmpty = line.recipients.size === 0;
@@ -157,7 +170,8 @@ export class WatchDeliveries {
     this.#ready.set(line, true);
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    // Wait two turns, so that the writes that caused these events are answered first.
+    // Deliver the waiting watch events two turns later, so that the writes that caused them are answered
+    // first.
     this.#timers.afterIo(() => this.#timers.afterIo(() => this.#takeTurn()));
   }
 

@@ -1,14 +1,14 @@
 /**
- * A node's watches. Connects apply to the watch hub (kv/watch/watch_hub.ts), which delivers live events, and
- * reads past events from storage for the watchers that lag.
+ * A node's watches. `Watches` passes the events of applied writes to the watch hub (kv/watch/watch_hub.ts),
+ * which delivers them live. For watchers that lag, it reads past events from storage.
  *
  * For example, a watch from revision 100 on a store at revision 500 begins as a lagging watcher. `Watches`
  * reads the versions of its range from 100 on and delivers them. Once the watcher has caught up, the hub
  * delivers events as they are applied.
  *
  * History is read for one range at a time, yielding between pages, and the watchers of that range share the
- * read. A watcher that is catching up holds back automatic compaction (`lowestNeeded`). A watcher with a
- * stuck consumer does not, and ends with COMPACTED if its next revision is compacted.
+ * read. A watcher that is catching up holds back automatic compaction (`lowestNeeded`). A watcher whose
+ * consumer is stuck does not hold compaction back, and ends with COMPACTED if its next revision is compacted.
  */
 import { asError, isCorruptionError, KvError } from '../../../foundation/errors.ts';
 import type { TimerHandle, Timers } from '../../../foundation/ports.ts';
@@ -38,12 +38,16 @@ import { DELIVERY_BYTES, TURN_BYTES, WatchDeliveries } from './watch_deliveries.
 const MAX_HISTORY_BYTES = 1024 * 1024;
 const MAX_PAGE_BYTES = 1024 * 1024;
 /**
- * The previous values (`prevKv`) of one revision's events may take this many bytes, or `maxRangeBytes` if
- * that is higher. Beyond that, a watch that is catching up fails.
+ * A watch that catches up on past events with `prevKv` must load each event's previous value. The previous
+ * values of one revision may take this many bytes, or `maxRangeBytes` if that is higher. If they take more,
+ * the watch fails.
  */
 const MIN_PREVIOUS_BYTES = Math.max(64 * 1024 * 1024, heapShareBytes('previousValues'));
 const PAGE_RECORDS = 1_000;
-/** If a history read stays within its byte limit, the next one covers this many times as many revisions. */
+/**
+ * A lagging watch reads past events for a limited number of revisions at a time. If the events of one read
+ * fit within the byte limit, the next read covers this many times as many revisions.
+ */
 const PASS_GROWTH = 16;
 /**
  * Each read of past events counts as this many bytes towards `TURN_BYTES`, the limit on work per turn,
@@ -59,8 +63,8 @@ interface WatchesOptions {
   readonly stateMachine: StateMachine;
   readonly config: NodeConfig;
   /**
-   * Limits the bytes of events queued for all watchers together. A value below one watcher's limit
-   * (`maxWatchQueueBytes`) is raised to that.
+   * Limits the bytes of events queued for all watchers together. If this is less than the limit for a single
+   * watcher (`maxWatchQueueBytes`), that limit is used instead.
    */
   readonly maxQueuedBytes?: number;
   readonly timers: Timers;
@@ -89,11 +93,14 @@ export class Watches {
   /** Sends periodic progress notifications. Runs only while there are watches. */
   #progressTimer: TimerHandle | undefined;
   /**
-   * How many passes that send every watch a progress notification are running or waiting: at most one of
-   * each. With many watches, a pass takes several turns.
+   * A progress round sends every watch a progress notification, and takes several turns if there are many
+   * watches. This is 0 if no round is running, 1 if one is, and 2 if another must follow the running one.
    */
   #progressRounds = 0;
-  /** The work that history reads have done since they last yielded, counted in bytes. */
+  /**
+   * The work done on past events since the last yield to the event loop, counted in bytes. At `TURN_BYTES`,
+   * reading continues in the next turn.
+   */
   #spentBytes = 0;
   #reading = false;
   #closed = false;
@@ -128,8 +135,9 @@ export class Watches {
       isCurrent: options.isCurrent ?? (() => true),
       report: (error) => this.#report(error),
     };
-    // A client resumes an idle watch after its last progress notification. Send a new one when that revision
-    // is compacted, or the resumed watch would fail with COMPACTED.
+    // After a reconnect, a client resumes an idle watch from the revision of its last progress notification.
+    // If compaction has passed that revision, the resumed watch would fail with COMPACTED. So send all
+    // watches a new notification when that happens.
     stateMachine.onCompacted = () => {
       if (stateMachine.oldestWatchable > this.#progressRevision + 1) this.#sendProgress();
     };
@@ -175,7 +183,10 @@ export class Watches {
     return lowest;
   }
 
-  /** Called before a snapshot is restored. Watchers then catch up from the snapshot's history. */
+  /**
+   * Call this before a snapshot replaces the store's data. It marks all watchers as lagging, so that they
+   * read the events that they missed from the snapshot's history.
+   */
   beforeRestore(): void {
     this.#restores++;
     this.#hub.markAllLagging();
@@ -196,7 +207,10 @@ export class Watches {
     this.#hub.endAll(reason?.(false) ?? stopping);
   }
 
-  /** Logs an error without disturbing the caller: the node's timers catch and log what a callback throws. */
+  /**
+   * Logs an error without throwing it at the caller. It rethrows the error in a timer callback, because the
+   * node's timers catch and log whatever their callbacks throw.
+   */
   #report(error: unknown): void {
     this.#options.timers.soon(() => {
       throw error;
@@ -229,7 +243,8 @@ export class Watches {
     this.#catchUpAll().then(
       () => {
         this.#reading = false;
-        // A watcher may have started lagging since the last check.
+        // Start catching up again if a watcher began to lag just as `#catchUpAll` ended. Its call of `#wake`
+        // did nothing, because `#reading` was still set.
         if (this.#hub.lagging().length > 0) this.#wake();
       },
       (error) => {
@@ -240,7 +255,8 @@ export class Watches {
   }
 
   async #catchUpAll(): Promise<void> {
-    // Yield first, so that `start` returns its handle before any event is delivered.
+    // Wait one turn before reading past events, so that the caller who starts a watch has its handle before
+    // the first event is delivered.
     await nextTurn(this.#options.timers);
     for (;;) {
       const lagging = this.#hub.lagging();
@@ -274,8 +290,8 @@ export class Watches {
   }
 
   /**
-   * Returns the error for a watcher that hit corrupt history. Only that watch fails, and its client can
-   * resume on a peer.
+   * Returns the error that ends a watch whose past events are corrupt on this node. In a cluster that is
+   * UNAVAILABLE, so that the client resumes the watch on another node. A single node returns `cause` itself.
    */
   #corruptHistoryError(cause: KvError): KvError {
     if (this.#options.isSingleNode()) return cause;
@@ -289,12 +305,14 @@ export class Watches {
   }
 
   /**
-   * Reads history for the watcher `lagging[first]`, and also delivers it to the following watchers of the
-   * same range that need a part of it. Returns the index of the first watcher that needs another read.
+   * Reads past events for the watcher `lagging[first]` and delivers them. `lagging` is sorted by key range,
+   * so the next watchers may have the same range. They get the events from the same read, if they need any of
+   * them. Returns the index of the first watcher that needs a read of its own.
    */
   async #catchUp(lagging: readonly LaggingWatcher[], first: number): Promise<number> {
     await this.#spend(PASS_BYTES);
-    // A tree that awaits repair is incomplete, so reading it would silently skip events.
+    // Wait for any pending snapshot install before reading past events. A damaged tree that waits for a
+    // snapshot is incomplete, so reading it would silently skip events.
     await this.#awaitInstall();
     const watcher = lagging[first]!;
     const open = this.#open.get(watcher.id);
@@ -318,15 +336,17 @@ export class Watches {
     const batches = new SharedBatches();
     const bytes = Math.max(DELIVERY_BYTES, batches.of(completeUpTo, events, watcher.prevKv).bytes);
     for (let at = first; ; ) {
-      // If a snapshot was installed meanwhile, the events that were read may mix two states, or lack history
-      // that the snapshot had compacted. End this pass, so that they are read again.
+      // Deliver nothing more if a snapshot was installed since the read of past events began. The events may
+      // mix the old and the new store, or lack history that the snapshot had compacted. The watchers stay
+      // lagging, so their events are read again.
       if (this.#closed || restores !== this.#restores) return lagging.length;
       const { id } = lagging[at]!;
       const served = this.#open.get(id);
       if (served !== undefined) served.passRevisions = nextPassRevisions;
       const state = this.#hub.catchUp(id, completeUpTo, events, batches);
-      // The next revision's previous values (`prevKv`) are too large to send. Fail the watch only when no
-      // earlier events are left to deliver, so that the error cannot reach the client before them.
+      // `isNextTooLarge` means that the previous values (`prevKv`) of the next revision's events are too
+      // large to send, so the watch must fail. Fail it only when no earlier events are left to deliver, so
+      // that the client gets those events before the error.
       if (isNextTooLarge && state === 'lagging' && events.length === 0)
         this.#hub.fail(id, previousTooLarge(completeUpTo + 1));
       const turn = this.#spend(bytes);
@@ -337,7 +357,10 @@ export class Watches {
     }
   }
 
-  /** Returns undefined if the node closes meanwhile. */
+  /**
+   * Reads the watcher's past events up to `toRevision`, or as many as fit into one delivery. Returns
+   * undefined if the node closes meanwhile.
+   */
   async #readHistory(watcher: LaggingWatcher, toRevision: number): Promise<WatchHistory | undefined> {
     const { engine, config, timers } = this.#options;
     const { start, fromRevision, prevKv } = watcher;
@@ -385,7 +408,10 @@ export class Watches {
   }
 }
 
-/** Orders watchers by range and `prevKv`. Equal ones need the same events, so one read serves them all. */
+/**
+ * Orders watchers by key range and `prevKv`. Watchers that compare equal need the same events, so one read
+ * from storage can serve them all.
+ */
 const compareReads = (a: LaggingWatcher, b: LaggingWatcher): number =>
   compareKeys(a.start, b.start) ||
   compareKeys(a.end ?? EMPTY_BYTES, b.end ?? EMPTY_BYTES) ||
@@ -398,9 +424,9 @@ type CheckedWatch = Pick<OpenWatch, 'identity' | 'start' | 'rangeEnd' | 'cancel'
  * checking each event, so delivery costs nothing extra.
  *
  * Invariants:
- * - A watch is cancelled before the command after the revocation is applied.
- * - The client gets a denial only if it still holds after a read barrier. A lagging node may apply a
- *   revocation that was undone long ago.
+ * - When a command revokes a watch's permission, the watch is cancelled before the next command is applied.
+ * - The client is told that it lacks permission only if that is still true after a read barrier. A lagging
+ *   node may be applying a revocation that was undone long ago.
  */
 export class AuthWatches {
   readonly #gate: AuthGate;
@@ -412,7 +438,10 @@ export class AuthWatches {
     this.#barrier = barrier;
   }
 
-  /** Call it after every change of users, permissions or signing keys. */
+  /**
+   * Ends each of `watches` whose user may no longer read its keys. Call this after every change of users,
+   * permissions or token signing keys.
+   */
   endForbidden(watches: Iterable<CheckedWatch>): void {
     for (const watch of watches) {
       try {
@@ -426,14 +455,18 @@ export class AuthWatches {
   }
 
   /**
-   * Checks a watch's permission. The watch survives the expiry of its token, but not the removal of its
-   * signing key, user or permission.
+   * Throws if the watch's user may no longer read its keys. An expired token does not end a running watch, so
+   * the expiry time is ignored. Removing the token's signing key, the user or the permission does end it.
    */
   #check({ identity, start, rangeEnd }: CheckedWatch): void {
     this.#gate.checkKeys(identity && { ...identity, expiresAtMs: 0 }, start, rangeEnd);
   }
 
-  /** Returns the error for a watch that failed the local permission check. */
+  /**
+   * Returns the error with which to end a watch that failed the permission check on this node. The check is
+   * repeated after a read barrier. If it passes then, this node's permissions were stale, and the error tells
+   * the client to resume the watch.
+   */
   async #endReason(watch: CheckedWatch): Promise<Error> {
     try {
       await this.#barrier();

@@ -1,6 +1,6 @@
 /**
- * File operations of a reclaim (reclaim_job.ts): measuring the data directory, and finding and removing
- * set-aside entries.
+ * File operations of a reclaim (reclaim_job.ts): measuring the data directory, and finding and removing old
+ * copies of the data.
  *
  * A repair, salvage or recovery sets old data aside under a name such as `tree.damaged-1`. Such a copy may
  * still hold the history that the user wants erased.
@@ -33,7 +33,8 @@ async function sumOf(disk: Disk, directory: string, names: readonly string[]): P
     const path = `${directory}/${name}`;
     const inner = await tryList(disk, path);
     if (inner !== undefined) bytes += await sumOf(disk, path, inner);
-    // Measuring a file opens it, and closing RocksDB's `LOCK` file again would release RocksDB's lock.
+    // Skip RocksDB's `LOCK` file. Measuring a file opens and closes it, and closing that file would release
+    // the lock that RocksDB holds on it.
     else if (name !== 'LOCK') bytes += await fileBytes(disk, path);
   }
   return bytes;

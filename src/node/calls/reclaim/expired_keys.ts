@@ -57,7 +57,8 @@ async function firstRow(replicator: Host, rows: KeyRange): Promise<StoredRecord 
 
 /**
  * Resolves when no key or lease is left that expired by `dueMs`.
- * @param dueMs A store time that this node has applied, so that no later write can expire before it.
+ * @param dueMs A time on the store clock. It must not be later than the last entry that this node has
+ * applied, so that no future write can add a key that expires before `dueMs`.
  * @throws KvError TIMEOUT
  */
 export async function awaitExpiry(replicator: Host, dueMs: number): Promise<void> {
@@ -70,7 +71,8 @@ export async function awaitExpiry(replicator: Host, dueMs: number): Promise<void
     const [lease] = stateMachine.leases.due(dueMs, 1);
     const row = await firstRow(replicator, { start, end });
     if (row === undefined && lease === undefined) return;
-    // Start the next scan of the expiry index at this row, to skip the tombstones of the rows before it.
+    // `row` is the first entry left in the index of expiry times. Start the next scan there, so that it does
+    // not pass again over the tombstones of the entries that are already deleted.
     if (row !== undefined) start = new Uint8Array(row.key);
     const position = `${lease?.id} ${row?.key}`;
     const atMs = clock.monotonicMs();

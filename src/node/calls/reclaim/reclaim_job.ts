@@ -1,16 +1,17 @@
 /**
  * One member's part of a reclaim: removes compacted history from every file of this node's directory.
  *
- * Compaction only hides old versions, and their bytes stay in tables and log segments. So the job waits until
- * the node has applied the reclaim's index, removes set-aside copies and snapshot files, starts a new log
- * segment, rewrites the tables, and deletes the older segments. reclaim_service.ts starts the job and reports
- * its status.
+ * Compaction only hides old versions, and their bytes stay in tables and log segments. The job first waits
+ * until the node has applied the log up to the point at which the reclaim began. It then removes snapshot
+ * files and the old copies that repairs have set aside, starts a new log segment, rewrites the tables, and
+ * deletes the older segments. reclaim_service.ts starts the job and reports its status.
  *
  * With the scope `space`, as for `etcdctl defrag`, the job only frees disk space and promises no erasure.
  *
  * Invariants:
- * - Each step is one that a node may take at any time, so a crash during the job needs no special recovery.
- * - A step that fails does not stop the others, which may free the space that it lacked.
+ * - Each step is safe for a node at any time, so a crash during the job needs no special recovery.
+ * - If a step fails, the later steps still run, because they may free the disk space that the failed step
+ *   lacked.
  * - Entries that a continuous backup has not archived are never truncated.
  * - Unless its scope is `space`, a job ends without a problem only if all removals are durable.
  */
@@ -34,11 +35,14 @@ import type { CommandSubmitter } from '../command_submitter.ts';
 import type { ArchiveHold } from '../reads/log_pages.ts';
 import { directoryBytes, removeEntries, setAsideEntries } from './directory_files.ts';
 
-/** How long a job waits without progress, such as for apply or for a follower, before it gives up. */
+/**
+ * A reclaim job waits for several things, such as for entries to be applied or for a follower to catch up. It
+ * gives up a wait after this long without progress.
+ */
 const PATIENCE_MS = 30_000;
 /**
- * Replaces `PATIENCE_MS` in a reclaim that only frees disk space (scope `space`). That serves
- * `etcdctl defrag`, which times out after five seconds.
+ * How long a reclaim waits without progress if it only frees disk space (scope `space`). The wait is short
+ * because that scope serves `etcdctl defrag`, which times out after five seconds.
  */
 const SHORT_PATIENCE_MS = 1_000;
 const FULL_DISK_MS = 10_000;
@@ -46,8 +50,8 @@ const FULL_DISK_MS = 10_000;
 const BACKUP_VISIT_MS = 5_000;
 const BACKUP_PATIENCE_MS = 120_000;
 /**
- * The delay before log truncation that lets replicas fetch the last entries. A replica that misses a
- * truncated entry must copy the whole store.
+ * If replicas follow this node, a reclaim waits this long before it truncates the log, so that they can fetch
+ * the last entries. A replica that misses a truncated entry must copy the whole store.
  */
 const REPLICA_MS = 1_000;
 const SNAPSHOT_CHECK_MS = 200;
@@ -72,9 +76,11 @@ export interface JobParts {
 }
 
 /**
- * Waits until `isDone` returns true, or `position` has not changed for `limitMs`. Returns the last result of
- * `isDone`. Unlike a plain timer, this wait keeps an embedded node from counting as idle and slowing its
- * timers.
+ * Waits until `isDone` returns true, and returns whether it did. Gives up after `limitMs` without progress,
+ * where progress means that the result of `position` has changed.
+ *
+ * Use this instead of a plain timer. An idle embedded node slows its timers, and a node does not count as
+ * idle during this wait.
  * @throws KvError UNAVAILABLE when the node stops
  */
 export async function waitUpTo(
@@ -120,8 +126,9 @@ export class ReclaimJob {
   }
 
   /**
-   * Whether a successful job must run again, because the node has since installed a snapshot. The sender may
-   * not have erased its own history yet, so the snapshot may have brought that history back.
+   * Whether this job succeeded but must run again, because the node has since installed a snapshot. The peer
+   * that sent the snapshot may not have erased its own history yet, so the snapshot may have brought the
+   * erased history back.
    */
   get isOutdated(): boolean {
     return this.hasEnded && this.status.problem === '' && this.#hasInstalled;
@@ -139,7 +146,7 @@ export class ReclaimJob {
     return `the step "${this.status.step}" has made no progress for ${NO_PROGRESS_MINUTES} minutes`;
   }
 
-  /** Never rejects. */
+  /** Runs all steps of the reclaim on this node. Never rejects: failures are reported in `status.problem`. */
   async run(): Promise<void> {
     const { waiters, logger, config } = this.#replicator;
     const { hold } = this.#parts;
@@ -165,7 +172,8 @@ export class ReclaimJob {
     this.#update({ beforeBytes: await directoryBytes(disk, path) });
     if (this.#erases) await this.#step('files', () => this.#removeSetAside());
     await this.#step('files', () => this.#removeSnapshotFiles());
-    // Truncate the log first if nothing needs it, to free disk space for rewriting the tables.
+    // Start a new log segment. If no follower, replica or backup needs the older segments, truncate them at
+    // once, to free disk space for rewriting the tables.
     let segment: number | undefined;
     await this.#step('log', async () => {
       segment = await log.seal();
@@ -223,7 +231,10 @@ export class ReclaimJob {
     else this.#problems.add(`${names.join(', ')} stayed with the history: delete what you do not need`);
   }
 
-  /** Waits for `work`, and meanwhile calls `check`, which may throw. */
+  /**
+   * Returns the result of `work`. While waiting for it, calls `check` every `everyMs`, which can abort the
+   * wait by throwing.
+   */
   async #watch<T>(work: Promise<T>, everyMs: number, check: () => void): Promise<T> {
     let isSettled = false;
     void Promise.allSettled([work]).then(() => {
@@ -248,8 +259,9 @@ export class ReclaimJob {
 
   async #rewriteTables(): Promise<void> {
     const { engine, stateMachine, snapshots } = this.#replicator;
-    // A reclaim that only frees disk space, as for etcd's defragmentation, keeps the events at the compact
-    // revision, so that a watch from that revision still works.
+    // Choose the revision up to which history is dropped. A reclaim that erases history goes up to the
+    // compact revision. One that only frees disk space, like etcd's defragmentation, keeps the events at the
+    // compact revision, so that a watch from that revision still works.
     const revision = this.#erases ? stateMachine.compactRevision : stateMachine.oldestWatchable - 1;
     await this.#checkpoint();
     const rewriting = engine.reclaim(revision, {
@@ -257,9 +269,9 @@ export class ReclaimJob {
     });
     stateMachine.onCompacted?.();
     const isRewritten = await this.#watch(rewriting, SNAPSHOT_CHECK_MS, () => {
-      // Old tables cannot be deleted while an outgoing snapshot uses them. Drop the snapshots that nobody is
-      // reading. If others remain and all tables are rewritten, show in the status that the job waits for
-      // them.
+      // Old tables cannot be deleted while an outgoing snapshot uses them, so drop the snapshots that are not
+      // being read. `dropUnread` returns true if a snapshot in use still holds old tables. If nothing is left
+      // to rewrite by then, report that the job is waiting for snapshots.
       if (snapshots.dropUnread() && this.status.leftBytes === 0)
         this.status = { ...this.status, step: 'snapshots' };
     });
@@ -298,7 +310,8 @@ export class ReclaimJob {
     const index = log.lastIndexBefore(segment);
     if (!(await this.#awaitFollowers(index))) {
       if (!this.#erases) return;
-      // A follower that is loading a snapshot needs the entries after it, or it would need another snapshot.
+      // Keep the log while a follower is loading a snapshot. The follower needs the entries that come after
+      // the snapshot, and would need another snapshot if they were truncated.
       if (this.#replicator.snapshots.isSending)
         throw new KvError('UNAVAILABLE', 'the log stays for a follower that is loading a snapshot');
     }
@@ -315,13 +328,14 @@ export class ReclaimJob {
 
   /**
    * Waits until the followers have the log up to `index`, so that truncation does not force a snapshot on
-   * them. Does not wait for unreachable followers. Returns false if one responds but makes no progress.
+   * them. Does not wait for unreachable followers. Returns false if a lagging follower responds but makes no
+   * progress.
    */
   async #awaitFollowers(index: number): Promise<boolean> {
     const replicator = this.#replicator;
     const lagging = () => this.#followersBelow(index);
-    // Raft's quorum check resets `recentlyActive` periodically, so a follower counts as unreachable only if
-    // the flag stays false for this long.
+    // Raft's quorum check periodically clears a follower's `recentlyActive` flag, even for a healthy
+    // follower. So a follower counts as unreachable only if its flag stays false for `silenceMs`.
     const silenceMs = Math.min(replicator.electionTimeoutMs, this.#patienceMs);
     const isDone = (): boolean => lagging().length === 0;
     const isHeard = (): boolean => isDone() || lagging().some(({ recentlyActive }) => recentlyActive);
@@ -341,8 +355,9 @@ export class ReclaimJob {
   async #awaitBackups(index: number): Promise<void> {
     const { hold, submitter } = this.#parts;
     this.#update({ step: 'backup' });
-    // The log is retained for a backup starting at the last command that the backup has archived. Log a no-op
-    // for it to archive, so that the entries up to `index` can go.
+    // A continuous backup makes the node retain the log from the last command that it has archived, including
+    // that command. So log a command that does nothing (closing session 0). Once the backup has archived that
+    // command, the entries up to `index` can be deleted.
     const nothing = { type: 'closeSession', session: 0 } as const;
     throwIfFailed(await submitter.submitInternal(nothing, { identity: INTERNAL_IDENTITY }));
     const goneMs = 2 * BACKUP_VISIT_MS * this.#replicator.applier.appliedConfiguration.members.length;

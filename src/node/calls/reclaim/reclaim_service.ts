@@ -8,7 +8,7 @@
  * that member has cleaned its directory (reclaim_job.ts).
  *
  * Invariants:
- * - Only commands that every release knows are logged.
+ * - A reclaim logs only commands that every release understands.
  * - Nothing is stored about a run. A member starts a job when a poll names a run that it does not know, also
  *   after a restart.
  * - A node runs one job at a time, and a job continues if the client stops polling.
@@ -42,8 +42,9 @@ import { type JobParts, ReclaimJob, waitUpTo } from './reclaim_job.ts';
 const POLL_MS = 1_000;
 const PEER_TIMEOUT_MS = 3_000;
 /**
- * How long a reclaim waits before it closes the sessions whose cached write results contain keys or values.
- * An active client acknowledges its results within this time, which drops them, and so keeps its session.
+ * Write sessions cache results for retries, and those may contain keys or values that a reclaim must erase.
+ * The reclaim waits this long before it closes such sessions. An active client acknowledges its results
+ * within that time, which removes them from the cache, so its session stays open.
  */
 const ACKNOWLEDGE_MS = 1_000;
 const CLOSES_AT_ONCE = 256;
@@ -123,8 +124,8 @@ export class ReclaimService {
     const { submitter, barrier } = this.#parts;
     await this.#dropExpired(call);
     const { revision, compactRevision } = stateMachine;
-    // Do not compact a store that was never written to. It must stay untouched, or an import from etcd would
-    // reject it.
+    // Skip the compaction if there is no new history. In particular, do not compact a store that was never
+    // written to: an import from etcd accepts only an untouched store.
     if (revision <= Math.max(1, compactRevision)) return;
     const result = await submitter.submit(encodeCommand({ type: 'compact', revision }), call);
     if (result.type === 'failed' && result.code !== 'COMPACTED') throwIfFailed(result);
@@ -136,12 +137,14 @@ export class ReclaimService {
     const { duties, submitter, barrier } = this.#parts;
     if (this.#replicator.isSingleNode()) {
       await duties.expireAllDue(raft.term);
-      // A damaged node cannot delete expired keys that it cannot read, so do not wait for them. The job frees
-      // what it can, and reports the damaged table.
+      // If this node's storage is corrupt, do not wait for the expired keys to be deleted, because the node
+      // cannot delete keys that it cannot read. The reclaim still frees what it can, and reports the damaged
+      // table.
       if (health.facts.isDamaged) return;
     }
     if (!(await canExpire(this.#replicator))) return;
-    // Log a no-op to get a current timestamp from the leader, whose clock alone decides what has expired.
+    // Log a command that does nothing (closing session 0), so that the state machine gets a current timestamp
+    // from the leader. Only the leader's clock decides which keys have expired.
     const asCluster = { identity: INTERNAL_IDENTITY, timeoutMs: call?.timeoutMs };
     throwIfFailed(await submitter.submitInternal({ type: 'closeSession', session: 0 }, asCluster));
     await barrier(call);
@@ -167,7 +170,11 @@ export class ReclaimService {
     await barrier(call);
   }
 
-  /** Returns when the member's job has ended, or after `POLL_MS`. @throws KvError OVERLOADED, UNAVAILABLE */
+  /**
+   * Returns the progress of the reclaim on one member, and starts that member's job if it has none for this
+   * run. This is a long poll: it returns when the job has ended, or after `POLL_MS`.
+   * @throws KvError OVERLOADED, UNAVAILABLE
+   */
   async poll(request: ReclaimPoll): Promise<ReclaimStatus> {
     const { member } = request;
     if (member === this.#replicator.raft.id) return this.#pollHere(request);
@@ -178,7 +185,8 @@ export class ReclaimService {
       return answer?.reclaim ?? { ...NO_PROGRESS, step: 'ended', problem };
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
-      // Delay the response, because the caller polls again at once and would spin.
+      // The member could not be asked. Wait before reporting that, because the client polls again as soon as
+      // it has an answer, and would poll in a busy loop.
       await waitUpTo(this.#replicator, POLL_MS, () => false);
       return { ...NO_PROGRESS, step: 'unreachable', problem: error.message };
     }
@@ -192,8 +200,8 @@ export class ReclaimService {
   async #pollHere(request: ReclaimPoll): Promise<ReclaimStatus> {
     const job = this.#jobOf(request);
     await waitUpTo(this.#replicator, POLL_MS, () => job.hasEnded);
-    // If the node's shutdown has aborted the job, fail the poll instead of reporting the job as ended. A poll
-    // after the restart starts it again.
+    // If the node is shutting down, fail the poll. The shutdown aborts the reclaim job, and the client must
+    // not take the job for finished. Its next poll after the restart starts the job again.
     this.#replicator.checkOpen();
     const running = [...this.#jobs.values()].find(({ hasEnded }) => !hasEnded);
     const problem = job.hasEnded ? undefined : running?.stuckStep;
