@@ -74,8 +74,8 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     each(SECOND_MS, isAlive, () => gauge.run()),
     each(SECOND_MS, isAlive, node.checkMembers),
     each(SECOND_MS, isAlive, node.checkFeatures),
-    // After refusing a write, check the space again, so that the health NO_SPACE clears even if no further
-    // write arrives.
+    // After the node has refused a write for lack of disk space, check the space every second. The health
+    // status NO_SPACE then clears even if no further write arrives.
     each(SECOND_MS, isRefusing, () => logRoom.hasSpace(0)),
     each(SECOND_MS, isAlive, () => snapshots.sweep(SECOND_MS, health.policy.freesSpace)),
     each(SECOND_MS, isAlive, node.keepHouse),

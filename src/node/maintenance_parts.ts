@@ -39,8 +39,8 @@ import type { Replicator } from './replication/replicator.ts';
  */
 const WORKING_SPACE_FACTOR = 3;
 /**
- * Timeout for replacing a failed voter with a learner. The joint consensus change takes two log entries and
- * blocks no other calls.
+ * The timeout for replacing a failed voter with a learner. It can be generous: the change takes two log
+ * entries (joint consensus), and no other call waits for it.
  */
 const REPLACE_TIMEOUT_MS = 10_000;
 
@@ -49,7 +49,10 @@ interface Services {
   readonly forwarding: Forwarding;
   readonly membership: Membership;
   readonly watches: Watches;
-  /** A function, because the service is constructed after these components. */
+  /**
+   * Returns the maintenance service. This is a function, because the node constructs that service only after
+   * `makeMaintenanceParts` has run.
+   */
   readonly maintenance: () => MaintenanceService;
   readonly onHousekeepingFailure: (error: unknown) => void;
 }
@@ -127,14 +130,16 @@ function makeSpaceGauge(replicator: Replicator): SpaceGauge {
     gate: engine.spaceGate,
     isInstalling: () => replicator.snapshots.installing,
     maxBytes: 2 * largestMemtableBytes(storage) + storage.tableSizeBytes,
-    // Count the memtables' bytes towards the data size only up to the size of the log, hence twice the log.
-    // Memtables beyond that have been flushed, and serve only as a cache.
+    // The data size is the sum of the tree, the log and the memtables, but the memtables count for at most
+    // the size of the log (hence `2 * log.sizeBytes()`). Unflushed data is also in the log, so any memtable
+    // bytes beyond that are already flushed and serve only as a cache.
     dataBytes: () =>
       Math.min(dataBytesOf(replicator.storage), engine.stats().tree.sizeBytes + 2 * log.sizeBytes()),
     demand: () => {
       const { frozenMemtables, tree } = engine.stats();
-      // The node needs `WORKING_SPACE_FACTOR` of these units free: one for a flush, and the others for a
-      // merge of two tables, or for log space that is freed only in whole segments.
+      // A unit is the largest piece in which disk space is allocated or freed: a flushed memtable, a table or
+      // a log segment. The node needs free space for `WORKING_SPACE_FACTOR` units. One is for a flush. The
+      // rest is for a merge of two tables, or for the log, which is freed only in whole segments.
       const unitBytes = Math.max(largestUnitBytes(storage), tree.largestFileBytes ?? 0);
       const sizeBytes = tree.sizeBytes + log.sizeBytes();
       const workingBytes = WORKING_SPACE_FACTOR * Math.min(unitBytes, sizeBytes);

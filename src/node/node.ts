@@ -60,8 +60,8 @@ const PROGRESS_CHECK_MS = 500;
 
 interface StartOptions extends NodeOptions {
   /**
-   * The class behind `kvorum reclaim`, which the node otherwise imports on first use. The simulator passes it
-   * in, because it cannot wait for the real I/O of an import.
+   * The class that implements `kvorum reclaim`. By default the node imports it dynamically on first use. The
+   * simulator passes the class in, because simulated time cannot wait for the real I/O of an import.
    */
   readonly ReclaimService?: typeof ReclaimService | undefined;
 }
@@ -98,11 +98,17 @@ export class KvorumNode {
   #tasks: PeriodicTasks | undefined;
   /** Counts gaps between ticks longer than an election timeout (process paused or overloaded). */
   #pauseCount = 0;
-  /** The revision at the end of the log replay, when `whenApplied` first resolved. */
+  /**
+   * The store's revision at the end of the log replay at startup. If the revision is still the same at
+   * shutdown, there is no new history to compact.
+   */
   #replayedRevision: number | undefined;
   #stopping: Promise<void> | undefined;
   readonly service: KvService;
-  /** Check this before using a feature that older releases cannot handle. */
+  /**
+   * Tracks the cluster's feature level. Check it before using a feature that members of an older release
+   * cannot handle.
+   */
   readonly features: FeatureGate;
 
   /** Starts a node. @throws KvError if the directory cannot be opened or an address is in use */
@@ -347,9 +353,9 @@ export class KvorumNode {
     else if (this.#storage.lost !== undefined) this.#repair.reportCorruption(this.#storage.lost, true);
     const { voters } = this.#storage.appliedConfiguration;
     const isSoleVoter = voters.length === 1 && voters[0] === this.identity.nodeId;
-    // A new single node may be a cluster member whose directory was wiped, so it waits for former peers to
-    // dial it. Its log stays empty meanwhile, so a node that is killed during the wait waits again on
-    // restart.
+    // A new single node may really be a cluster member whose directory was wiped, so it waits to see whether
+    // former peers dial it. It writes nothing to its log meanwhile. So if it is killed during the wait, it
+    // still counts as new after a restart, and waits again.
     if (isSoleVoter && raft.lastIndex === 0 && this.#options.hasKnownAddress === true) {
       const { config, ports } = this.#options;
       await this.#checks.forks.awaitFormerPeers(config.membership.bootstrapWaitMs, ports.timers);
@@ -374,8 +380,9 @@ export class KvorumNode {
       checkFeatures: () => this.features.run(),
       keepHouse: () => this.#mayFlush && this.#background.housekeeping.run(),
     });
-    // An idle embedded store may slow its timers ("sleep"), but not if it has reader threads (`publisher`).
-    // Those threads see an expired key until a timer deletes it, so the timers must fire promptly.
+    // An idle embedded store may run its timers less often ("sleep"), unless it has reader threads
+    // (`publisher`). Reader threads keep seeing an expired key until a timer deletes it, so with them the
+    // timers must fire promptly.
     const maySleep = this.#options.embedded === true && this.#options.publisher === undefined;
     const sleeper = maySleep
       ? sleeperOf(this.#replicator, gauge, this.#watches, duties.keyExpiry)
@@ -419,8 +426,9 @@ export class KvorumNode {
   }
 
   /**
-   * Resolves when a leader is known and the log is applied through the first entry of its term, or when
-   * `isPointless` returns true.
+   * Resolves when a leader is known and this node has applied the first entry of that leader's term, so that
+   * the log replay is complete. Resolves early if `isPointless` returns true, which says that the caller no
+   * longer needs to wait.
    * @throws KvError TIMEOUT or NO_LEADER after `patienceMs` without progress
    */
   async whenApplied(patienceMs: number, isPointless = (): boolean => false): Promise<void> {
@@ -438,10 +446,10 @@ export class KvorumNode {
   }
 
   /**
-   * Waits until `isDone` returns true, and throws `error()` after `patienceMs` without progress. Progress
-   * means that entries were applied, or that the node is busy with them and blocked by neither a full disk
-   * nor a snapshot install. The wait counts checks instead of elapsed time, so that a process pause does not
-   * use up `patienceMs`.
+   * Waits until `isDone` returns true, and throws `error()` after `patienceMs` without progress. Applying an
+   * entry counts as progress. So does work on pending entries, unless a full disk or a snapshot install
+   * blocks it. Time is measured by counting periodic checks instead of reading the clock, so that a pause of
+   * the process does not use up `patienceMs`.
    */
   async #whileProgressing(isDone: () => boolean, patienceMs: number, error: () => KvError): Promise<void> {
     const { waiters, applier, readyLoop, logRoom, clock, pendingInstall } = this.#replicator;
@@ -555,8 +563,9 @@ export class KvorumNode {
             node: id,
             error,
           });
-          // The removed node may have connected before the removal was applied. Close that connection: the
-          // node redials, and the rejected handshake tells it of the removal.
+          // The removed node may still have a connection from before its removal. Close that connection, so
+          // that the node dials again. This node then rejects the handshake, which tells the removed node of
+          // its removal.
           this.#replicator.transport.removePeer(id);
         });
       }
@@ -567,7 +576,8 @@ export class KvorumNode {
     if (this.#replicator.health.facts.isRemoved) return;
     this.#replicator.health.note({ isRemoved: true });
     this.#options.logger.info('this node was removed from the cluster');
-    // Let the removal's own response, possibly forwarded, go out first. Then fail the other calls.
+    // Wait briefly before failing the pending calls. The request that removed this node may be among them,
+    // and its caller should get the successful response.
     this.#options.ports.timers.after(REMOVED_LINGER_MS, () => {
       if (this.#replicator.health.facts.isStopping) return;
       this.#failPendingCalls();
@@ -622,8 +632,9 @@ export class KvorumNode {
     const { counts } = this.#submitter.admission;
     const isDrained = (): boolean => !proposals.pending && counts.reads + counts.memory === 0;
     try {
-      // Only a single node waits for as long as it makes progress. A cluster member stops at the deadline,
-      // because peers may keep forwarding writes, and another leader can commit the pending ones.
+      // Wait for the pending writes. A single node waits for as long as they make progress. A cluster member
+      // waits only until the deadline, because peers may keep forwarding new writes to it, and another leader
+      // can commit the pending ones.
       if (hasNoPeers(applier.appliedConfiguration, raft.id))
         await this.#whileProgressing(isDrained, HAND_OVER_MS, timeoutError);
       else await waiters.until(isDrained, deadlineMs, timeoutError);
@@ -650,7 +661,7 @@ export class KvorumNode {
     const { waiters, logRoom, clock } = this.#replicator;
     let isDone = false;
     try {
-      // The application has deleted the data directory, so there is nothing to save.
+      // If node.json is gone, the application has deleted the data directory, and there is nothing to save.
       if (!(await disk.exists(`${path}/node.json`))) return;
       void this.#background.housekeeping.shrink().then(() => {
         isDone = true;
@@ -669,8 +680,9 @@ export class KvorumNode {
   async #stop(mayRestart: boolean): Promise<void> {
     const { readyLoop, applier } = this.#replicator;
     if (!readyLoop.failed) await this.#handOver();
-    // A short-lived program may always close its store before the background jobs run, so an embedded store
-    // does their work here.
+    // An embedded store compacts its history and runs overdue merges when it closes. A short-lived program
+    // may close its store before the background jobs run, every time, so that work would otherwise never
+    // happen.
     const catchesUp = mayRestart && this.#options.embedded === true;
     if (catchesUp && this.#mayFlush) await this.#compactHistory();
     if (mayRestart && this.#mayFlush && this.#background.housekeeping.canShrink) await this.#checkpoint();
@@ -691,9 +703,9 @@ export class KvorumNode {
 }
 
 /**
- * Rejects opening a cluster member's directory as an embedded store. An embedded store has no peer
- * connections, so a member that needs votes would never be elected.
- * @param isAlone Whether the node may run without the other members.
+ * Throws if the directory belongs to a member of a cluster, and so cannot be opened as an embedded store. An
+ * embedded store has no peer connections, so a member that needs votes would never be elected.
+ * @param isAlone Returns whether the node may run without the other members.
  * @throws KvError CONFIG_INVALID
  */
 export function refuseMember(configuration: Configuration, id: NodeId, isAlone = isSoleVoter): void {

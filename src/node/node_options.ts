@@ -41,8 +41,9 @@ export interface NodeOptions {
    */
   readonly ports: Ports;
   /**
-   * The timers for all other work, which log an exception and keep the process alive (timer_boundary.ts).
-   * Default: `ports.timers`, so that tests see every error.
+   * The timers for work outside Raft, the applier and storage. If a callback throws, these timers log the
+   * exception and keep the process alive (timer_boundary.ts). Default: `ports.timers`, so that tests see
+   * every error.
    */
   readonly guardedTimers?: Timers | undefined;
   readonly disk: Disk;
@@ -60,13 +61,15 @@ export interface NodeOptions {
   /** Creates the peer transport once the identity is known. */
   readonly transport: (identity: Identity) => Transport;
   /**
-   * True if other nodes may know this node's peer address from an earlier data directory. A new single node
-   * then waits for them to dial it before it bootstraps (checks/fork_check.ts).
+   * True if other nodes may know this node's peer address, because a cluster member whose directory was wiped
+   * may have used it. A new single node then waits briefly before it bootstraps, to see whether former peers
+   * dial it (checks/fork_check.ts).
    */
   readonly hasKnownAddress?: boolean | undefined;
   /**
-   * True if the options list other initial members. They dial this node even if its directory belongs to
-   * another cluster.
+   * True if this node is configured to bootstrap a cluster with other members. Those members dial this node
+   * even if its directory belongs to another cluster. So their dials are no sign that this node was wiped,
+   * and do not stop it (checks/fork_check.ts).
    */
   readonly hasOtherFounders?: boolean | undefined;
   /** The address scheme of the custom transport, if the node has one. */
@@ -74,7 +77,10 @@ export interface NodeOptions {
   /** Client endpoints to report in the node's status. */
   readonly endpoints: readonly string[];
   readonly batching: 'turn' | 'io';
-  /** True if the node runs inside the caller's program, so a failure has no restart or failover. */
+  /**
+   * True for an embedded store, which runs inside the application's process. If it fails, no supervisor
+   * restarts it and no other member takes over.
+   */
   readonly embedded?: boolean | undefined;
   /** The password hasher. Defaults to scrypt, run off the main thread. */
   readonly passwords?: Passwords | undefined;

@@ -89,8 +89,8 @@ export class PeerFrames {
   }
 
   /**
-   * Asks whether the peer supports tracing. Called when either the outbound or the inbound connection opens,
-   * because the round trip needs both.
+   * Asks whether the peer supports tracing. The request travels on the outbound connection and the response
+   * on the inbound one. Either may open last, so this is called when each of them opens.
    */
   #probeTracing(peer: number): void {
     const { tracer } = this.#replicator;

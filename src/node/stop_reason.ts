@@ -27,7 +27,8 @@ export const STOPPING: StopReason = (maybeApplied) =>
  */
 export function failureReason(failure: KvError, embedded: boolean): StopReason {
   const { details, code, message } = failure;
-  // Replace a retryable code: retrying cannot help once the store has failed.
+  // An embedded store stays failed until it is reopened, so a retry cannot help. If the failure has a
+  // retryable code, report STORAGE_FAILED instead.
   const permanentCode = ERROR_CODES[code][1] ? 'STORAGE_FAILED' : code;
   return (maybeApplied) =>
     embedded

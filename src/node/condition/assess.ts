@@ -3,9 +3,10 @@
  * speed, lag and so on (service/condition.ts). The thresholds are all here, so that the node's parts cannot
  * disagree about its health. docs/operations/self_protection.md has the resulting table.
  *
- * `assess(facts, previous)` is pure. For example, if a log sync has waited for `STALL_MS` and two election
- * timeouts, the node's `pace` becomes `stalled`. If a quorum of peers also reports much shorter waits, the
- * node "stands aside": it gives up its leadership, and does not campaign until it has recovered.
+ * `assess(facts, previous)` is pure. For example, if a log sync has waited for `STALL_MS` or two election
+ * timeouts, whichever is longer, the node's `pace` becomes `stalled`. If a quorum of peers also reports much
+ * shorter waits, the node "stands aside": it gives up its leadership, and does not campaign until it has
+ * recovered.
  *
  * Invariants:
  * - Assessing the same facts again changes nothing.
@@ -18,13 +19,14 @@ import type { Complaint, Facts, PeerFacts, PeerReport, SpaceReading } from './fa
 
 const MIB = 1024 * 1024;
 /**
- * After disk space has run short, writes resume only once this fraction of `neededBytes` (the free space
- * needed to recover from a full disk) is writable. Without that margin, each new table would stop them again.
+ * After low disk space has stopped writes, they resume only once the space for new writes reaches this
+ * fraction of `neededBytes` (the free space needed to recover from a full disk). Without that margin, each
+ * new table would stop the writes again.
  */
 const RESUME_SHARE = 0.25;
 /**
- * Writes are throttled when the disk space beyond `neededBytes` (what a recovery from a full disk needs)
- * drops below this multiple of `neededBytes`.
+ * The store sets aside `neededBytes` of disk space to recover from a full disk. Writes are throttled when the
+ * remaining space drops below this multiple of `neededBytes`.
  */
 const THROTTLE_FACTOR = 2;
 /**
@@ -33,21 +35,24 @@ const THROTTLE_FACTOR = 2;
  */
 const HEADROOM_SHARE = 2 / 3;
 /**
- * A node that is freeing disk space (`reclaiming`) counts as `full` once it has neither gained space nor had
- * a flush, merge or history compaction pending for `IDLE_FREEING_MS`. With such work pending, it counts as
- * `full` after `BUSY_FREEING_MS` without a gain.
+ * A node that is freeing disk space (state `reclaiming`) gives up and becomes `full` when it gains no more
+ * space. It does so after `IDLE_FREEING_MS` if no flush, merge or history compaction is pending, and after
+ * `BUSY_FREEING_MS` even if one is.
  */
 const IDLE_FREEING_MS = 1_000;
 const BUSY_FREEING_MS = 10_000;
 
 const STALL_MS = 3_000;
 /**
- * A stall ends only after `CALM_MS` in which every wait stayed below `PROMPT_MS`. Otherwise the node would
- * count as recovered in the moment between two slow syncs.
+ * A disk stall ends only once every wait for the disk has stayed below `PROMPT_MS` for `CALM_MS`. Otherwise
+ * the node would count as recovered in the moment between two slow syncs.
  */
 const PROMPT_MS = 1_000;
 const CALM_MS = 2_000;
-/** A node whose disk stalls gives up leading only if a quorum's longest waits are shorter by this factor. */
+/**
+ * A node whose disk stalls gives up its leadership only if it has waited this many times longer for its disk
+ * than a quorum of its peers has for theirs.
+ */
 const STALL_FACTOR = 3;
 /**
  * A node is slow if it delays a write by at least `SLOW_MS`, and by `SLOW_FACTOR` times as much as a quorum
@@ -56,8 +61,8 @@ const STALL_FACTOR = 3;
 export const SLOW_MS = 50;
 const SLOW_FACTOR = 4;
 /**
- * A peer of release 0.6.0 reports only its longest sampled wait for the disk. That may understate how long it
- * delays a write by up to this much.
+ * A peer of release 0.6.0 does not report how long it delays a write, but only its longest sampled wait for
+ * the disk. The real delay may be longer than that wait by up to this much.
  */
 const SAMPLING_ERROR_MS = 450;
 /**
@@ -76,15 +81,15 @@ export interface SpaceAccount {
   /** Bytes that can be written before space is low. */
   readonly spareBytes: number;
   /**
-   * Like `spareBytes`, but only what is free on the disk now, less the headroom for the log and a flush. It
-   * excludes the space that the reserve file and a running merge still hold.
+   * The bytes that can be written right now. Unlike `spareBytes`, this excludes the space that the reserve
+   * file and running merges still occupy, and the headroom kept for the log and a flush.
    */
   readonly writableBytes: number;
-  /** How much to slow writes, from 0 to 1. */
+  /** How much low disk space throttles writes, from 0 (not at all) to 1 (the most). */
   readonly pressure: number;
   /**
-   * In the state `reclaiming`: the most free space so far, when it was reached, and when work that may free
-   * space was last pending.
+   * Tracks whether a node that is freeing disk space gets anywhere. `freeBytes` is the most free space so
+   * far, and `gainedMs` is when it was reached. `busyMs` is when work that may free space was last pending.
    */
   readonly progress: { readonly freeBytes: number; readonly gainedMs: number; readonly busyMs: number };
 }
@@ -93,8 +98,9 @@ export interface Assessment {
   readonly condition: Condition;
   readonly space: SpaceAccount;
   /**
-   * On a leader, the best state of disk space that a majority of voters has. A voter that has not reported
-   * its status counts as `ample`.
+   * On a leader, the disk space of the cluster as a whole. It is `full` if at least half of the voters have a
+   * full disk, and `reclaiming` if at least half are full or freeing space. A voter that has not reported its
+   * status counts as `ample`.
    */
   readonly majoritySpace: 'ample' | 'reclaiming' | 'full';
   /** Whether this node may be slower than its peers. The monitor then polls their status to find out. */
@@ -134,7 +140,8 @@ export function assess(facts: Facts, previous: Assessment): Assessment {
   const leniency = was.candidacy === 'aside' ? 2 : 1;
   const isDelayed = facts.leastDelayMs * leniency >= SLOW_MS;
   const delayedAtMs = isDelayed ? (previous.delayedAtMs ?? nowMs) : undefined;
-  // A report from before the delay began proves nothing: its cause may have hit that peer too.
+  // Compare this node only with peer reports from after it began to delay writes. An older report proves
+  // nothing, because whatever slows this node may have slowed that peer since.
   const isQuickerNow = ({ report }: PeerFacts): boolean | undefined =>
     report && report.ageMs <= nowMs - delayedAtMs! && isQuicker(report, facts.leastDelayMs * leniency);
   const isSlow =
@@ -146,8 +153,9 @@ export function assess(facts: Facts, previous: Assessment): Assessment {
 
   const currentAtMs = facts.readMs < PROMPT_MS ? nowMs : previous.currentAtMs;
   const isBehind = nowMs - currentAtMs >= BEHIND_MS;
-  // The second case covers a node that has stepped down because its disk stalls. It may know no leader, and
-  // `isBehind` would then miss it, because that relies on timing linearizable reads.
+  // A node is stuck if it is behind and has stopped applying entries. It is also stuck if it has given up its
+  // leadership because of a disk stall that holds up its entries. `isBehind` can miss that second case: it
+  // relies on timing linearizable reads, which a node that knows no leader cannot do.
   const isStuck =
     (isBehind && facts.sinceApplyMs >= STALL_MS) || (isAside && isStalled && facts.blockedMs >= PROMPT_MS);
 
@@ -191,9 +199,9 @@ function hasQuorum({ configuration, peers }: Facts, test: (peer: PeerFacts) => b
 }
 
 /**
- * Whether a peer is healthy and delays writes `SLOW_FACTOR` times less than this node. A slow node still
- * serves, so it steps down only for healthy peers. A peer that merely lags (`behind`) counts as healthy,
- * because this node's slowness may be the cause.
+ * Whether a peer is healthy, and this node delays writes at least `SLOW_FACTOR` times as long as that peer
+ * does. The peer must be healthy, because a slow leader still serves and is better than an unhealthy one. A
+ * peer that merely lags (`behind`) counts as healthy, because this node's slowness may be the cause.
  */
 function isQuicker({ condition, mostDelayMs, longestWaitMs }: PeerReport, ownDelayMs: number): boolean {
   const delayMs = mostDelayMs ?? (longestWaitMs ?? Number.POSITIVE_INFINITY) + SAMPLING_ERROR_MS;
@@ -202,11 +210,13 @@ function isQuicker({ condition, mostDelayMs, longestWaitMs }: PeerReport, ownDel
 }
 
 /**
- * Whether a follower's link timings show that it would replicate this leader's load much faster.
+ * Whether a follower's timings of its network links show that it would replicate this leader's load much
+ * faster.
  *
- * Its round trip to this leader must far exceed the leader's own delay of a write, because a busy leader
- * answers late even over a fast link. The trip must reach `PROMPT_MS` if this leader has the higher
- * configured priority: the operator may want a distant leader.
+ * The follower's round trip to this leader (`tripMs`) must far exceed the time that the leader's own disk and
+ * CPU add to a write, because a busy leader answers late even over a fast link. If this leader has the higher
+ * configured priority, the round trip must also reach `PROMPT_MS`, because the operator may have chosen a
+ * distant leader on purpose.
  */
 function hasFasterLinks({ priority, tripMs, probeMs, probeBytes }: Complaint, own: Facts): boolean {
   const leastMs = Math.max(priority < own.priority ? PROMPT_MS : SLOW_MS, 2 * SLOW_FACTOR * own.mostDelayMs);
@@ -218,17 +228,21 @@ function waitsLess(
   ownWaitMs: number,
   index: number,
 ): boolean {
-  // Add the report's age, because the peer's disk may have stalled since it answered.
+  // Add the report's age to the peer's longest wait, because the peer's disk may have been stalled ever since
+  // it answered.
   if (longestWaitMs !== undefined) return STALL_FACTOR * (longestWaitMs + ageMs) < ownWaitMs;
-  // Releases before 0.6.0 report no disk waits. They apply only entries that are on their disk, so such a
-  // peer's disk works if it has applied `index`, which was this node's last index when its stall began.
+  // Releases before 0.6.0 report no disk waits, so judge such a peer by its applied index. Those releases
+  // apply only entries that are on their disk. `index` was this node's last log index when its stall began,
+  // so a peer that has applied it has a working disk.
   return appliedIndex >= index && STALL_FACTOR * STALL_MS < ownWaitMs;
 }
 
 /**
- * Freeing space needs space: a delete must be logged and flushed, and a merge writes new files before it
- * removes old ones. So the store enters the state `reclaiming` and starts to free space while `neededBytes`
- * are still left. It becomes `full` when that work gains no more space.
+ * Updates the state of the node's disk space from the latest measurement.
+ *
+ * Freeing space itself needs space: a delete must be logged and flushed, and a merge writes new files before
+ * it removes old ones. So the store enters the state `reclaiming` and starts to free space while
+ * `neededBytes` are still left. It becomes `full` when that work gains no more space.
  */
 function assessSpace({ space: reading, mayFreeAtMs }: Facts, before: SpaceAccount): SpaceAccount {
   let { state, progress } = before;
@@ -259,8 +273,9 @@ function assessSpace({ space: reading, mayFreeAtMs }: Facts, before: SpaceAccoun
 }
 
 /**
- * Returns the best state of disk space that a majority of voters has. A leader that hears from no other voter
- * considers only its own disk.
+ * Returns `full` if at least half of the voters have a full disk, so that no majority can write. Returns
+ * `reclaiming` if at least half are full or freeing space. A leader that hears from no other voter considers
+ * only its own disk.
  */
 function majoritySpaceOf(
   { configuration: { voters }, peers }: Facts,

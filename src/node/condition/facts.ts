@@ -18,7 +18,9 @@ export interface SpaceReading {
   readonly freeBytes: number;
   /** The size of the reserve file. */
   readonly reserveBytes: number;
-  /** Whether the reserve file was emptied, perhaps before the last start. */
+  /**
+   * Whether the reserve file has been emptied to free disk space, in this run of the node or an earlier one.
+   */
   readonly isReserveSpent: boolean;
   /** The bytes that running merges occupy and will free when they finish. */
   readonly temporaryBytes: number;
@@ -30,7 +32,7 @@ export interface SpaceReading {
   readonly isFreeing: boolean;
 }
 
-/** What a peer has said about itself. */
+/** The status that a peer has reported when this node polled it. */
 export interface PeerReport {
   /** The time since this node requested the report. */
   readonly ageMs: number;
@@ -40,14 +42,18 @@ export interface PeerReport {
   readonly appliedIndex: number;
   readonly commitIndex: number;
   /**
-   * The peer's longest recent wait for its disk, and the upper bound on what it adds to a write's latency.
-   * Releases before 0.6.0 report neither, and 0.6.0 reports only `longestWaitMs`.
+   * `longestWaitMs` is the peer's longest recent wait for its disk. `mostDelayMs` is an upper bound on what
+   * its disk and CPU add to a write's latency. Releases before 0.6.0 report neither, and 0.6.0 reports only
+   * `longestWaitMs`.
    */
   readonly longestWaitMs: number | undefined;
   readonly mostDelayMs: number | undefined;
 }
 
-/** What a follower says if its link to the leader is slow (background/link_check.ts). */
+/**
+ * The timings that a follower sends to the leader when their network link is slow (background/link_check.ts).
+ * The leader uses them to decide whether that follower would replicate faster.
+ */
 export interface Complaint {
   readonly priority: number;
   /** How long the follower's small queries to the leader take. */
@@ -77,8 +83,9 @@ export interface Facts {
   readonly priority: number;
   readonly electionTimeoutMs: number;
   /**
-   * The time as the sum of the gaps between the monitor's samples. Each gap counts for at most half a second,
-   * so that a pause of the process is not blamed on the disk or the peers.
+   * The time by which waits are judged. It is not a real clock: each sample of background/monitor.ts advances
+   * it by the time since the last sample, but by at most half a second. So a pause of the process is not
+   * blamed on the disk or the peers.
    */
   readonly nowMs: number;
 
@@ -93,32 +100,43 @@ export interface Facts {
 
   readonly space: SpaceReading | undefined;
   /**
-   * When the first write arrived at an embedded store that drops no history until it is written to. A store
-   * whose disk was `full` then tries again to free space. On the same clock as `SpaceReading.atMs`.
+   * An embedded store that is opened without history limits drops no history until its first write. This is
+   * the time of that write, on the same clock as `SpaceReading.atMs`. If the disk was `full`, the store then
+   * tries again to free space, because it may now drop history.
    */
   readonly mayFreeAtMs: number;
   readonly hasRefusedWrite: boolean;
   readonly hasRefusedSnapshot: boolean;
 
   /**
-   * `waitMs` is how long a sync, flush, append or apply has been waiting for the disk. `blockedMs` counts
-   * only the waits that hold up log entries: for an append, for space or for apply.
+   * `waitMs` is how long a sync, flush, append or apply has been waiting for the disk. `blockedMs` is
+   * similar, but counts only the time for which log entries have been held up: waiting to be appended,
+   * waiting for space, or waiting to be applied.
    */
   readonly waitMs: number;
   readonly blockedMs: number;
   /** The largest `waitMs`, or the longest running time of a flush, in the last ten seconds. */
   readonly longestWaitMs: number;
-  /** Bounds on what this node's disk and processor add to a typical write (background/delays.ts). */
+  /**
+   * A lower and an upper bound on the latency that this node's disk and CPU add to a typical write
+   * (background/delays.ts).
+   */
   readonly leastDelayMs: number;
   readonly mostDelayMs: number;
-  /** How long a linearizable read takes on this follower, and how long it has applied no entry. */
+  /**
+   * `readMs` is how long a linearizable read takes on this follower. `sinceApplyMs` is the time since it last
+   * applied an entry.
+   */
   readonly readMs: number;
   readonly sinceApplyMs: number;
 
   readonly isLeader: boolean;
   /** How long this node has led in its term. */
   readonly tenureMs: number;
-  /** The number of leadership transfers that this node has tried in its term, and `tenureMs` at the last. */
+  /**
+   * `handOvers` counts the leadership transfers that this leader has attempted in its term. `handOverAtMs` is
+   * how long it had been leading at the last attempt.
+   */
   readonly handOvers: number;
   readonly handOverAtMs: number;
   readonly lastIndex: number;

@@ -23,8 +23,8 @@ const FULL_RETRY_MS = 3_000;
 const MIN_TENURE_MS = 30_000;
 const MAX_TENURE_MS = 16 * MIN_TENURE_MS;
 /**
- * The minimum uptime of a voter to which the leader hands over because of its higher configured priority. A
- * node that has just restarted may fail again.
+ * A leader transfers its leadership to a voter with a higher priority only once that voter has been running
+ * for this long. A node that has just restarted may fail again.
  */
 const MIN_UPTIME_MS = 30_000;
 
@@ -41,19 +41,24 @@ export interface Policy {
   readonly expectsRoom: boolean;
   /** Whether space is ample, so that the node may spend some on optional work, such as an early flush. */
   readonly spendsSpace: boolean;
-  /** Whether the node empties its reserve file. */
+  /**
+   * Whether the node empties its reserve file, to get the disk space for deletes or for an incoming snapshot.
+   */
   readonly spendsReserve: boolean;
   /**
    * Whether disk space is so short that the node drops its snapshots, and the log that it retains for
    * followers and backups.
    */
   readonly freesSpace: boolean;
-  /** Whether a leader compacts the revision history to free space. Until it does, deletes free nothing. */
+  /**
+   * Whether a leader compacts the revision history to free disk space. A delete alone frees nothing, because
+   * the key's old versions stay in the history until they are compacted.
+   */
   readonly dropsHistory: boolean;
   readonly raisesSpaceAlarm: boolean;
   /**
-   * Whether the node tells its clients to use other nodes, because it lags, is slow or lacks its data. It
-   * then also answers a write that it has forwarded to the leader without waiting to apply it.
+   * Whether the node tells its clients to use other nodes, because it lags, is slow or lacks its data. Such a
+   * node also answers a forwarded write as soon as the leader has, without waiting to apply the write itself.
    */
   readonly divertsClients: boolean;
   /**
@@ -67,7 +72,8 @@ export interface Policy {
    */
   readonly reportsProgress: boolean;
   /**
-   * Whether this follower is fit to lead. Its own lag is ignored, because the leader's links may cause it.
+   * Whether this follower is healthy enough to replace a leader whose network links are slow (link_check.ts).
+   * The follower's own lag is ignored, because those slow links may be its cause.
    */
   readonly mayLead: boolean;
   /**
@@ -84,7 +90,8 @@ export function policyOf({ condition, majoritySpace }: Assessment): Policy {
   const expectsRoom = life === 'running' && !isDamaged(condition) && space !== 'full' && refused !== 'write';
   const divertsClients = lag !== 'current' || candidacy === 'aside' || data === 'missing';
   return {
-    // If only the leader's disk is full, writes wait instead of failing: a leadership transfer is coming.
+    // If only the leader's disk is full, writes wait instead of failing, because the leader is about to
+    // transfer its leadership to a voter that has space.
     growingWrites: majoritySpace === 'full' ? 'refuse' : dropsHistory ? 'wait' : 'admit',
     expectsRoom,
     spendsSpace: space === 'ample',

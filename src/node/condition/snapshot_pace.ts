@@ -3,8 +3,8 @@
  *
  * Until the follower is caught up, the leader can free no disk space: the log is kept for the follower, and
  * the snapshot pins the overwritten tables. A leader that runs low drops both, and the transfer starts again.
- * So the write rate is limited to a share of the rate at which bytes reach the follower, small enough for the
- * space to last. The code calls that "helping" the follower.
+ * So the leader limits writes to a share of the rate at which bytes reach the follower. It chooses the share
+ * so that its disk space lasts until the follower is caught up. The code calls that "helping" the follower.
  *
  * For example, a follower without data receives 10 MB/s and lacks 1 GB, and the leader has 1 GB to spare. The
  * share is then 1 / `SPACE_FACTOR`, and `update` limits writes to 2.5 MB/s.
@@ -17,7 +17,10 @@
 import type { NodeId } from '../../raft/types.ts';
 import type { PeerFacts } from './facts.ts';
 
-/** The disk space assumed for each written byte: once in the log, once in a table, and doubled for safety. */
+/**
+ * The bytes of disk space that the leader assumes each written byte to take: one in the log and one in a
+ * table, doubled for safety.
+ */
 const SPACE_FACTOR = 4;
 /**
  * While a follower takes a snapshot, a leader that limits writes allows at most this fraction of the transfer
@@ -31,9 +34,10 @@ const MAX_SHARE = 0.5;
 const MIN_BYTES_PER_MS = 16;
 const MAX_HELP_MS = 13_000;
 /**
- * A follower that needs a snapshot but has intact, older data may slow the leader's writes for `MAX_HELP_MS`
- * in all. So that this time suffices, the leader slows them only once the rest of the snapshot can be sent in
- * `SNAPSHOT_PART` of the time left. It then limits them to `BRIEF_SHARE` of the transfer rate.
+ * For a follower that needs a snapshot but still has intact, older data, the leader slows writes for at most
+ * `MAX_HELP_MS` in total. To finish within that time, the leader starts late: only when the rest of the
+ * snapshot can be sent in the fraction `SNAPSHOT_PART` of the remaining time. It then limits writes to the
+ * fraction `BRIEF_SHARE` of the transfer rate.
  */
 const SNAPSHOT_PART = 2 / 3;
 const BRIEF_SHARE = 0.05;
@@ -42,19 +46,23 @@ const BRIEF_SHARE = 0.05;
  */
 const MAX_IDLE_MS = 5_000;
 /**
- * Once a follower has stayed caught up for this long, the leader forgets how long it has slowed writes for
- * it, so that its next snapshot may again slow them for `MAX_HELP_MS`.
+ * The leader slows writes for at most `MAX_HELP_MS` in total for a follower with intact data. It resets that
+ * total once the follower has stayed caught up for this long, so that a later snapshot gets the full time
+ * again.
  */
 const FORGET_MS = 60_000;
 const UNLIMITED = Number.POSITIVE_INFINITY;
 
 export interface PaceFacts {
   readonly elapsedMs: number;
-  /** Empty unless this node leads. */
+  /** The followers. Empty unless this node is the leader. */
   readonly peers: readonly PeerFacts[];
   readonly commit: number;
   readonly logBytesAfter: (index: number) => number;
-  /** The bytes of snapshots that peers have taken since the last update, and those that they still lack. */
+  /**
+   * `sentBytes` is how many snapshot bytes were sent to peers since the last update. `unsentBytes` is the
+   * most that any transfer has left to send.
+   */
   readonly sentBytes: number;
   readonly unsentBytes: number;
   readonly spareBytes: number;

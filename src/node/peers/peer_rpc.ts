@@ -5,9 +5,8 @@
  * `rpc.call(leader, PEER_WRITE, command, timeoutMs)` resolves with the body that the leader's handler
  * returns, or rejects with the handler's error.
  *
- * The transport does not distinguish process incarnations, so a response to a request sent before a restart
- * can still arrive. Each incarnation therefore starts its ids at a random number, and a stale response
- * matches no request.
+ * After a restart, a node can still receive a response to a request that it sent before the restart. It
+ * therefore starts its request ids at a random number each time, so that such a response matches no request.
  *
  * Invariants:
  * - Every request settles exactly once: on its response, at its deadline, or when the connection to the peer
@@ -39,7 +38,10 @@ import {
 
 /** The maximum number of incoming requests in progress, across all peers. Further requests are rejected. */
 const MAX_INCOMING = 65_536;
-/** The size of the random initial request id. Small enough that incremented ids remain safe integers. */
+/**
+ * The number of random bytes in the first request id. It is small enough that the ids remain safe integers as
+ * they count up.
+ */
 const ID_BYTES = 6;
 
 const STATUS_TIMEOUT_MS = 1_000;
@@ -78,8 +80,9 @@ export class PeerRpc {
   readonly #pending = new PendingMap<number, PendingCall>();
   readonly #tracingPeers = new Set<NodeId>();
   /**
-   * For each connected peer, the newest request id that had been issued when its latest response arrived. A
-   * pending request with a higher id has seen no response from that peer since it was sent.
+   * For each connected peer, the value of `#lastId` when that peer's latest response arrived. If a request
+   * has a higher id, the peer has answered nothing at all since it was sent. Only the timeouts of such
+   * requests count towards the circuit breaker.
    */
   readonly #lastIdAtResponse = new Map<NodeId, number>();
   #lastId: number;
@@ -160,7 +163,7 @@ export class PeerRpc {
   }
 
   onDisconnect(peer: NodeId): void {
-    // The peer may reconnect running an older release.
+    // Forget that the peer supports tracing, because it may reconnect running an older release.
     this.#tracingPeers.delete(peer);
     this.#breaker.reset(peer);
     this.#lastIdAtResponse.delete(peer);
@@ -198,7 +201,10 @@ const OPEN_MS = 1_000;
 
 interface Circuit {
   timeouts: number;
-  /** All calls are rejected until this time. After it, one probe at a time is allowed. */
+  /**
+   * While the circuit is open, all calls to the peer are rejected until this time. After it, one call is let
+   * through to probe the peer, and this time moves on by `OPEN_MS`.
+   */
   openUntilMs: number;
 }
 
@@ -216,7 +222,9 @@ interface Circuit {
  */
 export class CircuitBreaker {
   readonly #nowMs: () => number;
-  /** Contains only peers that have timed out since their last response. */
+  /**
+   * The circuit of each peer that has had a call time out since its last response. Other peers have no entry.
+   */
   readonly #circuits = new Map<NodeId, Circuit>();
 
   constructor(nowMs: () => number) {
@@ -229,8 +237,8 @@ export class CircuitBreaker {
     if (circuit === undefined || circuit.timeouts < MAX_CONSECUTIVE_TIMEOUTS) return true;
     const nowMs = this.#nowMs();
     if (nowMs < circuit.openUntilMs) return false;
-    // This call is the probe. Its timeout may be long, so allow another probe after `OPEN_MS` without a
-    // response.
+    // Let this call through to probe whether the peer responds again. The call's own timeout may be long, so
+    // do not wait for it: allow the next probe after `OPEN_MS`.
     circuit.openUntilMs = nowMs + OPEN_MS;
     return true;
   }
@@ -239,7 +247,8 @@ export class CircuitBreaker {
   recordTimeout(peer: NodeId): void {
     const circuit = this.#circuits.get(peer) ?? { timeouts: 0, openUntilMs: 0 };
     circuit.timeouts++;
-    // Open only once: earlier calls keep timing out and must not postpone the probe.
+    // Open the circuit only at the timeout that reaches the limit. Calls that were sent earlier keep timing
+    // out afterwards, and must not postpone the next call that probes the peer.
     if (circuit.timeouts === MAX_CONSECUTIVE_TIMEOUTS) circuit.openUntilMs = this.#nowMs() + OPEN_MS;
     this.#circuits.set(peer, circuit);
   }

@@ -41,7 +41,7 @@ export async function askPeer<T>(
 }
 
 /**
- * Dispatches a query to the function registered under its name.
+ * Answers a peer's named query, such as `{ "clocks": {} }`, by calling the responder with that name.
  * @throws KvError PROTOCOL
  */
 export async function dispatchStatusQuery(

@@ -52,7 +52,10 @@ type Proposed = ReturnType<Proposals['commandsOf']>;
 /** What the applier reports to the node. */
 export interface ApplyListener {
   configurationApplied(configuration: Configuration, before: Configuration): void;
-  /** Corrupt data was found. If it `blocksApply`, the applier pauses until `resume` gets a snapshot. */
+  /**
+   * Reports corrupt data. If `blocksApply` is true, the corruption prevents an entry from being applied, and
+   * the applier stays paused until a repair has installed a snapshot.
+   */
   damaged(error: unknown, blocksApply: boolean): void;
 }
 
@@ -80,8 +83,9 @@ export class Applier {
   readonly #options: ApplierOptions;
   readonly #loop: Loop;
   /**
-   * Committed entries that wait to be applied, from `#head` on. Earlier slots are cleared so that their
-   * entries can be garbage-collected: under load the queue never empties, and entries may be large.
+   * The committed entries that wait to be applied, starting at position `#head`. The slots before `#head` are
+   * set to undefined, so that applied entries can be garbage-collected. They may be large, and under load the
+   * array is rarely empty and so rarely reset.
    */
   #queue: (Entry | undefined)[] = [];
   #head = 0;
@@ -97,7 +101,10 @@ export class Applier {
   #term: number;
   #configuration: Configuration;
   #idleWaiters: (() => void)[] = [];
-  /** Ends the applier's current wait for flushes to catch up. */
+  /**
+   * Wakes the applier early while it waits for flushes to catch up. Called to pause the applier, or to apply
+   * an urgent lease renewal.
+   */
   #interrupt: (() => void) | undefined;
   /** The duration of each synchronously applied batch of entries. */
   readonly runSeconds = new Histogram(APPLY_BOUNDS);
@@ -153,8 +160,9 @@ export class Applier {
   }
 
   /**
-   * Whether a proposed lease renewal is still unapplied and the engine can take one more memtable. Entries
-   * are then applied even though flushes are behind, because the lease would expire if its renewal came late.
+   * Whether the applier must keep applying entries even though flushes are behind. That is so while a lease
+   * renewal from this node is unapplied, because the lease would expire if the renewal came late. It lasts
+   * only while the engine has room for one extra memtable.
    */
   get #isUrgent(): boolean {
     const { proposals, engine } = this.#options;
@@ -173,11 +181,12 @@ export class Applier {
   }
 
   /**
-   * Applies a single-command entry within the call. `entry.data` and the buffers behind `command` only need
-   * to stay valid during the call. `context` must be what `EntryReader` would read from the entry.
+   * Applies an entry with one command synchronously, and returns the command's result. `entry.data` and the
+   * buffers behind `command` only need to stay valid during the call. `context` must hold the same time and
+   * limits that are encoded in the entry, so that a log replay gives the same result.
    *
-   * Returns undefined if the command's reads need disk I/O. The entry is then copied and applied once they
-   * are loaded, and its result goes to `Proposals`.
+   * Returns undefined if the command must first read keys from disk. The applier then copies the entry,
+   * applies it once the keys are loaded, and passes the result to `Proposals`.
    * REQUIRES: `idle`, and the entry is the next in the log.
    */
   applySync(entry: Entry, command: Command, context: ApplyContext): CommandResult | undefined {
@@ -218,7 +227,8 @@ export class Applier {
       this.#index = snapshot.index;
       this.#term = snapshot.term;
       this.#configuration = snapshot.configuration;
-      // Notify now: if the queue is empty, waiters for this index would otherwise block until the next entry.
+      // Report the snapshot's index as applied right away. If no entry follows the snapshot, nothing else
+      // would wake the callers that wait for this index.
       this.#loop.onApplied(snapshot.index);
     }
     this.#paused = false;
@@ -299,8 +309,8 @@ export class Applier {
       () => {
         this.#busy = false;
         for (const resolve of this.#idleWaiters.splice(0)) resolve();
-        // An entry that waited for disk reads was applied inside `done`. Report its index now, because `#run`
-        // reports only the entries that it applies itself.
+        // If the applier was waiting for an entry's keys to load from disk, that entry has just been applied.
+        // Report the applied index here, because `#run` reports only the entries that it applies itself.
         this.#loop.onApplied(this.#index);
         this.#run();
       },

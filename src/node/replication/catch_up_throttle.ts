@@ -20,8 +20,9 @@ import type { Facts, PeerFacts } from '../condition/facts.ts';
 const MAX_FACTOR = 3;
 const FACTOR_RISE_PER_S = 1;
 /**
- * How fast the delay of writes falls, in commit times per second, once no follower needs it. It falls more
- * slowly than it rises, because a follower acknowledges in bursts.
+ * The leader delays writes by a multiple of the commit time, to let a follower catch up. Once no follower
+ * needs the delay, that multiple falls by this much per second. It falls more slowly than it rises, because a
+ * follower acknowledges in bursts.
  */
 const FACTOR_FALL_PER_S = 0.5;
 const MAX_DELAY_MS = 100;
@@ -33,11 +34,15 @@ const SMOOTHING = 0.1;
  */
 const AWAY_MS = 1_500;
 /**
- * The leader may delay writes for a follower that was away until it has been caught up for this long, because
- * it may still have entries left to apply.
+ * A returning follower must be caught up for this long before the leader stops tracking it. Until then, the
+ * leader delays writes again if the follower falls behind, which it may while it still has old entries to
+ * apply.
  */
 const CAUGHT_UP_MS = 10_000;
-/** The leader stops delaying writes for a follower whose lag has reached no new minimum for this long. */
+/**
+ * The leader gives up delaying writes for a follower if that follower's lag has not fallen to a new low for
+ * this long.
+ */
 const PATIENCE_MS = 30_000;
 
 interface CatchUpThrottleOptions {
@@ -47,7 +52,7 @@ interface CatchUpThrottleOptions {
   readonly caughtUpBytes: number;
 }
 
-/** The progress of a returning follower as of the last update. */
+/** The progress of a follower that was away and is catching up, as of the last `update`. */
 interface CatchUp {
   match: number;
   lagBytes: number;
@@ -58,7 +63,10 @@ interface CatchUp {
 
 export class CatchUpThrottle {
   readonly #options: CatchUpThrottleOptions;
-  /** The followers of this term, as of the last update. */
+  /**
+   * The followers that the last `update` saw in this term. Any other follower is new to this leader, and is
+   * treated like one that was away.
+   */
   #known: readonly NodeId[] = [];
   readonly #returning = new Map<NodeId, CatchUp>();
   #term = 0;
@@ -109,7 +117,10 @@ export class CatchUpThrottle {
     this.#factor = Math.max(0, Math.min(MAX_FACTOR, factor));
   }
 
-  /** Returns whether the follower is catching up, but too slowly. */
+  /**
+   * Updates a follower's progress. Returns true if the follower was away and is catching up too slowly, that
+   * is, it acknowledges less than twice the bytes that are written.
+   */
   #track(peer: PeerFacts, elapsedMs: number, lagBytes: number, writtenBytes: number): boolean {
     const { id, match, silentMs, state } = peer;
     if (!this.#known.includes(id) || silentMs >= AWAY_MS || state === 'snapshot') {

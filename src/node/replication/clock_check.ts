@@ -6,9 +6,9 @@
  * written at 12:00 are stamped 11:00, so a read "as of 11:30" would wrongly include them. `assertReliable`
  * rejects that read.
  *
- * A node cannot know which of two clocks is wrong, or since when. So it never corrects a requested time. It
- * rejects every time while the clocks disagree (`isOff`), and afterwards the times from before they agreed
- * again (`reliableFromMs`).
+ * A node cannot know which of two clocks is wrong, or since when. So it never corrects a requested time.
+ * While the clocks disagree (`isOff`), it rejects all reads at a wall-clock time. Once they agree again, it
+ * rejects only reads at times before that moment (`reliableFromMs`).
  *
  *     clock.json := { formatVersion, isOff, reliableFromMs, lagMs, checksum }    missing until they disagree
  *
@@ -35,8 +35,9 @@ const FORMAT_VERSION = 1;
 const FILE = 'clock.json';
 const AGREED_OFFSET_MS = MAX_CLOCK_OFFSET_MS / 2;
 /**
- * If the store clock and the wall clock agree again sooner than this, one of them has jumped. It is half the
- * time that slewing needs to bring their offset from `MAX_CLOCK_OFFSET_MS` down to `AGREED_OFFSET_MS`.
+ * If the store clock and the wall clock disagree and then agree again within this time, one of them must have
+ * jumped. Slewing alone needs twice this time to bring their offset from `MAX_CLOCK_OFFSET_MS` down to
+ * `AGREED_OFFSET_MS`.
  */
 const JUMP_MS = (MAX_CLOCK_OFFSET_MS - AGREED_OFFSET_MS) / SLEW / 2;
 
@@ -79,12 +80,12 @@ export class ClockCheck {
   async load(): Promise<void> {
     const { disk, path, storeClock } = this.#options;
     if (!(await disk.exists(`${path}/${FILE}`))) return;
-    // The file is written only after the store clock and the wall clock have disagreed, so even a damaged one
-    // shows that they did.
+    // clock.json is written only after the store clock and the wall clock have disagreed. So if the file is
+    // damaged, assume that they still disagree.
     this.#state = parse(await disk.readFile(`${path}/${FILE}`)) ?? { isOff: true, reliableFromMs: 0 };
     this.#saved = this.#state;
-    // If the file does not say how far the store clock lagged behind the wall clock, assume the largest lag:
-    // the store clock then continues from the time of the last applied entry.
+    // Restore the store clock's lag behind the wall clock. If clock.json does not give the lag, assume the
+    // largest possible one: the store clock then continues from the time of the last applied entry.
     if (this.#state.isOff) storeClock.resume(this.#state.lagMs ?? Number.POSITIVE_INFINITY);
   }
 
@@ -171,9 +172,9 @@ export class ClockCheck {
   }
 
   /**
-   * Whether the store clock and the wall clock agree again because the wall clock has jumped back, or
-   * disagreed only for a moment. In both cases the store clock is taken to have been right, so reads at
-   * earlier times stay allowed.
+   * Called when the store clock and the wall clock agree again. Returns true if the wall clock has jumped
+   * back to the store clock, or if the two disagreed only briefly. In both cases the node assumes that the
+   * store clock was right all along, and still allows reads at earlier times.
    */
   #hasJumpedBack(): boolean {
     if (this.#offAt === undefined) return false;
@@ -205,7 +206,7 @@ function parse(bytes: Uint8Array): Saved | undefined {
   try {
     return verifyChecksummed(JSON.parse(new TextDecoder().decode(bytes)), schema());
   } catch {
-    // The caller handles a damaged file.
+    // clock.json is damaged. `load` then assumes that the store clock and the wall clock disagree.
     return undefined;
   }
 }

@@ -3,10 +3,10 @@
  *
  * For example, with 128 MiB available, `fitToDisk` limits each of the three to 4 MiB.
  *
- * The store truncates, flushes and compacts in these whole units. Freeing space on a full disk takes free
- * space for a few of them (docs/internals/decisions/0019_space_for_reclaiming.md), so a small disk needs
- * small units. The configured sizes are upper bounds and apply unchanged if the disk can hold
- * `MIN_UNITS_PER_DISK` units.
+ * The store flushes whole memtables, compacts whole tables and truncates whole segments. This file calls
+ * those "units". To recover from a full disk, the store needs free space for a few units
+ * (docs/internals/decisions/0019_space_for_reclaiming.md), so a small disk needs small units. The configured
+ * sizes are upper bounds and apply unchanged if the disk can hold `MIN_UNITS_PER_DISK` units.
  *
  * Invariant: no unit is larger than configured, or smaller than `MIN_UNIT_BYTES` unless configured so.
  */
@@ -57,7 +57,8 @@ async function freeBytesAt(disk: Disk, path: string): Promise<number> {
       return await freeBytesOf(disk, at);
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
-      // Other problems with the directory are reported when the store opens it.
+      // If the directory is missing, try its parent. After any other error, treat the disk as unlimited: the
+      // store reports the problem when it opens the directory.
       if (error.code !== 'NOT_FOUND' || at === parentOf(at)) return Number.POSITIVE_INFINITY;
     }
   }

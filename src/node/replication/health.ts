@@ -2,7 +2,8 @@
  * Holds the node's current facts, and the condition and policy that the pure functions in condition/ derive
  * from them. Every part of the node reports here and reads its decisions here, so all act on the same view.
  *
- * For example, after `health.note({ hasRefusedWrite: true })`, `health.policy.expectsRoom` is false.
+ * For example, a write that finds the disk full leads to `health.note({ hasRefusedWrite: true })`. That makes
+ * `health.policy.expectsRoom` false, which turns off the synchronous fast path for writes.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { Condition } from '../../service/condition.ts';
@@ -16,11 +17,14 @@ export class Health {
   assessment: Assessment = UNASSESSED;
   policy: Policy = policyOf(UNASSESSED);
   /**
-   * Builds the error for calls that the node aborts: one that says it is stopping or, after a failure, why it
-   * failed.
+   * Builds the error for the calls that the node aborts when it ends. The error says that the node is
+   * stopping or, if the node has failed, names the failure.
    */
   endReason: StopReason = STOPPING;
-  /** Called after each assessment, with the previous assessment. */
+  /**
+   * Called each time `note` has recomputed the node's condition. `before` is the previous result, for
+   * comparison.
+   */
   onAssessed: ((before: Assessment) => void) | undefined;
 
   constructor(facts: Facts) {

@@ -13,8 +13,9 @@ import type { NodeStorage } from '../directory/node_storage.ts';
 import type { Health } from './health.ts';
 
 /**
- * How long writes wait for space on a full disk before they fail. It exceeds the log's retry interval and the
- * time after which a node with nothing to free counts as full, so that the node can try to free space first.
+ * How long writes wait for space on a full disk before they fail with NO_SPACE. The wait gives the node a
+ * chance to free space. So it is longer than the log's retry interval, and longer than a node with nothing to
+ * free takes to declare its disk full.
  */
 const FULL_DISK_WAIT_MS = 3_000;
 /** An upper bound on the size of an entry excluding its commands. */
@@ -28,7 +29,7 @@ interface LogRoomOptions extends Pick<NodeStorage, 'log' | 'engine'> {
 
 export class LogRoom {
   readonly #options: LogRoomOptions;
-  /** When proposals began to wait for a full disk. */
+  /** When proposals began to wait for space on a full disk. Undefined once there is space again. */
   #fullSinceMs: number | undefined;
 
   constructor(options: LogRoomOptions) {
@@ -41,8 +42,9 @@ export class LogRoom {
   }
 
   /**
-   * Whether writes must wait because a flush has run out of disk space. While the node is freeing space, it
-   * admits only writes that help, such as deletes. Those continue as long as the memtables can take them.
+   * Whether writes must wait because a flush has run out of disk space. There is one exception: while the
+   * node is freeing space, writes continue as long as the memtables can take them. The node then admits only
+   * writes that help to free space, such as deletes.
    */
   get #awaitsFlush(): boolean {
     const { engine, health } = this.#options;
@@ -57,8 +59,8 @@ export class LogRoom {
     this.spaceError('the disk is full, and the write timed out while the store was freeing space; try again');
 
   /**
-   * Whether the log can append `bytes` and memtables can flush. Also records the answer in the node's facts
-   * (`hasRefusedWrite`).
+   * Whether the log has space for `bytes` more, and writes need not wait for a flush that has run out of
+   * space. Also records the answer in the node's facts (`hasRefusedWrite`), which determine its health.
    */
   hasSpace(bytes: number): boolean {
     const { log, health } = this.#options;
@@ -69,8 +71,10 @@ export class LogRoom {
   }
 
   /**
-   * Returns true if queued proposals must wait for a flush, or for space that the log may still get.
-   * @param writesNoKeys The proposals add nothing to a memtable, and need not wait for flushes.
+   * Returns true if the queued proposals must wait, either for a flush or for space in the log. On a full
+   * disk it returns true for at most `FULL_DISK_WAIT_MS`, after which the proposals fail.
+   * @param writesNoKeys True for proposals that add nothing to a memtable, such as lease renewals. They need
+   * not wait for flushes while the engine has room for an extra memtable.
    */
   stopsWrites(queuedBytes: number, writesNoKeys = false): boolean {
     const { config, clock, log, engine, health } = this.#options;
@@ -83,13 +87,17 @@ export class LogRoom {
       !(this.#awaitsFlush || (log.diskFull && !log.hasSpace(bytes)))
     )
       return false;
-    // A merge or a log truncation may free space. On a disk that stays full, proposals are rejected instead.
+    // The disk is full, but a merge or a log truncation may soon free space, so let the proposals wait. If
+    // the disk is still full after `FULL_DISK_WAIT_MS`, they go ahead and fail with NO_SPACE.
     const nowMs = clock.monotonicMs();
     this.#fullSinceMs ??= nowMs;
     return nowMs - this.#fullSinceMs < FULL_DISK_WAIT_MS;
   }
 
-  /** Returns the error for a write that lacks space. Its message is `onFullDisk` unless memory is short. */
+  /**
+   * Returns the NO_SPACE error for a write, with the message `onFullDisk`. If the engine has run out of
+   * memory for tables instead of disk space, the message says that.
+   */
   spaceError(onFullDisk: string): KvError {
     const cause = this.#options.engine.memoryShortage;
     if (cause === undefined) return new KvError('NO_SPACE', onFullDisk);

@@ -1,6 +1,6 @@
 /**
- * Finds out whether a majority of the other voters has the data that this node wants to delete
- * (docs/internals/discarding.md).
+ * Finds out whether the data that this node wants to delete also exists on a majority of the voters, not
+ * counting this node's own copy (docs/internals/discarding.md).
  *
  * For example, a follower has no space for a snapshot beside its old tables. It may delete those tables
  * first, but only after `askForCopies` has shown that the cluster does not depend on them.
@@ -11,8 +11,7 @@
  * Invariants:
  * - Only an answer counts. A voter that is away may have lost its disk, whatever it once acknowledged.
  * - A node asks only while it installs a snapshot, and during an install it refuses to prove its own copy
- *   (repair.ts). So of two nodes that delete their data at the same time, the later one has not counted the
- *   earlier.
+ *   (repair.ts). So two nodes cannot both delete their data, each relying on the other's copy.
  */
 
 import * as z from 'zod';
@@ -23,12 +22,15 @@ import { conditionOf, lacksSpace } from '../../service/condition.ts';
 import { encodeJson, PEER_SNAPSHOT, PEER_STATUS } from '../../wire/peer_codec.ts';
 import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
 
-/** Short, because this node's applier is paused while it waits for an answer. */
+/**
+ * The timeout for asking a voter whether it has this node's data. It is short, because this node applies no
+ * entries while it waits for the answer.
+ */
 const TIMEOUT_MS = 2_000;
 /**
- * Matches releases up to 0.5. Other voters prove that they have the data by creating a snapshot, but these
- * would write it to a file, which may not fit. They never delete their tables to make space, so a healthy
- * status is enough proof.
+ * Matches the versions of releases up to 0.5. A voter normally proves that it has the data by creating a
+ * snapshot. These old releases would write that snapshot to a file, which may not fit on their disk, so they
+ * are not asked to. They never delete their tables to make space, so a healthy status is proof enough.
  */
 const WRITES_SNAPSHOT_FILES = /^0\.[0-5]\./;
 const INTACT = 'intact';
@@ -49,8 +51,8 @@ export interface Copies {
   /** How many more voters must prove that they have this node's data. At 0, this node may delete its copy. */
   readonly lackingCopies: number;
   /**
-   * Whether a majority will have proved that it has the data once the voters that are still reading their
-   * tables for that proof succeed.
+   * Whether waiting can still produce a majority of voters with this node's data. It counts the voters that
+   * have proved their copy, and those that are still reading their tables to verify it.
    */
   readonly isPending: boolean;
   /** For each voter that was asked and has not proved that it has the data, the reason. */
@@ -99,7 +101,8 @@ export async function askForCopies(
 }
 
 /**
- * Returns `INTACT` if the peer proves that it has intact data up to `index`, and otherwise why it has not.
+ * Asks a peer to prove that it has intact data up to `index`. Returns `INTACT` if it does, and otherwise a
+ * text that says why the peer does not count, such as "it has a CORRUPT alarm".
  */
 async function askForCopy(rpc: PeerRpc, peer: NodeId, index: number): Promise<string> {
   try {
@@ -114,8 +117,9 @@ async function askForCopy(rpc: PeerRpc, peer: NodeId, index: number): Promise<st
     if (WRITES_SNAPSHOT_FILES.test(version)) return INTACT;
     const answer = await rpc.call(peer, PEER_SNAPSHOT, encodeJson({ minIndex: index }), TIMEOUT_MS);
     if (parsePeerJson(snapshotSchema(), answer).made !== undefined) return INTACT;
-    // The peer is still creating the snapshot that proves its copy, and must flush for that. On a full disk
-    // the flush may never end, so do not report such a peer as worth waiting for.
+    // The peer proves that it has the data by creating a snapshot, and has not finished yet. `VERIFYING`
+    // tells the caller to wait for it. Do not return that for a peer with a full disk, because the snapshot
+    // needs a flush, which may never finish there.
     return lacksSpace(condition) ? `its health is ${health}` : VERIFYING;
   } catch (error) {
     if (error instanceof KvError) return error.message;

@@ -10,8 +10,8 @@
  */
 const PIN_MS = 30_000;
 /**
- * How long a revision is kept from history compaction after a follower has reported that its scans read it.
- * The follower repeats the report every second.
+ * A follower reports the lowest revision that its scans read, and repeats the report every second. The leader
+ * protects that revision from history compaction for this long after each report.
  */
 const REPORT_MS = 10_000;
 const PERIOD_MS = 1_000;

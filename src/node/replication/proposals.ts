@@ -43,7 +43,7 @@ interface Waiter {
   readonly resolve: (result: CommandResult) => void;
   readonly reject: (error: KvError) => void;
   readonly deadlineMs: number;
-  /** The options of the originating service call, used to report slow writes. */
+  /** The options of the service call that submitted this write. Used to report the write if it is slow. */
   readonly call: CallOptions | undefined;
   readonly queuedMs: number;
   /** True once the deadline has passed and the caller has received TIMEOUT. */
@@ -63,10 +63,12 @@ interface Batch {
 }
 
 /**
- * The limit on the total cost of one entry: the stored bytes that its commands read, rewrite and return
- * (calls/write_costs.ts). A costlier command gets an entry of its own. The limit exists because an entry is
- * applied in one step and into one memtable, and its commands share the state machine's limit on rewritten
- * bytes.
+ * The limit on the total cost of the commands in one log entry. A command's cost is the stored bytes that it
+ * reads, rewrites and returns (calls/write_costs.ts). A command that exceeds the limit by itself gets an
+ * entry of its own.
+ *
+ * The limit exists because an entry is applied in one step and into one memtable. Also, all commands of an
+ * entry share the state machine's limit on rewritten bytes.
  */
 export const MAX_ENTRY_COST_BYTES = 8 * 1024 * 1024;
 
@@ -74,8 +76,9 @@ export const MAX_ENTRY_COST_BYTES = 8 * 1024 * 1024;
 const NO_COMMAND = new Uint8Array(0);
 
 /**
- * A batch of at least this many commands may have half of its callers answered a turn later, so that one half
- * works during the other's log sync. For smaller batches the extra sync would not pay off.
+ * An embedded store may answer half of a batch's callers one turn later, if the batch has at least this many
+ * commands. The halves then alternate: one prepares its next writes while the log syncs the other's. That
+ * doubles the number of syncs, which does not pay off for smaller batches.
  */
 const MIN_HALVED_COMMANDS = 64;
 
@@ -85,14 +88,16 @@ const MIN_HALVED_COMMANDS = 64;
  */
 const MAX_PACE_MS = 1_500;
 /**
- * The write rate limit during a snapshot transfer releases a write early enough to commit. Before the write's
- * deadline, it leaves `SPARED_MS` plus `SPARED_COMMITS` times the duration of the last commit.
+ * During a snapshot transfer, the leader's rate limit delays writes, but must leave each one enough time to
+ * commit. So a write is proposed at the latest this long before its deadline: `SPARED_MS` plus
+ * `SPARED_COMMITS` times the duration of the last commit.
  */
 const SPARED_MS = 500;
 const SPARED_COMMITS = 4;
 /**
- * The write rate limit during a snapshot transfer does not delay a queue of commands that exceeds either of
- * these. Behind such a backlog, further writes could time out while they still wait in their client.
+ * During a snapshot transfer, the leader's rate limit stops delaying writes once the queue exceeds this many
+ * commands or bytes. With such a backlog, clients may be holding further writes, which could time out before
+ * they are even sent.
  */
 const MAX_PACED_COMMANDS = 256;
 const MAX_PACED_BYTES = 4 * 1024 * 1024;
@@ -100,20 +105,24 @@ const MAX_PACED_BYTES = 4 * 1024 * 1024;
 interface ProposalsOptions {
   readonly maxEntryBytes: number;
   readonly maxPendingBytes: number;
-  /** Encoded into each entry that contains a command which depends on these limits. */
+  /**
+   * The settings that affect a command's result, such as the maximum number of leases. They are encoded into
+   * each entry whose commands depend on them, so that every node applies the entry alike.
+   */
   readonly limits: StateMachineLimits;
   readonly raft: Pick<RaftCore, 'propose'>;
   /**
-   * Whether the entry is uncommitted and this node has peers. A timeout's message then blames the lack of a
-   * majority.
+   * Whether the entry at `index` is uncommitted and this node has peers. If so, the error for a write that
+   * times out says that the leader has reached no majority.
    */
   readonly isAwaitingPeers?: (index: number) => boolean;
   readonly logRoom: Pick<LogRoom, 'hasSpace' | 'stopsWrites' | 'isFull' | 'spaceError' | 'timeoutError'>;
   readonly clock: Clock;
   readonly slowWrites: SlowWrites;
   /**
-   * Lets half of a large batch's callers be answered a turn later, so that they work during the next log
-   * sync. Set only if the callers run on this thread, as in an embedded store.
+   * If set, half of a large batch's callers may be answered one turn later, so that they prepare their next
+   * writes while the log syncs the other half's. Set only if the callers run on this thread, as in an
+   * embedded store.
    */
   readonly timers?: Pick<Timers, 'afterIo'> | undefined;
 }
@@ -123,7 +132,10 @@ export class Proposals {
   #queue: Waiter[] = [];
   #queuedBytes = 0;
   #stopReason: StopReason | undefined;
-  /** When the first command since the last `flush` was queued: `add` reads the clock only for that one. */
+  /**
+   * When the first command since the last `flush` was queued, or 0 if there is none. Later commands reuse
+   * this as their own queueing time, which saves a clock read for each.
+   */
   #turnMs = 0;
   /** The batches that are proposed but not yet applied, keyed by log index. */
   readonly #inFlight = new PendingMap<number, Batch>();
@@ -135,11 +147,14 @@ export class Proposals {
   #renewalQueued = false;
   #lastCommittedMs = Number.POSITIVE_INFINITY;
   /**
-   * Answers the second half of the last batch's callers, who wait one turn so that they work during the first
-   * half's next log sync.
+   * Set while half of the last batch's callers wait one turn for their results. Calling it answers them. The
+   * delay lets them prepare their next writes while the log syncs the other half's.
    */
   #heldHalf: (() => void) | undefined;
-  /** The index of the last lease renewal that this node has proposed. */
+  /**
+   * The log index of the last lease renewal that this node has proposed. The applier applies entries up to
+   * here even while flushes are behind, so that the lease does not expire.
+   */
   renewalIndex = 0;
   /** Set while writes are delayed for a follower that is catching up. */
   throttle: Pick<CatchUpThrottle, 'delayMs' | 'recordCommit'> | undefined;
@@ -158,7 +173,10 @@ export class Proposals {
    * those entries under the same limits.
    */
   readonly encodedLimits: Uint8Array;
-  /** `encodedLimits` decoded again, so that a synchronous write applies the same limits as a log replay. */
+  /**
+   * The state machine's limits, decoded from `encodedLimits`. A synchronous write applies its command with
+   * these, so that it uses exactly the values that a log replay would read from its entry.
+   */
   readonly decodedLimits: StateMachineLimits;
 
   constructor(options: ProposalsOptions) {
@@ -184,8 +202,9 @@ export class Proposals {
   }
 
   /**
-   * Returns OVERLOADED if a write of `bytes`, the pending writes and `waitingBytes` together exceed
-   * `maxPendingBytes`. A write is always accepted if nothing else is pending or waiting.
+   * Returns an OVERLOADED error if a new write of `bytes` would exceed `maxPendingBytes`, together with the
+   * pending proposals and the `waitingBytes` of writes that wait elsewhere. If no other write is pending or
+   * waiting, a write of any size is accepted.
    */
   overloadBy(bytes: number, waitingBytes = 0, what = 'pending writes'): KvError | undefined {
     const { maxPendingBytes } = this.#options;
@@ -196,8 +215,9 @@ export class Proposals {
   }
 
   /**
-   * Queues a command for the next `flush`. The bytes must not change until they are applied. The applier
-   * reuses `decoded`, unless its buffers may change after the call returns (`call.borrowed`).
+   * Queues a command for the next `flush`. The bytes of `command` must not change until it is applied.
+   * `decoded` is the same command in decoded form, which saves the applier from decoding it again. It is not
+   * kept if `call.borrowed` says that the caller may reuse its buffers.
    * @throws KvError OVERLOADED if too many bytes are already pending
    */
   add(
@@ -307,7 +327,10 @@ export class Proposals {
     this.#tracedQueued = false;
   }
 
-  /** Proposes the queued lease renewals in an entry of their own, if the other commands must wait. */
+  /**
+   * If the queued writes are delayed or stopped, proposes the lease renewals among them in an entry of their
+   * own. A renewal that waited with the other writes could come too late to keep its lease.
+   */
   #flushRenewals(timeMs: number): void {
     const { logRoom } = this.#options;
     if (this.delayMs === 0 && !logRoom.stopsWrites(this.#queuedBytes)) return;
@@ -407,8 +430,9 @@ export class Proposals {
   /**
    * Returns whether local callers wait for the results of the committed entry at `index` and `term`.
    *
-   * If this node proposed an entry of another term at that index, that entry is lost and its callers are
-   * rejected. So are the callers of all later entries from terms before `term`, which cannot commit either.
+   * This node may have proposed a different entry at `index`, in another term. That proposal is then lost,
+   * and this method rejects its callers. It also rejects the callers of proposals at later indexes from terms
+   * before `term`, because those can no longer commit either.
    */
   hasWaiters(index: number, term: number): boolean {
     const batch = this.#inFlight.get(index);
@@ -453,10 +477,10 @@ export class Proposals {
   /**
    * Whether to answer half of this batch's callers one turn later.
    *
-   * Callers on this thread that are answered together also write again together, and the thread then idles
-   * during each log sync. Split into two groups, one group works while the other's sync runs. That doubles
-   * the number of syncs, so it pays only if a commit takes less time than the callers' work between two
-   * commits.
+   * Callers on this thread that are answered together also send their next writes together, and the thread
+   * then idles during each log sync. If they are split into two groups, one group works while the other's
+   * sync runs. That doubles the number of syncs, so it pays off only if a commit takes less time than the
+   * callers' work between two commits.
    */
   #endsLockstep({ waiters, proposedMs, committedMs }: Batch): boolean {
     if (waiters.length < MIN_HALVED_COMMANDS || this.#options.timers === undefined || this.pending)
@@ -533,8 +557,8 @@ export class Proposals {
     if (remaining !== undefined) this.#queue = remaining;
     for (const [index, batch] of this.#inFlight) {
       for (const waiter of batch.waiters) {
-        // Keep the waiter in the batch, because results are matched by position. Settling it twice is a
-        // no-op.
+        // A caller that times out stays in `batch.waiters`, because the entry's results are matched to
+        // callers by position. Resolving its rejected promise later has no effect.
         if (waiter.deadlineMs <= nowMs && !waiter.overdue) {
           waiter.overdue = true;
           this.failed++;
@@ -642,8 +666,9 @@ export class SlowWrites {
   }
 
   report(call: CallOptions | undefined, stages: WriteStages, endedMs: number): void {
-    // Hand the timings to the API that logs or traces the call. A `call` without a caller or request context
-    // may be an object that many calls share, so do not mutate it.
+    // Store the write's timings on `call`, where the API that logs or traces the call finds them. Skip a
+    // `call` that has neither a caller nor a request: many calls may share that object, so it must not be
+    // changed.
     if (call?.caller !== undefined || call?.request !== undefined) call.stages = stages;
     if (call?.caller !== undefined || endedMs - stages.queuedMs < this.#slowMs) return;
     this.#warnings.warn('slow write', {

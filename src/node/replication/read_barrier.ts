@@ -8,8 +8,8 @@
  * Invariants:
  * - A read only joins a round that has not started.
  * - At most `MAX_ROUNDS` rounds are in flight.
- * - A round has no deadline. Each read fails at its own deadline, or later by up to `TIMEOUT_STEP_MS` and two
- *   intervals of `sweep`.
+ * - A round has no deadline, but each read has. A read may time out late, by up to `TIMEOUT_STEP_MS` plus two
+ *   intervals between calls of `sweep`.
  * - `wait` never reads the clock. A read's timeout starts with the next round or `sweep`.
  */
 import { KvError } from '../../foundation/errors.ts';
@@ -21,17 +21,23 @@ const MAX_ROUNDS = 2;
 const TIMEOUT_STEP_MS = 50;
 
 /**
- * The reads that share one ReadIndex request (a round), and whose timeouts round up to the same multiple of
- * `TIMEOUT_STEP_MS`. They share one promise and one deadline.
+ * Linearizable reads that wait for the same ReadIndex request and have about the same timeout (rounded up to
+ * a multiple of `TIMEOUT_STEP_MS`). The reads of a group share one promise and one deadline.
  */
 interface Group {
   readonly promise: Promise<void>;
   readonly resolve: () => void;
   readonly reject: (error: KvError) => void;
   readonly timeoutMs: number;
-  /** Infinite while new reads may join. */
+  /**
+   * When the group's reads time out. It is Infinity while new reads may still join the group, and is set when
+   * the next ReadIndex request or `sweep` closes the group.
+   */
   deadlineMs: number;
-  /** How many of the reads have a longer timeout than the node's default request timeout. */
+  /**
+   * How many reads in this group have a timeout longer than the node's default. The node limits the total of
+   * such reads to `MAX_WAITERS`.
+   */
   longReads: number;
 }
 
@@ -39,7 +45,10 @@ interface Round {
   groups: Group[];
   /** When the read index was requested. */
   readonly requestedMs: number;
-  /** The read index that must be applied, or 0 while it is unknown. */
+  /**
+   * The log index that this node must apply before it serves these reads. 0 until the leader has answered the
+   * ReadIndex request.
+   */
   index: number;
 }
 
@@ -48,7 +57,7 @@ interface ReadBarrierOptions {
   readonly readIndex: (context: number) => boolean;
   readonly nowMs: () => number;
   readonly timeoutMs: number;
-  /** A request with no response after this long is considered lost and is retried. */
+  /** A ReadIndex request with no response after this long is considered lost and is retried. */
   readonly retryMs: number;
 }
 
@@ -57,8 +66,9 @@ export class ReadBarrier {
   /** The groups of reads that wait for the next ReadIndex request. */
   #waiting: Group[] = [];
   /**
-   * The groups of reads that new reads may still join, one for each timeout: the first here, and any others
-   * in `#otherOpen`. Most reads have the same timeout, so the map is rarely used.
+   * Waiting reads are grouped by their timeout. `#firstOpen` is the first group that new reads may still
+   * join, and `#otherOpen` holds the open groups for other timeouts. Most reads have the same timeout, so
+   * they avoid a map lookup.
    */
   #firstOpen: Group | undefined;
   readonly #otherOpen = new Map<number, Group>();
@@ -185,7 +195,8 @@ export class ReadBarrier {
       resolve = ok;
       reject = fail;
     });
-    // Waiters still see the rejection. This only prevents an unhandled rejection when none is left.
+    // Prevent an unhandled rejection if no read awaits this promise any more. Reads that do await it still
+    // get the error.
     promise.catch(() => undefined);
     const group = { promise, resolve, reject, timeoutMs, deadlineMs: Number.POSITIVE_INFINITY, longReads: 0 };
     this.#waiting.push(group);

@@ -54,23 +54,26 @@ import type { StoreClock } from './store_clock.ts';
  */
 const CYCLES_BETWEEN_IO = 128;
 /**
- * A synchronous write counts as one more cycle towards `CYCLES_BETWEEN_IO` for each this many bytes. Large
- * writes fill memtables quickly, so the loop must yield more often to let the I/O of flushes run.
+ * A synchronous write (single_node_writer.ts) counts as one extra cycle for every `BYTES_PER_CYCLE` of its
+ * size, so the loop reaches `CYCLES_BETWEEN_IO` and yields sooner. Large writes fill memtables quickly, and
+ * the I/O of flushes runs only when the loop yields.
  */
 const BYTES_PER_CYCLE = 8 * 1024;
 /** Reads yield to I/O after this many in a row, so that a loop of reads cannot starve timers. */
 const READS_BETWEEN_IO = 512;
 /**
- * After this follower has dropped an append for lack of log space, the detection of stalls counts it as
- * waiting for its disk for this long. Each resend that it drops starts the time again.
+ * A follower drops the leader's append if its log has no space for it. For this long afterwards, stall
+ * detection (delays.ts) counts the follower as waiting for its disk. The period restarts each time the
+ * follower drops a resent append.
  */
 const REFUSAL_MS = 1_500;
 const FORGET_PEER_MS = 5_000;
 /** The maximum number of peers that have announced their address but are not in this node's configuration. */
 const MAX_UNLISTED_PEERS = 64;
 /**
- * The limit on `Ready`s that wait for a log write. At the limit, the responses of a `Ready` that writes
- * nothing are dropped. Otherwise responses to the leader's probes would pile up while the disk stalls.
+ * The maximum number of `Ready`s that wait for a log write before their responses are sent. At this limit,
+ * the loop drops the responses of any further `Ready` that has nothing to write. Without the limit, responses
+ * to the leader's probes would pile up in memory during a disk stall.
  */
 const MAX_WAITING_APPENDS = 4_096;
 /** An upper bound on the size of a log record excluding its data. */
@@ -117,7 +120,10 @@ export class ReadyLoop {
   readonly #raft: RaftCore;
   #scheduled = false;
   #running = false;
-  /** Set while proposals wait for flushes to catch up or for space in the log. */
+  /**
+   * Set while queued proposals cannot enter the log. Resolves when flushes have caught up, or when the log
+   * has space again.
+   */
   #writable: Promise<void> | undefined;
   /** The log's last index when this follower last dropped an append that the log could not take. */
   #refusedAtIndex: number | undefined;
@@ -136,10 +142,13 @@ export class ReadyLoop {
   leaderChanges = 0;
   /** The time of the last tick at which this node knew a leader. */
   leaderSeenMs = Number.NEGATIVE_INFINITY;
-  /** The longest time between two Raft ticks. delays.ts resets it with each sample. */
+  /**
+   * The longest time between two Raft ticks. It shows how late this node's timers fire. delays.ts reads and
+   * resets it five times a second.
+   */
   longestTickGapMs = 0;
   readonly #knownPeers = new Map<NodeId, string>();
-  /** Peers that have introduced themselves but are not yet in the local configuration. */
+  /** Peers that have announced their address on connecting, but are not yet in this node's configuration. */
   readonly #unlistedPeers = new Set<NodeId>();
   #lastTick: Moment;
   readonly #lastIndexAtStart: number;
@@ -165,16 +174,17 @@ export class ReadyLoop {
   }
 
   /**
-   * A number that identifies the oldest append that is not durable yet, or undefined if there is none. If two
-   * samples see the same number, the disk has completed no append in between (delays.ts).
+   * Identifies the oldest log append that is not durable yet, or is undefined if there is none. delays.ts
+   * samples this to detect a stall: if it reads the same number twice, no append has completed in between.
    */
   get awaitedAppend(): number | undefined {
     return this.#appendsInFlight > 0 ? this.#appendsDone : undefined;
   }
 
   /**
-   * Identifies the current wait of new entries for a flush or for log space, or is undefined if there is
-   * none. If two samples see the same value, the wait has lasted from one to the other.
+   * While new entries must wait for a flush or for log space, returns a value that identifies that wait, and
+   * otherwise undefined. delays.ts samples this to detect a stall: if it reads the same value twice, the
+   * entries have been waiting for the whole time in between.
    */
   get awaitedSpace(): object | number | undefined {
     const { log, clock } = this.#options;
@@ -188,7 +198,8 @@ export class ReadyLoop {
   }
 
   /**
-   * Without `deadlineMs`, the call's timeout starts now.
+   * Queues a command for the next log entry, and resolves with its result once it is applied. If `deadlineMs`
+   * is undefined, the call's timeout starts now.
    * @throws KvError (as a rejection): see Proposals.add
    */
   propose(
@@ -205,8 +216,8 @@ export class ReadyLoop {
   }
 
   /**
-   * True if the loop has not stopped and has no cycle or append in progress, so a synchronous write may
-   * bypass it.
+   * True if the ready loop has not stopped, and has no cycle or log append in progress. A synchronous write
+   * (single_node_writer.ts) may bypass the loop only while this is true.
    */
   get idle(): boolean {
     return !this.#running && !this.#failed && !this.#stopped && this.#appendsInFlight === 0;
@@ -232,7 +243,10 @@ export class ReadyLoop {
     return this.#cycles < CYCLES_BETWEEN_IO ? result : this.#afterIo(result);
   }
 
-  /** A separate method, so that `endCycle` allocates no closure context for each write. */
+  /**
+   * Resolves with `result` after pending I/O has run. This is not inlined in `endCycle`, because its closures
+   * would make V8 allocate a context there for every write.
+   */
   #afterIo<T>(result: T): Promise<T> {
     return new Promise((resolve) =>
       this.#options.timers.afterIo(() => {
@@ -264,7 +278,7 @@ export class ReadyLoop {
   readonly #tickRaft = (): void => this.#raft.tick();
 
   /**
-   * Handles a Raft message from a peer. `payload` lacks the first byte, which marked it as a Raft message.
+   * Handles a Raft message from a peer. `payload` is the frame without its first byte, the frame type.
    * @throws KvError PROTOCOL for an invalid message, which the caller drops
    */
   onMessage(from: NodeId, payload: Uint8Array): void {
@@ -282,7 +296,8 @@ export class ReadyLoop {
   }
 
   /**
-   * Returns true for an append that this node cannot accept now. The leader resends it like a lost message.
+   * Returns true for an append that this follower cannot accept now, for example because its log has no space
+   * or too many entries wait to be applied. Dropping it is safe: the leader resends it like any lost message.
    */
   #mustDrop(message: Message): boolean {
     if (message.type !== 'appendRequest' || message.entries.length === 0) return false;
@@ -309,7 +324,7 @@ export class ReadyLoop {
 
   /** Schedules a cycle, unless one is already scheduled or running. */
   schedule(): void {
-    // Work that arrives while the loop is running is handled by that run.
+    // Do not schedule a cycle from within a running one, which keeps going until Raft has no `Ready` left.
     if (this.#scheduled || this.#running || this.#failed || this.#stopped) return;
     this.#scheduled = true;
     this.onWork?.();
@@ -339,7 +354,8 @@ export class ReadyLoop {
     }
     reads.poll();
     while (this.#raft.hasReady() && !this.#failed) this.#process(this.#raft.ready());
-    // Reads that were blocked by the limit on ReadIndex requests in flight can send theirs now.
+    // Only a few ReadIndex requests may be in flight at once. The `Ready`s above may have completed some, so
+    // send a request for the reads that had to wait.
     if (reads.canStartRound) {
       reads.poll();
       while (this.#raft.hasReady() && !this.#failed) this.#process(this.#raft.ready());
@@ -353,8 +369,8 @@ export class ReadyLoop {
   }
 
   /**
-   * Schedules a cycle for when the queued writes may go on: their delay for a lagging follower is over,
-   * flushes have caught up, or the log has space.
+   * Schedules a cycle for the time when the queued writes can be proposed. They wait for one of three things:
+   * the end of a delay that lets a lagging follower catch up, a flush, or space in the log.
    */
   #scheduleWhenWritable(): void {
     const { engine, log, proposals, timers } = this.#options;
@@ -366,7 +382,8 @@ export class ReadyLoop {
       });
       return;
     }
-    // On a full disk there is nothing to await, and the next tick retries.
+    // On a full disk, no promise signals that space is free again. The next Raft tick retries the queued
+    // writes instead.
     if (this.#writable !== undefined || log.diskFull || engine.noSpace) return;
     this.#writable = engine.behind ? engine.caughtUp() : log.waitForSpace();
     this.#writable.then(
@@ -388,8 +405,9 @@ export class ReadyLoop {
     if (ready.snapshotWanted > 0) snapshots.createInBackground();
     if (ready.snapshotChunks.length > 0) snapshots.installer.receive(ready.snapshotChunks);
     if (ready.committed.length > 0) {
-      // An entry from before the restart may raise the feature level, and the file that records this level
-      // for the next startup may have been lost. `admits` writes that file again if needed.
+      // A marker file records the feature level, to lock out older releases. `admits` normally writes it
+      // before an entry that raises the level is logged. The file may have been lost since, so call `admits`
+      // again for entries that were logged before this start.
       if (ready.committed[0]!.index <= this.#lastIndexAtStart) storage.levelMark.admits(ready.committed);
       proposals.noteCommitted(ready.committed);
       applier.enqueue(ready.committed);
@@ -406,9 +424,10 @@ export class ReadyLoop {
       return;
     }
     let done = this.#options.log.append(hardState, entries, ready.mustSync);
-    // If the store clock's lag behind the wall clock has changed, acknowledge the entries only once the lag
-    // is saved (clock_check.ts). Otherwise a restart could shorten the TTLs that they grant. A node without
-    // peers skips this: it steps its store clock forward instead of lagging.
+    // If the store clock's lag behind the wall clock has changed, acknowledge the entries only after the new
+    // lag is saved (clock_check.ts). A node that restarts with too small a lag would resume with a later
+    // store time, and expire the entries' TTLs early. A node without peers need not wait, because it steps
+    // its store clock forward instead of lagging.
     const saving =
       this.#knownPeers.size > 0 && entries.length > 0 ? this.#options.clockCheck.whenSaved() : undefined;
     if (saving !== undefined) done = Promise.all([done, saving]).then(() => undefined);
@@ -523,7 +542,10 @@ export class ReadyLoop {
     this.#options.listener.roleChanged();
   }
 
-  /** Runs a call into Raft. If the call throws, the node fails, and the caller sees no error. */
+  /**
+   * Runs `work`, which calls into Raft. If `work` throws, `guard` stops the node with that error and does not
+   * rethrow it.
+   */
   guard(work: () => void): void {
     if (this.#failed) return;
     try {
@@ -534,7 +556,8 @@ export class ReadyLoop {
   }
 
   /**
-   * Stops the loop permanently. In-memory state can no longer be trusted; only a restart recovers from disk.
+   * Stops the ready loop permanently after an error, and reports the error to the node. The state in memory
+   * can no longer be trusted, so only a restart, which reloads it from disk, recovers the node.
    */
   fail(error: unknown): void {
     if (this.#failed) return;
@@ -568,19 +591,21 @@ export class ReadyLoop {
 const LARGE_COMMIT_BYTES = 64 * 1024;
 const LARGE_COMMIT_DELAY_MS = 5;
 /**
- * An append that follows a commit within this time counts as a back-to-back write. During a streak of those,
- * the leader lets the next append tell followers the commit index.
+ * If the leader sends new entries within this time after a commit, the writes count as back-to-back. During a
+ * streak of back-to-back writes, the leader delays the message that tells followers the new commit index,
+ * because the next append will carry that index anyway.
  */
 const STREAK_GAP_MS = 1;
 /**
- * How long the leader holds back a message that only carries the commit index, during back-to-back writes. It
- * exceeds `STREAK_GAP_MS`, the longest gap between such writes, because a timer can fire a millisecond early.
+ * During back-to-back writes, the leader holds back a message that only carries the commit index for this
+ * long, so that the next append can replace it. That append comes within `STREAK_GAP_MS`. The delay is longer
+ * than that, because a timer can fire a millisecond early.
  */
 const STREAK_DELAY_MS = 2;
 /**
- * Messages that only carry the commit index are delayed after this many back-to-back writes. A client that
- * waits to see each write on a follower pauses at such a delay, which restarts the count. So at most one in
- * this many of its writes is delayed.
+ * The leader delays messages that only carry the commit index once it has seen this many back-to-back writes.
+ * Some clients wait for each write to appear on a follower before they send the next. One delay ends the
+ * streak of such a client and restarts the count, so at most one in `MIN_STREAK` of its writes is delayed.
  */
 const MIN_STREAK = 8;
 /**
@@ -606,7 +631,8 @@ export class RaftOutbox {
   readonly #delayed = new Map<NodeId, { readonly notice: Message; readonly timer: TimerHandle }>();
   readonly #lastRequestMs = new Map<NodeId, number>();
   /**
-   * The time of the last commit, to measure the gap to the next append. Undefined once that append is sent.
+   * When the leader last committed entries. The gap from then to its next append shows whether writes come
+   * back-to-back. Undefined once that append has been sent.
    */
   #committedMs: number | undefined;
   #streak = 0;
@@ -645,8 +671,9 @@ export class RaftOutbox {
   }
 
   /**
-   * Records that a peer has sent a request, such as a forwarded write. For `FORWARDING_MS`, it then learns
-   * each new commit index without delay.
+   * Records that a peer has sent a request, such as a forwarded write. The peer's callers wait until it
+   * learns that their writes are committed. So for the next `FORWARDING_MS`, the outbox sends that peer each
+   * new commit index without delay.
    */
   noteRequest(from: NodeId): void {
     this.#lastRequestMs.set(from, this.#clock.monotonicMs());
@@ -659,8 +686,8 @@ export class RaftOutbox {
   }
 
   /**
-   * Holds back a message that only carries the commit index. It replaces an older one for the same peer, and
-   * keeps that one's timer.
+   * Delays `notice`, an empty append that only tells a follower the commit index. If an older notice is
+   * already waiting for that follower, the new one replaces it, and is sent when the older one was due.
    */
   #delay(notice: Message, delayMs: number): void {
     const timer =

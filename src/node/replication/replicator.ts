@@ -5,8 +5,8 @@
  * The rest of the node reaches those parts through the `Replicator`. Each call and background job lists the
  * ones that it needs in its type: `Uses<'raft' | 'health'>` gives it those two parts and the settings.
  *
- * Invariant: some parts receive the half-built replicator as their options, as in `new LogRoom(this)`. Each
- * is constructed after the fields that its constructor reads.
+ * Invariant: the order in the constructor matters. Some parts receive the half-built replicator as their
+ * options, as in `new LogRoom(this)`, so the fields that such a part's constructor reads must be set first.
  */
 
 import { KvError } from '../../foundation/errors.ts';
@@ -52,8 +52,8 @@ type ReplicatorListener = LoopListener & SnapshotListener;
 
 type Settings = 'options' | 'config' | 'electionTimeoutMs' | 'ports' | 'clock' | 'timers' | 'logger';
 /**
- * The view of the replicator that a call or job gets: the parts named in `Part`, plus the settings, ports and
- * three helper functions that all of them get.
+ * The subset of the replicator that a call handler or background job may use. For example, `Uses<'raft'>` has
+ * the field `raft`. Every subset also has the settings, the ports, `checkOpen`, `deadline` and `fail`.
  */
 export type Uses<Part extends keyof Replicator> = Pick<
   Replicator,
@@ -119,8 +119,9 @@ export class Replicator {
     this.stateMachine = stateMachine;
     engine.onFailure = this.fail;
     engine.onDamage = (error) => {
-      // The version cache lets an overwrite skip reading the old record. A log replay after a restart does
-      // read that record and would fail if it is corrupt, so stop using the cache.
+      // Stop using the version cache once corruption is found. With the cache, an overwrite succeeds without
+      // reading the key's old record. A log replay after a restart does read that record, and would fail if
+      // it is corrupt.
       stateMachine.versionCache.suspend();
       listener.damaged(error, false);
     };
@@ -211,8 +212,8 @@ export class Replicator {
   }
 
   /**
-   * Whether this node leads as the only voter. It has then applied every acknowledged write and needs no read
-   * index.
+   * Whether this node is the only voter, leads, and has applied an entry of its current term. Such a node has
+   * applied every acknowledged write, so its linearizable reads need no ReadIndex.
    */
   isSingleNode(): boolean {
     const { raft, applier } = this;
@@ -226,8 +227,9 @@ export class Replicator {
   }
 
   /**
-   * Resolves when this node has applied every write that was proposed before the call, or as soon as
-   * `isPointless` returns true.
+   * Resolves when this node has applied every write that was proposed before the call. Resolves early if
+   * `isPointless` returns true, which says that the caller no longer needs to wait, for example because this
+   * node has lost its leadership.
    */
   async awaitOwnLog(deadlineMs: number, timedOut: () => KvError, isPointless: () => boolean): Promise<void> {
     await this.waiters.until(() => isPointless() || !this.proposals.queued, deadlineMs, timedOut);
@@ -236,7 +238,10 @@ export class Replicator {
     await this.waiters.until(() => isPointless() || isApplied(), deadlineMs, timedOut);
   }
 
-  /** Adjusts the delay of writes to the followers' progress. Called about once a second. */
+  /**
+   * Updates the two ways in which a leader slows writes for a lagging follower: a rate limit during a
+   * snapshot transfer, and a delay while the follower replays the log. Called about once a second.
+   */
   updateThrottle(elapsedMs: number): void {
     const { catchUpThrottle, proposals, applier, health, raft, log } = this;
     const peers = raft.role === 'leader' ? health.facts.peers : [];

@@ -10,7 +10,8 @@
  * - A write runs within the call only when nothing else is in flight, so writes keep their call order.
  * - An entry is logged with the configured durability, then committed, then applied.
  * - Nothing is applied after a failed log write.
- * - An occasional result waits for I/O, so that a caller awaiting writes in a loop cannot starve timers.
+ * - Every so often, a write returns a promise that resolves only after pending I/O. A caller that awaits
+ *   writes in a loop would otherwise starve timers.
  */
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
@@ -75,7 +76,10 @@ export class SingleNodeWriter {
     );
   }
 
-  /** Returns undefined, with no effect, if the entry is too large or Raft or the log cannot take it now. */
+  /**
+   * Logs, commits and applies one command. Returns undefined, with no effect, if the entry is too large or if
+   * Raft or the log cannot take it now. The caller then queues the command in the ready loop.
+   */
   #write(
     bytes: Uint8Array,
     deadlineMs: number | undefined,

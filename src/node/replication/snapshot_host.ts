@@ -20,13 +20,16 @@ import type { Copies } from './other_copies.ts';
 export interface SnapshotListener {
   damaged(error: unknown, blocksApply: boolean): void;
   /**
-   * While the local data is lost or holds a partly applied entry, returns a promise for the end of the
-   * repair.
+   * Returns a promise for the end of a repair if the local data is unusable until then, because it is lost or
+   * an entry was only partly applied. Otherwise returns undefined.
    */
   pendingRepair(): Promise<void> | undefined;
   /** Called before the node deletes its tables to fit a snapshot. Reads must then wait for the install. */
   treeDiscarded(): void;
-  /** Returns the lowest index of a snapshot that can repair the local state. */
+  /**
+   * Returns the lowest log index that a snapshot must have reached to repair this node. It is never below the
+   * applied index, so that a repair does not undo applied entries.
+   */
   minRepairIndex(): number;
   snapshotInstalled(): void;
   /** Returns the size of a peer's tables, or undefined if the peer does not say. */

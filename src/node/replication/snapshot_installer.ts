@@ -39,7 +39,7 @@ const RETRY_MS = 1_000;
 /** The delay before asking again for a chunk that the leader had not encoded yet. */
 const NOT_READY_RETRY_MS = 2;
 const COMMIT_POLL_MS = 200;
-/** A transfer ends after this long without a chunk. */
+/** An incoming snapshot transfer is aborted after this long without a chunk. */
 const MAX_IDLE_MS = 300_000;
 /**
  * A snapshot chunk that arrives twice is normally ignored. After this long without any chunk it is
@@ -53,11 +53,11 @@ type Fetch = (offset: number) => Promise<Uint8Array>;
 interface Transfer {
   readonly incoming: IncomingSnapshot;
   /**
-   * Raft's term and last index when the leader began to send the snapshot. Undefined if this node is fetching
-   * it for a repair.
+   * This node's Raft term and last log index when the leader began to send the snapshot. If either changes,
+   * the leader has abandoned the transfer. Undefined if this node is fetching the snapshot for a repair.
    */
   readonly pushedAt: { readonly term: number; readonly lastIndex: number } | undefined;
-  /** Resolves with the error, or with undefined after the install. */
+  /** Resolves when the install has ended: with undefined if it succeeded, and with the error if it failed. */
   readonly over: Promise<unknown>;
   idleMs: number;
 }
@@ -72,8 +72,9 @@ export class SnapshotInstaller {
   #transfer: Transfer | undefined;
   #switchover: { readonly over: Promise<void>; readonly end: () => void } | undefined;
   /**
-   * The index of the last incoming snapshot if the leader sent it, or Infinity if a repair fetched it. Once
-   * the log is committed up to here, the node no longer needs space for that snapshot.
+   * The log index of the last snapshot that the leader sent. Once this node has committed that index, it no
+   * longer needs the snapshot, and stops reporting a lack of space for it. Infinity if the last snapshot was
+   * fetched for a repair, which log entries cannot replace.
    */
   #pushedIndex = Number.POSITIVE_INFINITY;
 
@@ -88,21 +89,22 @@ export class SnapshotInstaller {
   }
 
   /**
-   * Set while the engine may hold a snapshot's data but the state machine still has its old state. Resolves
-   * when they agree again or the node fails.
+   * Set during the last step of a snapshot install, when the engine may already hold the snapshot's data
+   * while the state machine still has its old state. Reads must wait for this promise. It resolves when the
+   * step ends, whether or not the install has succeeded.
    */
   get pendingInstall(): Promise<void> | undefined {
     return this.#switchover?.over;
   }
 
   /**
-   * Whether this follower must drop the leader's entries. It does so while it switches to a snapshot's
-   * tables, and while it has deleted its own to make space, so that the newest committed entry is always on a
-   * majority that has all data.
+   * Whether this follower must drop the leader's entries. It drops them while it switches to a snapshot's
+   * tables. It also drops them after it has deleted its own tables to make space for a snapshot. That keeps
+   * it from counting towards a commit, so each newly committed entry is on a majority that has all the data.
    *
-   * A node without tables does accept entries while the leader's commit index is below the lowest snapshot
-   * index that can repair it. Such a leader is new, and must commit an entry before it can send a recent
-   * enough snapshot.
+   * There is one exception. A node without tables accepts entries while the leader's commit index is too low
+   * for a snapshot that could repair the node. Such a leader is newly elected, and must commit an entry
+   * before it can send a recent enough snapshot.
    */
   refusesEntries(leaderCommit: number): boolean {
     const { engine, listener } = this.#host;
@@ -131,7 +133,10 @@ export class SnapshotInstaller {
       incoming.abort('the leader has changed, or sends entries instead');
   }
 
-  /** Takes chunks from the leader. Raft passes on no other chunk until one is answered. */
+  /**
+   * Takes snapshot chunks from the leader, and tells Raft which offset to request next. Raft delivers no
+   * further chunk until it has that answer.
+   */
   receive(chunks: readonly SnapshotChunk[]): void {
     const { raft, readyLoop, fail } = this.#host;
     for (const chunk of chunks) {
@@ -187,20 +192,22 @@ export class SnapshotInstaller {
     if (transfer.pushedAt !== undefined) {
       const { idleMs } = transfer;
       transfer.idleMs = 0;
-      // Ignore a duplicate chunk. A leader of 0.6.0 or older resends a chunk that is slow to arrive.
-      // It sends the next chunk for every answer, so a second answer would double the traffic.
+      // Do not acknowledge a duplicate chunk. A leader of release 0.6.0 or older resends a chunk that is slow
+      // to arrive, and sends the next chunk for every acknowledgement. Acknowledging both copies would double
+      // the traffic.
       if (offset < incoming.receivedBytes && data.length > 0 && idleMs < LOST_ANSWER_MS) return undefined;
       incoming.add(offset, data);
       if (offset === incoming.receivedBytes) await this.#sleep(NOT_READY_RETRY_MS);
       if (!incoming.isComplete && (await incoming.wantsMore())) return incoming.receivedBytes;
       if ((await transfer.over) === undefined) return undefined;
     }
-    // Add jitter if too few voters proved that they have the data that this node must delete to make space.
-    // Two followers that ask each other for that proof at the same moment both refuse, and must not retry in
-    // step.
+    // Wait before asking for the snapshot again. Add jitter if the install failed because too few voters
+    // proved that they have this node's data, which it must delete to make space. A node gives no such proof
+    // during its own install, so two followers that retry in step would keep refusing each other.
     await this.#sleep(RETRY_MS * (this.space.lacksCopies ? 1 + this.#host.ports.random.next() : 1));
-    // A leader of 0.5.0 or older answers a request for offset 0 with a whole chunk. While this node waits for
-    // disk space, it asks such a leader for the last byte instead, to save traffic.
+    // A retry normally asks for offset 0. A leader of release 0.5.0 or older answers that with a whole chunk,
+    // which is wasted while this node lacks the disk space for the snapshot. So ask such a leader for only
+    // the last byte until there is space.
     const lastByte = snapshot.sizeBytes - 1;
     const isOlderLeader = offset === 0 ? data.length > OFFER_BYTES : offset === lastByte;
     return isOlderLeader && this.space.shortage !== undefined ? lastByte : 0;
@@ -234,8 +241,8 @@ export class SnapshotInstaller {
   }
 
   /**
-   * @param offered The configuration that the leader sent with the snapshot. Undefined if a repair fetches
-   * it.
+   * @param offered The cluster configuration that the leader sent along with the snapshot. Undefined if this
+   * node fetches the snapshot for a repair.
    */
   async #install(
     incoming: IncomingSnapshot,
@@ -257,8 +264,8 @@ export class SnapshotInstaller {
     const { configuration } = state;
     try {
       await this.space.free(neededBytes, incoming, configuration, this.#unpinTables);
-      // Start to buffer chunks only here. `space.free` may have asked the other voters whether they have this
-      // node's data, and on a slow link the chunks would have delayed their answers.
+      // Request snapshot chunks ahead only after `space.free` has finished. That call may ask the other
+      // voters whether they have this node's data, and on a slow link the chunks would delay their answers.
       incoming.readAhead();
       await engine.install(
         applied,
@@ -297,9 +304,11 @@ export class SnapshotInstaller {
   }
 
   /**
-   * Yields the snapshot's records, and then waits until the engine may switch to them. That is safe if the
-   * snapshot's last entry is committed on this node. It is also safe on a non-leader whose log lacks that
-   * entry, because such a log holds no committed entry after it, and can be reset.
+   * Yields the snapshot's records, and then waits until the engine may safely replace its contents with them.
+   * That is safe in two cases:
+   * - The snapshot's last entry is committed on this node.
+   * - This node does not lead, and its log lacks that entry. The log then holds no committed entry after the
+   *   snapshot, so it can be reset.
    */
   async *#thenSwitch(
     records: AsyncIterable<StoredRecord[]>,
@@ -361,8 +370,9 @@ function isSame(a: SnapshotKey, b: SnapshotKey): boolean {
 }
 
 /**
- * Whether the node can keep running after this install error and try again. A `PartialInstallError` stops the
- * node: the engine cannot roll back, so the next startup continues from the new contents.
+ * Whether the node can keep running and retry after a snapshot install has failed with this error. That is
+ * never so for a `PartialInstallError`: the engine has already switched to the snapshot's tables and cannot
+ * roll back. The node then stops, and its next startup continues from those tables.
  */
 function isRetryable(error: unknown): boolean {
   return hasCode(error, 'CORRUPT', 'NO_SPACE', 'CLOSED');

@@ -8,8 +8,9 @@
  *
  * Invariants:
  * - A tree is deleted only if the snapshot does not fit beside it, and is expected to fit without it.
- * - The node's copy of the data is deleted only if a majority of the other voters has one (other_copies.ts).
- *   During a repair, damaged trees and old snapshot files count as part of the node's copy.
+ * - The node's copy of the data is deleted only if other nodes that form a majority of the voters have one
+ *   (other_copies.ts). During a repair, damaged trees and old snapshot files count as part of the node's
+ *   copy.
  * - The applied state is backed up before a tree is deleted, so that the node can start without it.
  */
 
@@ -31,17 +32,20 @@ import type { SnapshotHost } from './snapshot_host.ts';
 /** Tables are estimated at this multiple of the snapshot's size, because they add filters and indexes. */
 const TABLE_FACTOR = 1.05;
 /**
- * If an install fills the disk, the next attempt requires more free space than the failed one had: between
- * these two multiples of it.
+ * If a snapshot install fills the disk, the next attempt requires more free space: between `MIN_GROWTH` and
+ * `MAX_GROWTH` times what the failed attempt had.
  */
 const MIN_GROWTH = 1.1;
 const MAX_GROWTH = 1.5;
 /**
- * The upper bound on the estimated ratio of table bytes to snapshot bytes, which grows when an install fills
- * the disk.
+ * The node estimates the size of a snapshot's tables as a multiple of the snapshot's size. It raises that
+ * multiple each time an install fills the disk, but never above this value.
  */
 const MAX_TABLE_FACTOR = 3;
-/** Extra space for the manifest and the new log, in addition to the log's preallocation. */
+/**
+ * The disk space that a snapshot install needs for the manifest and the new log, in addition to the tables
+ * and the log's preallocation.
+ */
 const MARGIN_BYTES = 256 * 1024;
 const RETRY_MS = 1_000;
 const MAX_RETRY_MS = 60_000;
@@ -50,8 +54,9 @@ const DELETION_POLL_MS = 50;
 const MAX_DELETION_POLLS = 200;
 const COPIES_POLL_MS = 200;
 /**
- * A node that must delete its data to fit a snapshot first waits for other voters to verify their copies.
- * After polling them this many times, it logs that wait and shows it in its status.
+ * A node that must delete its data to fit a snapshot first polls the other voters until they have verified
+ * their own copies. If that takes more than this many polls, the node logs an error and shows the wait in its
+ * status.
  */
 const SILENT_COPIES_POLLS = 25;
 
@@ -70,7 +75,10 @@ export class SnapshotSpace {
     this.#host = host;
   }
 
-  /** Whether the last snapshot was refused only because too few voters have this node's data. */
+  /**
+   * Whether the last snapshot was refused only because this node may not delete its data to make space: too
+   * few other voters have proved that they have that data.
+   */
   get lacksCopies(): boolean {
     return this.shortage?.lackingCopies !== undefined;
   }
@@ -109,8 +117,8 @@ export class SnapshotSpace {
       };
       if (shortage.missingBytes > 0) await this.#requireCopies(incoming, configuration, shortage);
     }
-    // Back off after an install that filled the disk, even if there seems to be space: a disk quota can fail
-    // writes although the file system reports free space.
+    // Back off after a snapshot install that filled the disk, even if there seems to be space. A disk quota
+    // can make writes fail although the file system reports free space.
     if (clock.monotonicMs() < this.#retryAtMs)
       throw new KvError('NO_SPACE', 'the last snapshot filled the disk; retrying later');
     return neededBytes;
@@ -144,8 +152,9 @@ export class SnapshotSpace {
     for (const tree of await damagedTrees(disk, path)) {
       if (!(await isShort())) break;
       if (listener.isRepairing()) await requireCopies();
-      // Delete the tables first, to make space for the backup of the applied state. Delete the manifest only
-      // after that backup, because it may hold the only copy of the state.
+      // Delete the damaged tree in two steps, around the backup of the applied state. Its tables go first, to
+      // make space for the backup. Its manifest goes last, because it may hold the only copy of the applied
+      // state.
       await disk.removeTree(`${tree.path}/tables`);
       await storage.backUpState();
       await disk.removeTree(tree.path);
@@ -168,7 +177,7 @@ export class SnapshotSpace {
         await engine.discard(storage.emptyState());
       }
     }
-    // Tables are deleted in the background.
+    // The engine deletes table files in the background, so poll until their space is free.
     for (let poll = 0; await isShort(); poll++) {
       if (poll === MAX_DELETION_POLLS) throw this.#refuse({ neededBytes, missingBytes });
       await sleep(this.#host, DELETION_POLL_MS);
@@ -183,8 +192,9 @@ export class SnapshotSpace {
   async overflowed({ key, wantedBytes }: IncomingSnapshot, admittedBytes: number): Promise<void> {
     const freeBytes = await this.#freeBytes();
     this.#retryAtMs = this.#host.clock.monotonicMs() + backoffMs(RETRY_MS, MAX_RETRY_MS, this.#overflows++);
-    // The estimate (`admittedBytes`) was too low only if that much space is free again now. Otherwise
-    // something else has taken the space, and the estimate may be right.
+    // `admittedBytes` is the space that the failed install was estimated to need. If that much is free again,
+    // the install filled the disk by itself, so raise the estimate. If less is free, something else has taken
+    // the space, and the estimate may have been right.
     if (freeBytes >= admittedBytes) {
       const mostBytes = Math.max(freeBytes * MAX_GROWTH, key.sizeBytes * TABLE_FACTOR);
       const bytes = Math.min(mostBytes, freeBytes * Math.max(MIN_GROWTH, key.sizeBytes / wantedBytes));
@@ -203,8 +213,9 @@ export class SnapshotSpace {
   }
 
   /**
-   * Returns once a majority of the other voters has proved that it has every entry that this node has
-   * applied. The later entries stay in the log.
+   * Returns once other nodes that form a majority of the voters have proved that they have every entry that
+   * this node has applied. This node may then delete its tables. Unapplied entries need no proof, because
+   * they stay in its log.
    * @throws KvError NO_SPACE, CLOSED
    */
   async #requireCopies(
@@ -222,8 +233,8 @@ export class SnapshotSpace {
       incoming.throwIfAborted();
       const { lackingCopies, isPending, reasons } = copies;
       if (lackingCopies === 0) break;
-      // A leader does not wait for the voters: its applier is paused here, and it must apply entries to
-      // transfer its leadership.
+      // Wait only if voters that are still verifying their data can complete the majority. A leader never
+      // waits: its applier is paused here, and it must apply entries to transfer its leadership.
       if (!isPending || raft.role === 'leader') throw this.#refuse({ ...shortage, lackingCopies }, reasons);
       if (poll >= SILENT_COPIES_POLLS) this.#report({ ...shortage, lackingCopies }, reasons);
       await sleep(this.#host, COPIES_POLL_MS);
@@ -232,21 +243,25 @@ export class SnapshotSpace {
   }
 
   /**
-   * Whether this node may delete its tables. A sole voter has the only copy. A leader would go on counting
-   * itself towards the majority that commits an entry, although it lacks the data.
+   * Whether this node may delete its tables to make space for a snapshot. A sole voter may not, because it
+   * has the only copy. A leader may not, because it would still count itself towards the majority that
+   * commits an entry, although it lacks the data.
    */
   get #mayDiscardTree(): boolean {
     const { raft } = this.#host;
     return raft.role !== 'leader' && !isSoleVoter(raft.status().configuration, raft.id);
   }
 
-  /** Frees space by truncating the flushed entries, if the snapshot will replace the log anyway. */
+  /**
+   * Frees disk space for a snapshot by truncating the log up to the last flushed entry. Does so only if the
+   * log lacks the snapshot's last entry, in which case the install would discard the log anyway.
+   */
   async #cutLog({ index, term }: SnapshotKey): Promise<void> {
     const { log, engine, storage, applier } = this.#host;
     const { durable } = engine;
     if (durable === undefined || log.term(index) === term) return;
-    // Start a new segment, so that the last one can be deleted too. It may be large even with few entries,
-    // because space is preallocated for appends.
+    // Start a new log segment, so that the truncation can delete the current one too. The current segment may
+    // be large even with few entries, because its space is preallocated.
     const rolling = this.#roll.start(log, durable.index);
     if (rolling === undefined && durable.index < log.firstIndex()) return;
     await rolling;

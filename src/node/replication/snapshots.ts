@@ -24,8 +24,9 @@ import { SnapshotInstaller } from './snapshot_installer.ts';
 /** Up to this many snapshots are kept, so that a new one does not end the transfers of older ones. */
 const MAX_SNAPSHOTS = 3;
 /**
- * The memory for snapshot downloads by clients, as fractions of the node's memory budget and in addition to
- * it. The first is for encoding, and the second for the chunk that each download holds.
+ * Memory limits for clients' snapshot downloads, as fractions of the node's memory budget. This memory comes
+ * on top of the budget. `CLAIMS_SHARE` is for encoding the snapshots, and `CHUNKS_SHARE` is for the one chunk
+ * that each download holds.
  */
 const CLAIMS_SHARE = 1 / 4;
 const CHUNKS_SHARE = 1 / 8;
@@ -33,13 +34,16 @@ const CHUNKS_SHARE = 1 / 8;
 export class Snapshots implements SnapshotSource {
   readonly installer: SnapshotInstaller;
   /**
-   * The memory for clients' snapshot downloads, each of which holds one chunk for as long as its client
-   * likes.
+   * Limits the memory for the chunks of clients' snapshot downloads. Each download holds one chunk until its
+   * client reads it, which can take any length of time.
    */
   readonly chunkMemory: ByteSemaphore;
   readonly #host: SnapshotHost;
   readonly #claimMemory: ByteSemaphore;
-  /** Oldest first. Only the last one may still be measuring its size, and so lack an entry in `#metas`. */
+  /**
+   * The outgoing snapshots, oldest first. A snapshot gets its entry in `#metas` once its size has been
+   * measured. Only the newest can still lack that entry.
+   */
   #snapshots: OutgoingSnapshot[] = [];
   readonly #metas = new WeakMap<OutgoingSnapshot, SnapshotMeta>();
   #creating: Promise<OutgoingSnapshot> | undefined;
@@ -65,14 +69,18 @@ export class Snapshots implements SnapshotSource {
   }
 
   /**
-   * The index after which the log must be kept for followers: that of the oldest snapshot being sent, or else
-   * of the newest snapshot. 0 if there is no snapshot.
+   * A follower that installs a snapshot then needs the log entries after it, so the log must be kept after
+   * this index. It is the index of the oldest snapshot being sent or, if none is being sent, of the newest
+   * snapshot. 0 if there is no snapshot.
    */
   get neededIndex(): number {
     return (this.#snapshots.find(({ isBeingSent }) => isBeingSent) ?? this.find())?.applied.index ?? 0;
   }
 
-  /** Returns the bytes that peers have taken since the last call, and those that they still lack. */
+  /**
+   * Returns the progress of snapshot transfers to peers: the bytes sent since the last call, and the most
+   * bytes that any transfer has left to send.
+   */
   takeProgress(): { sentBytes: number; unsentBytes: number } {
     const progress = { sentBytes: 0, unsentBytes: 0 };
     for (const snapshot of this.#snapshots) {
@@ -120,8 +128,8 @@ export class Snapshots implements SnapshotSource {
   }
 
   /**
-   * Drops the snapshots that pin tables which the tree has replaced, except those that are being read.
-   * Returns whether any such snapshot remains.
+   * Drops the snapshots that keep replaced tables on disk, unless they are being read. Returns true if a
+   * snapshot that is being read still keeps replaced tables.
    */
   dropUnread(): boolean {
     const costly = this.#snapshots.filter((one) => !one.isDropped && one.keepsDeletedFiles);
@@ -144,8 +152,9 @@ export class Snapshots implements SnapshotSource {
     this.#create(this.#host.raft.role === 'leader').then(
       (snapshot) => snapshot.touch(),
       (error: unknown) => {
-        // Lack of space or an unavailable snapshot does not stop the node: the peer's next request tries
-        // again. Corruption has been reported already.
+        // Do not stop the node if it lacks disk space or cannot create a snapshot right now: the peer's next
+        // request tries again. Do not stop it for corruption either, which `#create` has already reported for
+        // repair.
         const isPassing = error instanceof KvError && ['NO_SPACE', 'UNAVAILABLE'].includes(error.code);
         if (!isPassing && !isCorruptionError(error)) this.#host.fail(error);
       },
@@ -192,8 +201,9 @@ export class Snapshots implements SnapshotSource {
   }
 
   /**
-   * Merges the tree's garbage away before a snapshot pins it, if it exceeds half of the spare disk space. The
-   * writes during the transfer may need that space.
+   * Compacts the tree to drop its garbage, if the garbage exceeds half of the spare disk space. This runs
+   * before a snapshot is taken, because the snapshot pins the tables until its transfer ends, and writes
+   * during the transfer may need the space.
    */
   async #makeRoom(): Promise<void> {
     const { engine, health, logger } = this.#host;
@@ -228,8 +238,9 @@ export class Snapshots implements SnapshotSource {
     );
     this.#snapshots = [...this.#snapshots.filter(({ isDropped }) => !isDropped), snapshot];
     await snapshot.measure();
-    // A RocksDB snapshot accepts only a limited number of readers. One that has reached that limit is exempt
-    // from `MAX_SNAPSHOTS` while a client still reads it.
+    // Drop the oldest snapshot if there are more than `MAX_SNAPSHOTS`. A RocksDB snapshot accepts only a
+    // limited number of readers, so further readers need a new one. A snapshot at that limit is neither
+    // counted nor dropped while a client still reads it.
     const counted = this.#snapshots.filter((one) => one.acceptsReaders || !one.isClaimed);
     if (counted.length > MAX_SNAPSHOTS) counted[0]!.drop();
     const { sizeBytes } = snapshot;

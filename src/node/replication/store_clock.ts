@@ -13,17 +13,18 @@
  *
  * Monotonic clocks stand still while a machine sleeps. A sole voter has no peer to disagree with, so it
  * follows its wall clock forward at once. In any other cluster, store time lags behind the wall clock
- * afterwards. TTLs are granted in the lagging time, so a restart keeps the lag (clock_check.ts saves it), and
- * the lag is dropped at once only while no key with a TTL and no lease exists.
+ * afterwards. TTLs are then granted in the lagging time, and would end early if store time jumped forward. So
+ * a restart keeps the lag (clock_check.ts saves it). Store time jumps to remove the lag only while the store
+ * has no lease and no key with a TTL.
  *
  * Invariants:
- * - `nowMs` is never earlier than the applied store time. While a node is leader it never decreases, except
- *   that a sole voter undoes a forward step that no applied entry has recorded when its wall clock is set
- *   back.
- * - Across a leader change it may step back by up to one message delay, which includes a pause of the
- *   receiver. A follower cannot distinguish a delayed message from a leader whose time is earlier, and must
- *   adopt that time so that no TTL ends early. The state machine hides the step by using the largest entry
- *   time so far.
+ * - `nowMs` is never earlier than the applied store time. On a leader it never decreases, with one exception.
+ *   If a sole voter's wall clock jumps forward and is then set back, store time follows it back, unless an
+ *   entry with the later time has been applied.
+ * - Across a leader change, store time may step back by up to one message delay, which includes a pause of
+ *   the receiver. A follower cannot tell whether a message was delayed or the leader's time is really
+ *   earlier. It adopts the earlier time, so that no TTL ends early. The state machine hides the step by using
+ *   the largest entry time so far.
  * - Between steps, its rate differs from the monotonic clock's by at most `SLEW`.
  */
 import type { Clock } from '../../foundation/ports.ts';
@@ -33,14 +34,16 @@ export const SLEW = 0.01;
 /** Slewing corrects a small offset of the store clock from the wall clock in about this time. */
 const SETTLE_MS = 1_000;
 /**
- * A follower groups the times that the leader sends into windows of this length. A delayed message carries a
- * stale time, so it uses the least delayed one of the current and previous windows. The window is short
- * because old messages overestimate the time of a leader with a slow monotonic clock.
+ * A follower estimates the store time from the times that the leader broadcasts. A delayed message carries a
+ * stale time, so the follower uses the least delayed message of the current and the previous window of this
+ * length. The window is short, because the leader's clock may run slower than the follower's, and an estimate
+ * from an old message would then be ahead.
  */
 export const WINDOW_MS = 1_000;
 /**
- * The store clock jumps to catch up with the wall clock, or to undo a forward jump, only for an offset above
- * this. Slewing corrects smaller ones. A sole voter follows a forward jump of its wall clock of any size.
+ * The store clock jumps only to correct an offset from the wall clock above this, and slews to correct a
+ * smaller one. That holds for removing a lag and for undoing a forward jump. The exception is a forward jump
+ * of a sole voter's wall clock, which the store clock follows at any size.
  */
 const MIN_STEP_MS = 1_000;
 
@@ -50,17 +53,20 @@ export class StoreClock {
   readonly #isSoleVoter: () => boolean;
   #known = false;
   /**
-   * How far the store time is behind the wall clock. A sole voter steps forward only by the distance beyond
-   * this lag, because existing TTLs were granted in the lagging time.
+   * How far the store time is known to be behind the wall clock. When a sole voter's wall clock jumps
+   * forward, the store time jumps by the same amount and keeps this lag. Removing the lag too would shorten
+   * the TTLs that were granted in the lagging time.
    */
   #lagMs = 0;
   /**
-   * Whether this node has started with a saved lag behind the wall clock, and has followed no leader since.
+   * Whether this node has restored the store clock's lag behind the wall clock from clock.json at startup,
+   * and has not received the time from a leader since.
    */
   #hasResumed = false;
   /**
-   * How far the store clock has jumped forward since the last applied entry's time became `#steppedFromMs`.
-   * No applied entry has recorded these jumps, so they can be undone if the wall clock is set back.
+   * `#steppedMs` is the sum of the store clock's forward jumps that no applied entry has recorded yet. They
+   * can be undone if the wall clock is set back. The sum is valid only while the time of the last applied
+   * entry still equals `#steppedFromMs`.
    */
   #steppedMs = 0;
   #steppedFromMs = 0;
@@ -69,15 +75,17 @@ export class StoreClock {
   #sinceMs = 0;
   #rate = 1;
   /**
-   * How far the store time was behind the wall clock at the last `adjust`. Slewing corrects no more than
-   * this, in case `adjust` is not called for a while, as in a suspended process.
+   * How far the store time was behind the wall clock at the last `adjust`. Slewing stops once it has
+   * corrected this much. Otherwise it would overshoot if `adjust` is not called for a while, as in a
+   * suspended process.
    */
   #errorMs = 0;
   #lastMs = 0;
   /**
-   * When the current window (`WINDOW_MS`) of times received from the leader began. `#maxOffsetMs` and
-   * `#previousMaxOffsetMs` hold the largest offset of such a time from the local monotonic clock, in this
-   * window and the previous one. Both shrink over time, as if the leader's clock ran at its slowest rate.
+   * A follower samples the offset (the leader's time minus the local monotonic clock) in windows of
+   * `WINDOW_MS`, and the current window began at `#windowStartMs`. `#maxOffsetMs` and `#previousMaxOffsetMs`
+   * are the largest offsets in this window and the previous one. The largest offset comes from the least
+   * delayed message. Both values are lowered as they age, in case the leader has slowed its clock.
    */
   #windowStartMs = 0;
   #lastSampleMs = 0;
@@ -103,22 +111,26 @@ export class StoreClock {
   }
 
   /**
-   * Whether the store clock lags behind the wall clock and may jump forward to it: on a sole voter, or on a
-   * node that has restarted with a saved lag and followed no leader since. A running cluster only slews,
-   * because its leader's wall clock may be wrong.
+   * Whether the store clock lags behind the wall clock and may jump forward to it. A jump is allowed on a
+   * sole voter, and on a node that has restarted with a saved lag and followed no leader since. A running
+   * cluster only slews towards the wall clock, because its leader's wall clock may be wrong.
    */
   get canCatchUp(): boolean {
     return this.#lagMs > MIN_STEP_MS && (this.#hasResumed || this.#isSoleVoter());
   }
 
-  /** Steps forward to the wall clock. REQUIRES: this node leads, and no key with a TTL or lease exists. */
+  /**
+   * Steps the store time forward to the wall clock.
+   * REQUIRES: this node leads, and the store has no lease and no key with a TTL, which the step would expire
+   * early.
+   */
   catchUp(): void {
     this.#set(Math.max(this.#clock.wallMs(), this.nowMs()), this.#clock.monotonicMs());
     this.#lagMs = 0;
     this.#hasResumed = false;
   }
 
-  /** True once this node has received the time from a peer or has been leader. */
+  /** True once this node has received the store time from a peer, or has set it itself as leader. */
   get known(): boolean {
     return this.#known;
   }
@@ -130,15 +142,20 @@ export class StoreClock {
     const nowMs = Math.floor(this.#timeAt(monotonicMs));
     const appliedMs = this.#appliedMs();
     if (appliedMs > nowMs) {
-      // Jump forward. The applied entries came from a leader whose time this node never received, or from a
-      // clock that was far ahead.
+      // The store time must never be earlier than an applied entry's time, so jump forward to that time. An
+      // entry can be ahead if this node never received its leader's time, or if that leader's clock was far
+      // ahead.
       this.#set(appliedMs, monotonicMs);
       this.#lastMs = appliedMs;
     } else if (nowMs > this.#lastMs) this.#lastMs = nowMs;
     return this.#lastMs;
   }
 
-  /** Estimates the store time without side effects. Unlike `nowMs`, it does not mark the time as known. */
+  /**
+   * Estimates the store time without side effects. On a node that knows no store time yet, `nowMs` would
+   * start the store clock from the local wall clock. This method does not, so the node can still adopt a
+   * peer's time.
+   */
   estimateMs(): number {
     const wallMs = this.#clock.wallMs();
     const nowMs = this.#known ? this.#timeAt(this.#clock.monotonicMs()) : wallMs - this.#lagMs;
@@ -147,8 +164,9 @@ export class StoreClock {
   }
 
   /**
-   * Like `estimateMs`, but also promises that no later entry gets an earlier time, even if the wall clock is
-   * set back. A continuous backup relies on that (log_pages.ts).
+   * Returns the store time, and promises that no later entry gets an earlier time, even if the wall clock is
+   * set back. A continuous backup relies on that to know that it has every entry up to the returned time
+   * (log_pages.ts).
    */
   promiseMs(): number {
     if (this.#known && this.#isSoleVoter()) this.adjust();
@@ -157,8 +175,8 @@ export class StoreClock {
   }
 
   /**
-   * Records a time sample from the leader of `term`. Samples from earlier terms are discarded: the new leader
-   * may be behind them, and it grants TTLs by its own time.
+   * Records the store time that the leader of `term` has sent. The times from earlier leaders are discarded,
+   * because the new leader's time may be behind theirs, and it grants TTLs by its own time.
    */
   onLeaderTime(timeMs: number, term: number): void {
     const monotonicMs = this.#clock.monotonicMs();
@@ -169,8 +187,9 @@ export class StoreClock {
       this.#maxOffsetMs = Number.NEGATIVE_INFINITY;
       this.#windowStartMs = monotonicMs;
     }
-    // Lower the offsets taken from the leader's earlier messages, because it may have been slowing its clock
-    // since. Otherwise this node could take over with a time that is ahead and expire leases early.
+    // The leader may have slowed its clock by up to `SLEW` since its earlier messages, so lower the offsets
+    // taken from those messages by that much. Otherwise this node's store time could be ahead when it becomes
+    // leader, and it would expire leases early.
     const agedMs = SLEW * (monotonicMs - this.#lastSampleMs);
     this.#maxOffsetMs = Math.max(this.#maxOffsetMs - agedMs, timeMs - monotonicMs);
     this.#previousMaxOffsetMs -= agedMs;
@@ -185,8 +204,8 @@ export class StoreClock {
   }
 
   /**
-   * Adopts the store time that a non-leader has sent, if this node knows none yet. That is more reliable than
-   * starting from the local wall clock.
+   * Adopts the store time that a peer other than the leader has sent, if this node knows no store time yet.
+   * The peer's time is more reliable than this node's wall clock, which is the only other starting point.
    */
   hint(timeMs: number): void {
     if (this.#known) return;
@@ -214,9 +233,9 @@ export class StoreClock {
   }
 
   /**
-   * Returns how far the store time should jump when it is `behindMs` behind the wall clock. Only a sole
-   * voter's time jumps: forward by the distance beyond its known lag, or back to undo forward jumps that no
-   * applied entry has recorded.
+   * Returns how far the store time should jump, given that it is `behindMs` behind the wall clock. The result
+   * is 0 except on a sole voter. If the wall clock has jumped forward, a sole voter jumps by the same amount.
+   * If the wall clock was set back, it undoes only those forward jumps that no applied entry has recorded.
    */
   #stepMs(behindMs: number): number {
     const jumpMs = Math.floor(behindMs - this.#lagMs);
