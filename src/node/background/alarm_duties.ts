@@ -2,8 +2,8 @@
  * The leader's two background jobs that raise cluster-wide alarms, like etcd's NOSPACE and CORRUPT.
  *
  * `syncSpaceAlarm` raises NOSPACE while no majority of voters has free space, and clears it afterwards. One
- * full node among three raises no alarm, because the other two can still commit. `compareHashes` has the
- * nodes' key hashes compared, and logs the nodes that differ or do not answer.
+ * full node among three raises no alarm, because the other two can still commit. `compareHashes` asks every
+ * node for a hash of its keys. It logs the nodes whose hash differs, and those that do not answer.
  *
  * Invariant: an alarm that an operator has raised is never changed.
  */

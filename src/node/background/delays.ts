@@ -1,6 +1,6 @@
 /**
- * Measures how much this node's disk, processor and links hold up its work, for the node's facts
- * (docs/internals/decisions/0040_a_stalled_node_stands_aside.md).
+ * Measures how much this node's disk, processor and links delay its work. The node judges its own health from
+ * these measurements (docs/internals/decisions/0040_a_stalled_node_stands_aside.md).
  *
  * monitor.ts calls `sample` five times a second, and gets three kinds of measurement:
  * - Waits: how long a sync, append, flush or apply has made no progress. A long wait is a stall.
@@ -17,8 +17,9 @@ import type { Facts } from '../condition/facts.ts';
 import type { Uses } from '../replication/replicator.ts';
 
 /**
- * A flush counts as a wait for the disk, and so towards a stall, only beyond this time. It consists of many
- * disk operations, and delays no write until all memtables are full.
+ * Only the part of a memtable flush's duration beyond this time counts towards a disk stall. A flush gets
+ * this allowance because it consists of many disk operations, and delays no write until all memtables are
+ * full.
  */
 const FLUSH_GRACE_MS = 30_000;
 /**
@@ -27,13 +28,14 @@ const FLUSH_GRACE_MS = 30_000;
  */
 const MEMORY_MS = 10_000;
 /**
- * The lower bound on this node's delay of a write (`leastDelayMs`) ignores this many of the longest samples,
- * so that a single pause does not raise it.
+ * A node estimates the least delay that its disk and processor add to a write (`leastDelayMs`). The estimate
+ * ignores this many of the longest samples, so that a single pause does not make the node seem slow.
  */
 const OUTLIERS = 2;
 /**
- * To get the disk's share of a measured log sync, this multiple of how late timers fire is subtracted. A busy
- * event loop adds up to two turns to a sync and makes a timer half a turn late on average: a ratio of four.
+ * A log sync's measured time includes waits for a busy event loop, which are not the disk's fault. To remove
+ * them, the node subtracts this multiple of how late its timers fire. The factor is four because a busy event
+ * loop adds up to two turns to a sync, but on average only half a turn to a timer.
  */
 const LATENESS_FACTOR = 4;
 /** A write waits for the event loop twice: when it arrives, and when it is acknowledged. */
@@ -42,9 +44,9 @@ const READ_PROBE_MS = 1_000;
 
 const NEVER = Number.NEGATIVE_INFINITY;
 /**
- * The state, at the start of each term, of the linearizable reads that a follower times to measure its lag.
- * `atMs` is when the last one began, and `tookMs` is how long the last finished one took. `lostAtMs` and
- * `regainedAtMs` are when the node last knew no leader, and when it knew one again.
+ * A follower measures its lag by timing linearizable reads. This is the state of that measurement at the
+ * start of each term. `atMs` is when the latest read began, and `tookMs` is how long the latest finished read
+ * took. `lostAtMs` is when the node last had no known leader, and `regainedAtMs` is when it then found one.
  */
 const NO_READ = { term: 0, atMs: 0, tookMs: 0, isRunning: false, lostAtMs: NEVER, regainedAtMs: NEVER };
 
@@ -58,7 +60,8 @@ class Wait {
   ms = 0;
 
   /**
-   * Returns for how long successive calls have passed the same `step`.
+   * Returns how long the node has been waiting for the same operation. The time restarts at 0 whenever `step`
+   * differs from that of the previous call.
    * @param step Identifies the awaited operation, such as one log sync. Undefined if none is awaited.
    */
   sample(step: unknown, elapsedMs: number): number {
@@ -68,7 +71,7 @@ class Wait {
   }
 }
 
-/** The samples of the last `MEMORY_MS`. */
+/** A sliding window of one measurement, such as the time of log syncs, over the last `MEMORY_MS`. */
 class Recent {
   #samples: { readonly atMs: number; readonly ms: number }[] = [];
 
@@ -102,14 +105,15 @@ export class Delays {
   }
 
   /**
+   * Measures the node's current waits and delays, from which it judges whether it is stalled, slow or behind.
    * @param elapsedMs The time since the last sample, capped so that a pause of the process hardly counts.
-   * @param gapMs The same time without the cap.
+   * @param gapMs The time since the last sample, without the cap.
    */
   sample(nowMs: number, elapsedMs: number, gapMs: number): Partial<Facts> {
     const { log, engine, readyLoop, applier, health, logRoom, raft, pendingInstall } = this.#host;
     const { sync, flush, append, room } = this.#waits;
-    // Do not blame the disk's speed for waits on a full disk, a repair or a snapshot install. Each of those
-    // is handled elsewhere.
+    // Waits that a full disk, a repair or a snapshot install causes do not count towards a disk stall. They
+    // say nothing about the disk's speed, and other code handles each of these cases.
     const isExcused = logRoom.isFull || pendingInstall() !== undefined;
     const sample = (wait: Wait, step: unknown): number =>
       wait.sample(isExcused ? undefined : step, elapsedMs);
@@ -152,17 +156,20 @@ export class Delays {
     const before = this.#counted;
     const now = { syncs: counts.reduce((a, b) => a + b), syncMs: sum * 1_000, cpuMs: options.cpuMs?.() ?? 0 };
     this.#counted = now;
-    // Only with `fsync` does a write wait for a sync.
+    // Count the time of log syncs only with the durability `fsync`. In the other modes, no write waits for a
+    // sync.
     const hasSynced = now.syncs > before.syncs && config.storage.durability === 'fsync';
     const syncMs = Math.max(earlierSyncMs, (now.syncMs - before.syncMs) / (now.syncs - before.syncs));
-    // Measure how late timers fire, by Raft's frequent ticks as well as by the sampling timer. The latter
-    // alone may fall in step with the period of a container's CPU limit, and then never fires late.
+    // Measure how late timers fire. Use Raft's frequent tick timer as well as the timer that takes these
+    // samples. A container's CPU limit pauses the process periodically, and the sampling timer alone may
+    // always fire between those pauses.
     const lateMs = Math.max(0, gapMs - this.#intervalMs, readyLoop.longestTickGapMs - config.raft.tickMs);
     readyLoop.longestTickGapMs = 0;
     const syncs = this.#recent.syncs.add(nowMs, hasSynced ? syncMs : undefined);
     const late = this.#typical(this.#recent.late.add(nowMs, lateMs));
-    // Count only the timers' lateness that this process's own CPU use does not explain. That part shows a CPU
-    // limit or an overloaded machine, whereas the node's own load would slow any other leader too.
+    // A late timer counts against this node only as far as the process's own CPU use does not explain the
+    // delay. The unexplained part shows a CPU limit or an overloaded machine. The node's own load does not
+    // count, because it would slow any other leader just as much.
     const cpuMs = now.cpuMs - before.cpuMs;
     const starved = this.#recent.starved.add(nowMs, cpuMs < gapMs / 4 ? lateMs : Math.max(0, lateMs - cpuMs));
     const diskMs = Math.max(0, this.#typical(syncs.slice(OUTLIERS)) - LATENESS_FACTOR * late);
@@ -192,8 +199,9 @@ export class Delays {
     if (term !== this.#read.term) this.#read = { ...NO_READ, term };
     const read = this.#read;
     if (raft.role === 'leader') return 0;
-    // Knowing no leader does not count as lag, because the whole cluster may have none. It does count if this
-    // node has recently lost and regained the leader of this term: the others then kept working without it.
+    // A follower that knows no leader normally reports no lag, because the whole cluster may be without one.
+    // The exception is a follower that has recently lost the leader and found it again in the same term. That
+    // shows that the leader kept working, and that the fault lies with this follower.
     if (leader === 0 && read.atMs > 0) read.lostAtMs = nowMs;
     else if (read.lostAtMs > read.regainedAtMs) read.regainedAtMs = nowMs;
     if (leader === 0 && nowMs - read.regainedAtMs > MEMORY_MS) return 0;

@@ -26,13 +26,15 @@ import type { StoreClock } from '../replication/store_clock.ts';
 const MAX_EXPIRED_PER_COMMAND = 1_000;
 const SCAN_BYTES = 1024 * 1024;
 /**
- * Before a scan, `hasDue` examines at most this many expired but undeleted keys to see whether one lies in
- * the scan's range. If there are more, it assumes that one does.
+ * Before a client's range read, `hasDue` checks whether the range holds a key that has expired but is not yet
+ * deleted. It examines at most this many expired keys. If there are more, it assumes that one lies in the
+ * range.
  */
 const MAX_EXAMINED_ROWS = 64;
 /**
- * `hasDue` searches the index of expiry times only this far into the future. That bounds the tombstones that
- * it must skip there, which deleted or rewritten keys have left.
+ * When `hasDue` looks for the next key to expire, it searches the index of expiry times only this far into
+ * the future. Deleted and rewritten keys leave tombstones in that index, and a longer search would have to
+ * skip more of them.
  */
 const LOOKAHEAD_MS = 100;
 const ALL_KEYS: KeyRange = { start: new Uint8Array(0), end: undefined };
@@ -50,11 +52,20 @@ export interface KeyExpiryOptions {
   readonly warn: (message: string, error: unknown) => void;
 }
 
-/** The keys that expired while an embedded store was closed or a sole voter slept, and that still exist. */
+/**
+ * Lets a client's call wait for overdue expiry. A key is overdue if it expired while an embedded store was
+ * closed, or while a sole voter's machine slept, and the node has not deleted it yet.
+ */
 export interface ExpiryBacklog {
-  /** Resolves when the node has deleted those keys, or stops. Undefined if none is left. */
+  /**
+   * Resolves when the node has deleted all keys that expired while it was closed or its machine slept, or
+   * when the node stops. Undefined if no such key is left.
+   */
   readonly backlog: Promise<void> | undefined;
-  /** Deletes those of `keys` that have expired, without waiting for `backlog`. Never rejects. */
+  /**
+   * Deletes those of `keys` that have expired, without waiting for the deletion of all other expired keys
+   * (`backlog`). Never rejects.
+   */
   expireIfDue(keys: readonly Uint8Array[]): Promise<void>;
 }
 
@@ -62,9 +73,9 @@ export interface ExpiryBacklog {
  * Proposes the deletion of expired keys while this node is leader.
  *
  * Invariants:
- * - Only one round runs at a time.
- * - Keys that apply skips, because they were rewritten or the clock went backwards, are rechecked in the next
- *   round.
+ * - Only one round runs at a time. A round deletes, in batches, the keys that had expired when it began.
+ * - The state machine skips a key in an `expire` command if the key was rewritten meanwhile, or if the clock
+ *   went backwards. The next round checks such a key again.
  */
 export class KeyExpiry implements ExpiryBacklog {
   backlog: Promise<void> | undefined;
@@ -72,8 +83,8 @@ export class KeyExpiry implements ExpiryBacklog {
   #onFullBatch: (() => void) | undefined;
   #round: Promise<void> | undefined;
   /**
-   * Keys that expired before this time are processed. Scans of the index of expiry times start here, to skip
-   * the tombstones of those keys' rows.
+   * All keys that expired before this time have already been handled. Scans of the index of expiry times
+   * start here, so that they need not skip the tombstones that the deleted keys have left in that index.
    */
   #expiredBeforeMs = 0;
 
@@ -94,14 +105,21 @@ export class KeyExpiry implements ExpiryBacklog {
     return this.#round;
   }
 
-  /** Like `run`, but covers every key that has expired by the time of this call. */
+  /**
+   * Deletes every key that has expired by the time of this call. `run` may instead join a round of deletions
+   * that began earlier, and so miss some keys.
+   */
   async expireAllDue(): Promise<void> {
-    // A running round may have started before some of those keys expired.
+    // A round of deletions that is already running misses the keys that expired after it began. So wait for
+    // it to end, and start another.
     await this.#round;
     await this.run();
   }
 
-  /** Whether `range` may hold a key that expires by `nowMs` and is not yet deleted. Errs towards true. */
+  /**
+   * Whether `range` may hold a key that expires by `nowMs` and is not yet deleted. Returns true when in
+   * doubt, as when the index of expiry times is unreadable.
+   */
   hasDue(nowMs: number, range: KeyRange = ALL_KEYS): MaybePromise<boolean> {
     return nowMs >= this.#options.stateMachine.writer.nextExpiryMs && this.#findDue(nowMs, range);
   }
@@ -133,8 +151,9 @@ export class KeyExpiry implements ExpiryBacklog {
   }
 
   /**
-   * Passes the expiry index's rows up to `untilMs` to `read`. Returns `ifUnreadable` on an error, because a
-   * corrupt index must not fail the scans of intact keys. The next round of expiry reports the error.
+   * Scans the index of expiry times for up to `limit` keys that expire by `untilMs`, and passes the page to
+   * `read`. If the scan fails, returns `ifUnreadable`, because a corrupt index must not fail clients' reads
+   * of intact keys. The background deletion of expired keys meets the same error and logs it.
    */
   #readRows<T>(
     untilMs: number,
@@ -188,7 +207,10 @@ export class KeyExpiry implements ExpiryBacklog {
     while (await this.#expireBatch(nowMs)) this.#onFullBatch?.();
   }
 
-  /** Returns the readable keys. Corrupt keys stay in the store and may be retried after a restart. */
+  /**
+   * Returns those of `keys` whose records can be read, and logs a warning for each corrupt one. A corrupt key
+   * is not deleted, and its expiry is tried again only after a restart.
+   */
   async #readableKeys(keys: readonly Uint8Array[]): Promise<Uint8Array[]> {
     const { engine, warn } = this.#options;
     const readable: Uint8Array[] = [];
@@ -221,15 +243,17 @@ export class KeyExpiry implements ExpiryBacklog {
   /** Deletes one batch of keys that have expired by `nowMs`. Returns true if there may be more. */
   async #expireBatch(nowMs: number): Promise<boolean> {
     const { stateMachine, propose, isSingleNode } = this.#options;
-    // Later scans for expired keys may start at this time: any future write expires after the applied store
-    // time.
+    // Once all due keys are deleted, later scans of the index of expiry times can start at `watermarkMs`. No
+    // earlier row can still appear, because a future write always expires after the time of the last applied
+    // entry.
     const watermarkMs = Math.min(nowMs, stateMachine.timeMs);
     const page = await this.#dueRows(nowMs, MAX_EXPIRED_PER_COMMAND);
     const due = page.records.flatMap((record) => parseExpiryRow(record.key)?.key ?? []);
     const keys = isSingleNode() ? await this.#readableKeys(due) : due;
     if (keys.length > 0) {
       const { type } = await propose(encodeCommand({ type: 'expire', keys }));
-      // An alarm raised meanwhile has rejected the command. Its keys are retried once the alarm is cleared.
+      // The `expire` command failed because an alarm was raised after it was proposed. Its keys are tried
+      // again once the alarm is cleared.
       if (type === 'failed') return false;
     }
     if (page.more) return keys.length > 0 && stateMachine.timeMs >= nowMs;
@@ -239,7 +263,10 @@ export class KeyExpiry implements ExpiryBacklog {
 }
 
 const MAX_LEASES_PER_ROUND = 1_000;
-/** Soft limit on the keys that one batch of expired leases deletes. Its last lease may exceed the limit. */
+/**
+ * A batch of expired leases takes no further lease once its leases hold this many keys in total. A lease is
+ * never split, so the batch may end above this number.
+ */
 const MAX_KEYS_PER_ROUND = 10_000;
 
 export interface LeaseExpiryOptions extends KeyExpiryOptions {
@@ -254,27 +281,35 @@ export interface LeaseExpiryOptions extends KeyExpiryOptions {
 /**
  * Proposes the removal of expired leases while this node is leader.
  *
- * Apply rechecks expiry against the entry's timestamp, so a renewed lease never ends early. A new leader
- * waits one election timeout first, so that clients can send renewals that failed without a leader. A lease
- * therefore outlives its TTL by at most the leaderless period, one election timeout and one check interval.
+ * The state machine checks each lease's expiry again when it applies the command, so a lease that was renewed
+ * meanwhile survives. A new leader first waits one election timeout, so that clients can resend the renewals
+ * that failed while there was no leader. A lease therefore outlives its TTL by at most the leaderless period,
+ * one election timeout and one check interval.
  *
  * Invariants:
  * - Only one round of proposals is in flight.
- * - Each lease's keys are deleted at a separate revision, unless they were attached during the proposal.
+ * - Each lease with keys gets its own command, so its keys are deleted at their own revision. Leases without
+ *   keys share one command. If they gain keys before it is applied, those keys share a revision.
  */
 export class LeaseExpiry {
   readonly #options: LeaseExpiryOptions;
   #round: Promise<void> | undefined;
   #term = 0;
   #leaderSinceMs = 0;
-  /** Leases that are skipped because they have unreadable keys. */
+  /**
+   * The IDs of expired leases that a single node does not revoke, because one of their keys is corrupt and
+   * the revocation could not be applied.
+   */
   readonly #damaged = new Set<bigint>();
 
   constructor(options: LeaseExpiryOptions) {
     this.#options = options;
   }
 
-  /** Called several times a second on the leader. Resolves when each expired lease is removed or skipped. */
+  /**
+   * Proposes the removal of the expired leases, and resolves when each is removed or skipped. Does nothing
+   * during a new leader's first `graceMs`. Called several times a second on the leader.
+   */
   run(term: number): Promise<void> {
     const { clock, graceMs, warn } = this.#options;
     const nowMs = clock.monotonicMs();
@@ -291,7 +326,10 @@ export class LeaseExpiry {
     return this.#round;
   }
 
-  /** Like `run`, but covers every lease that has expired by the time of this call. */
+  /**
+   * Removes every lease that has expired by the time of this call. `run` may instead join a round of removals
+   * that began earlier, and so miss some leases.
+   */
   async expireAllDue(term: number): Promise<void> {
     await this.#round;
     await this.run(term);
@@ -308,8 +346,8 @@ export class LeaseExpiry {
       await Promise.all(
         commandsOf(batch).map((leases) => propose(encodeCommand({ type: 'leaseExpire', leases }))),
       );
-      // A lease that still exists unchanged was skipped when its command was applied. Leave it to the next
-      // `run`, or this loop would propose it again at once.
+      // If a lease still exists with the same expiry time, the state machine has skipped its removal. Leave
+      // that lease to the next `run`, or this loop would propose it again and again without a pause.
       if (batch.some(({ id, expiresAtMs }) => stateMachine.leases.get(id)?.expiresAtMs === expiresAtMs))
         return;
     }
@@ -327,7 +365,11 @@ export class LeaseExpiry {
     return batch;
   }
 
-  /** Whether a lease's keys are readable. A corrupt lease is not rechecked until the next restart. */
+  /**
+   * Whether the keys of an expired lease can be read, so that its removal can be applied. Only a single node
+   * checks, because it has no peer to repair from. A lease with a corrupt key is not checked again until the
+   * next restart.
+   */
   async #readable(lease: Lease): Promise<boolean> {
     const { engine, stateMachine, isSingleNode, warn } = this.#options;
     if (lease.keys === 0 || !isSingleNode()) return true;
@@ -345,7 +387,10 @@ export class LeaseExpiry {
   }
 }
 
-/** Groups lease IDs into commands: one per lease with keys, and one for all leases without keys. */
+/**
+ * Groups expired leases into `leaseExpire` commands. A lease with keys gets its own command, and all leases
+ * without keys share one. If only lease 1 has keys, leases 1, 2 and 3 become `[[1], [2, 3]]`.
+ */
 function commandsOf(batch: readonly Lease[]): bigint[][] {
   const commands: bigint[][] = [];
   const keyless: bigint[] = [];

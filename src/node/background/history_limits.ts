@@ -18,13 +18,15 @@ import type { Caller } from '../../service/caller.ts';
 
 export class HistoryLimits {
   /**
-   * The sets of limits on revision history that now apply: the store's own, and perhaps those of a guest
-   * process. History is dropped only if it exceeds every set, and never while the list is empty.
+   * The limits on revision history that currently apply. The list holds the store's own limits, and perhaps
+   * those of a guest process that writes to the shared directory. The leader drops only the history that
+   * exceeds every element's limits. While the list is empty, it drops nothing.
    */
   inForce: readonly CompactionRules[];
   /**
-   * Whether the next caller that writes can still change which history limits apply (`inForce`). A field
-   * instead of a getter, because every write reads it.
+   * Whether the limits on revision history (`inForce`) still depend on who writes next. That is so for an
+   * embedded store that was opened without limits, until a caller writes who sends no limits either. This is
+   * a field instead of a getter, because every write reads it.
    */
   followsWriters: boolean;
   readonly #own: CompactionRules;
@@ -53,14 +55,16 @@ export class HistoryLimits {
   }
 
   /**
-   * Applies the history limits that a writing guest process has sent, together with the store's own. A caller
-   * that sends none is the program that owns the directory, or a guest of an earlier release. After its
-   * write, the store's own limits apply for good.
+   * Updates the limits on revision history after a write by `caller`. A guest process of a shared directory
+   * sends its own limits with its writes, and these then apply together with the store's.
+   *
+   * A caller that sends no limits is the program that owns the directory, or a guest of an earlier release.
+   * After such a caller's write, only the store's own limits apply, and later writers change nothing.
    */
   noteWriter(caller: Caller | undefined): void {
     if (!this.followsWriters) return;
-    // A REST caller of an embedded store is always `kvorum console`, which does not know the application's
-    // limits. So its writes let history be dropped only for disk space.
+    // A REST caller of an embedded store is always `kvorum console`, which does not know how much history the
+    // application wants to keep. So after its write, history is dropped only when disk space requires it.
     const guest = caller?.door === 'rest' ? DISK_LIMIT_ONLY : caller?.history;
     if (this.inForce.length === 0) this.#onFirstWrite();
     this.followsWriters = guest !== undefined;

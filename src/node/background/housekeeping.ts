@@ -4,10 +4,10 @@
  * neither a restart nor a follower needs, and lets the engine free idle memory.
  *
  * Full memtables flush on their own. Checkpoints cover memtables that fill slowly while the log grows
- * (deletes, small overwrites). They also let LSM compaction drop newly compacted history. A single node that
- * is quiet or closes makes a checkpoint much earlier, and may then drop its whole log (`shrink`). A single
- * node with little data and slow writes also flushes early, so that its log stays small compared with its
- * tree.
+ * (deletes, small overwrites). They also make a history compaction durable, after which merges can drop the
+ * old revisions. A single node that is quiet or closes makes a checkpoint much earlier, and may then drop its
+ * whole log (`shrink`). A single node with little data and slow writes also flushes early, so that its log
+ * stays small compared with its tree.
  *
  * Invariants:
  * - The log is never truncated past the tree's durable index.
@@ -34,18 +34,18 @@ import { LogSamples } from './log_samples.ts';
 const FOLLOWER_LOG_BYTES = 1024 * 1024 * 1024;
 /**
  * To keep the entries that a lagging follower needs, the log may grow to this multiple of the LSM tree's
- * size, if that exceeds `FOLLOWER_LOG_BYTES`. The time to transfer a snapshot grows with the tree, and under
- * full load about as much is logged meanwhile as the snapshot holds.
+ * size, if that exceeds `FOLLOWER_LOG_BYTES`. A follower that loads a snapshot needs all entries written
+ * during the transfer. Under full load, those are about as large as the tree.
  */
 const FOLLOWER_LOG_TREE_FACTOR = 3;
 /**
- * A log that grows beyond `FOLLOWER_LOG_BYTES` for a lagging follower may take at most the disk space
- * available to it divided by this.
+ * The log may grow beyond `FOLLOWER_LOG_BYTES` to keep entries for a lagging follower, but only up to a share
+ * of the disk. That share is the spare disk space plus the log's own size, divided by this number.
  */
 const FOLLOWER_LOG_SPACE_DIVISOR = 3;
 /**
- * A flush is forced once it would let merges drop this many memtables' worth of old revisions. Merges can
- * drop them only after the history compaction that gave them up has been flushed.
+ * Merges can drop old revisions only after the `compact` command that released them has been flushed. So the
+ * node forces a flush once the old revisions that wait for it reach the size of this many memtables.
  */
 const FREED_MEMTABLES = 2;
 /**
@@ -54,24 +54,25 @@ const FREED_MEMTABLES = 2;
  */
 const QUIET_MS = 10_000;
 /**
- * A quiet or closing single node does not flush just to drop less log than this, because replaying it at
- * startup is faster.
+ * An idle or closing single node may flush its memtable in order to delete its log. It does not do so for a
+ * log smaller than this, because replaying such a log at startup is faster.
  */
 const MIN_SHRINK_BYTES = 256 * 1024;
 /**
- * A quiet or closing single node flushes and drops its log once that frees the LSM tree's size divided by
- * this. Doing so sooner would cost a large tree many merges, and make a replica that was away load the whole
- * tree instead of the log.
+ * An idle or closing single node flushes and deletes its log once the log exceeds the LSM tree's size divided
+ * by this. Doing so for a smaller log would cause many merges in a large tree. It would also force a
+ * returning replica to load the whole tree, instead of catching up from the log.
  */
 const TREE_DIVISOR = 8;
 /** A quiet or closing single node flushes once this many bytes are unflushed, however large its tree is. */
 const AMPLE_CHECKPOINT_BYTES = 4 * 1024 * 1024;
 
 /**
- * A single node that is written to rarely flushes before its memtable is full, to keep its log small: once
- * the unflushed log exceeds both the tree's size and the memtable's size, each divided by its divisor here.
- * Smaller flushes would fill level 0 while their old revisions must still be kept, and a merge would copy
- * them all.
+ * With slow writes, a memtable takes long to fill, and the log can grow large compared with the data. So a
+ * single node flushes early once its unflushed log exceeds both the tree's size divided by
+ * `SLOW_TREE_DIVISOR` and the memtable's size divided by `SLOW_MEMTABLE_DIVISOR`. Even smaller flushes would
+ * fill level 0 while the old revisions in them must still be kept, so a merge would only copy those
+ * revisions.
  */
 const SLOW_TREE_DIVISOR = 3;
 const SLOW_MEMTABLE_DIVISOR = 4;
@@ -113,20 +114,26 @@ export interface HousekeepingOptions {
 export class Housekeeping {
   readonly #options: HousekeepingOptions;
   readonly #samples: LogSamples;
-  /** The applier's total of applied bytes when the last flush was noticed (`#durableIndex` changed). */
+  /**
+   * The applier's total of applied bytes at the time when this class noticed the latest flush. The current
+   * total minus this one estimates the size of the unflushed log.
+   */
   #durableBytes = 0;
   #durableIndex: number;
   #durableSinceMs: number;
   /**
-   * Whether the log has begun a new segment so that the old one can be deleted after a flush. The next `run`
-   * then starts that flush.
+   * True after this class has started a new log segment, in order to delete the previous one. The previous
+   * segment can be deleted only once its entries are flushed, so the next `run` starts a flush.
    */
   #hasRolled = false;
   readonly #roll = new SingleRoll();
   #currentRound: Promise<void> | undefined;
   #currentCheckpoint: Promise<void> | undefined;
   #shrinking: Promise<void> | undefined;
-  /** The applied index at the last `run`, and since when it has been unchanged. */
+  /**
+   * The applied index at the last `run`, and since when it has been unchanged. Shows how long the node has
+   * been idle.
+   */
   #seen = { index: -1, sinceMs: 0 };
 
   constructor(options: HousekeepingOptions) {
@@ -137,7 +144,8 @@ export class Housekeeping {
   }
 
   /**
-   * Flushes and truncates the log as needed, unless the last run is still at it. Called about once a second.
+   * Flushes the memtable and truncates the log, if either is due. Does nothing while the previous run is
+   * unfinished. Called about once a second.
    */
   run(): void {
     this.#currentRound ??= this.#round()
@@ -166,7 +174,8 @@ export class Housekeeping {
   }
 
   /**
-   * Whether this is a single node with ample disk space, and enough log or old history for `shrink` to free.
+   * Whether an early flush and log truncation (`shrink`) is worthwhile. That requires a single node with
+   * ample disk space, and enough log or compacted history to free.
    */
   get canShrink(): boolean {
     const { engine, log, applier, health } = this.#options;
@@ -193,9 +202,10 @@ export class Housekeeping {
   }
 
   /**
-   * Whether more than a segment of the log is both flushed and archived by a continuous backup, and so can be
-   * truncated. The other tests of `canShrink` miss this case: a backup always retains the last entries, so
-   * the whole log cannot be dropped, and the backup's snapshot may have left nothing to flush.
+   * Whether the log starts with more than a segment's worth of entries that are both flushed and copied by a
+   * continuous backup. Those entries can be truncated. `canShrink` needs this separate test for a store with
+   * a backup. The backup always retains the newest entries, so the whole log can never be dropped, and the
+   * backup's snapshot may have left nothing to flush.
    */
   get #hasSpentSegment(): boolean {
     const { engine, log, config, archivedUpTo } = this.#options;
@@ -246,7 +256,8 @@ export class Housekeeping {
       this.#durableSinceMs = nowMs;
       this.#hasRolled = false;
     }
-    // On a low disk, flush at once: deletes and history compactions free no space until they are flushed.
+    // When disk space is low, flush at once: deletes and history compactions free no space until they are
+    // flushed.
     const isUrgent =
       this.#options.health.policy.freesSpace && applier.appliedIndex > durableIndex && this.#mayFlushFit;
     const isDue = this.#hasRolled || bytes - this.#durableBytes > config.checkpointLogBytes;
@@ -258,8 +269,8 @@ export class Housekeeping {
       this.#hasRolled = true;
       await log.roll();
     }
-    // Truncation never deletes the last segment, which may be the only space left to free. So start a new
-    // one.
+    // When disk space is low, the log's current segment may be the only thing left to free, but truncation
+    // never deletes the current segment. So start a new segment, which lets the old one be deleted.
     if (this.#options.health.policy.freesSpace && log.sizeBytes() > this.#worthBytes)
       await this.#roll.start(log, durableIndex);
     if (applier.appliedIndex !== this.#seen.index)
@@ -270,8 +281,9 @@ export class Housekeeping {
   }
 
   /**
-   * Whether a flush of the active memtable could fit on the disk. If it clearly cannot, the memtable is left
-   * active, because deletes can still shrink its flush. They cannot shrink a frozen memtable.
+   * Whether the tables from a flush of the active memtable could fit into the free disk space. If they
+   * clearly cannot, the node does not freeze the memtable yet. A user's deletes can still reduce what an
+   * active memtable will write, but they cannot change a frozen one.
    */
   get #mayFlushFit(): boolean {
     const { engine, log, config, health } = this.#options;
@@ -333,8 +345,9 @@ export class Housekeeping {
 const MAX_SILENCE_MS = 5_000;
 
 /**
- * Returns the lowest index that a responsive follower has, or will have after the snapshot at
- * `snapshotIndex`. Returns undefined if no follower depends on this log.
+ * Returns the index after which the leader must keep its log for its followers: the lowest match index among
+ * the responsive ones. A follower that is receiving a snapshot counts as having reached `snapshotIndex`.
+ * Returns undefined if no follower depends on this log.
  */
 export function followersNeedAfter({ isLeader, peers }: Facts, snapshotIndex: number): number | undefined {
   const indexes = peers

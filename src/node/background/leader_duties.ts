@@ -32,8 +32,9 @@ import { OverdueExpiry, type OverdueExpiryOptions } from './overdue_expiry.ts';
 
 const PIN_GRACE_MS = 5_000;
 /**
- * A store clock that lags behind the wall clock may jump forward only if no key has a TTL. The leader
- * searches for such keys at most this often.
+ * The least time between two searches for keys with a TTL. The leader searches while the store clock lags
+ * behind the wall clock. The store clock may jump forward only if no such key exists, because the jump would
+ * expire the key early.
  */
 const CATCH_UP_PAUSE_MS = 5_000;
 
@@ -42,7 +43,10 @@ export interface LeaderDutiesOptions extends OverdueExpiryOptions {
   readonly settledIndex: () => number | undefined;
   readonly history: HistoryLimits;
   readonly health: Pick<Health, 'policy' | 'assessment'>;
-  /** Returns the lowest revision pinned by a reader, or Infinity if there is none. */
+  /**
+   * Returns the oldest revision that a running scan or watch still needs, or Infinity if none needs one.
+   * History compaction keeps that revision.
+   */
   readonly lowestPin: () => number;
 }
 
@@ -62,10 +66,14 @@ export class LeaderDuties {
     this.expiry = new OverdueExpiry(options, this.keyExpiry, this.#leases);
   }
 
-  /** Called several times a second on the leader. */
+  /**
+   * Starts whatever is due: the expiry of leases and keys, a forward step of a lagging store clock, and
+   * history compaction. Called several times a second on the leader.
+   */
   run(term: number): void {
     this.expiry.check();
-    // The CORRUPT alarm would reject all of these commands.
+    // While the CORRUPT alarm is raised, the state machine rejects expiry and compact commands, so propose
+    // none.
     if (this.#options.stateMachine.alarms.has('corrupt')) return;
     void this.#leases.run(term);
     void this.keyExpiry.run();
@@ -73,13 +81,17 @@ export class LeaderDuties {
     void this.compactHistory();
   }
 
-  /** Drops the history that is beyond its limits. Never rejects. REQUIRES: this node leads. */
+  /**
+   * Proposes a `compact` command for the old revisions that exceed the limits on history. Never rejects.
+   * REQUIRES: this node is the leader.
+   */
   compactHistory(): Promise<void> | undefined {
     const { stateMachine, propose, warn } = this.#options;
     const revision = this.#compactTarget();
     if (revision === 0 || this.#compacting !== undefined) return this.#compacting;
     const compact = { type: 'compact', revision } as const;
-    // With auth enabled, the command must be marked as issued by the cluster.
+    // With authentication on, the command must say who issued it. No user has sent this compaction, so give
+    // it the cluster's own identity.
     this.#compacting = propose(encodeCommand(stateMachine.auth.enabled ? asCluster(compact) : compact))
       .catch((error: unknown) => warn('history compaction failed; retrying', error))
       .then(() => {
@@ -103,8 +115,8 @@ export class LeaderDuties {
   }
 
   /**
-   * Steps a lagging store clock forward to the wall clock, but only if no lease and no key with a TTL exists.
-   * The step would make those expire early.
+   * Steps a lagging store clock forward to the wall clock, but only if the store has neither a lease nor a
+   * key with a TTL. The step would make leases and TTLs expire early.
    */
   async #catchUpClock(): Promise<void> {
     const { clock, storeClock, stateMachine, settledIndex } = this.#options;
@@ -148,17 +160,17 @@ const DELETE_GRACE_MS = 3_600_000;
 const FREE_SPACE_DIVISOR = 3;
 
 /**
- * Computes the size limit for revision history.
+ * Returns the oldest revision that fits within the size limit for revision history, or 0 if all revisions
+ * fit.
  *
- * The limit is `node.historyBytes` if set. Otherwise it is the larger of the live data size and
- * `DEFAULT_BYTES`, so an emptied store frees its space, and recent history may take `RECENT_BYTES`. Either
- * limit is capped at a fraction of the free space, so history shrinks before the disk fills.
+ * The limit is the setting `node.historyBytes`. Without that setting, the limit is the size of the live data,
+ * but at least `DEFAULT_BYTES`. It follows the live data so that a store frees its disk space after its keys
+ * are deleted. Recent revisions may exceed this default limit, up to `RECENT_BYTES`. Every limit is capped at
+ * a fraction of the free space, so that history shrinks before the disk fills.
  *
- * Invariant: while the disk has ample space, data deleted within `DELETE_GRACE_MS` counts against no limit
- * but `node.historyBytes`. A delete takes no new space, and must not cause the compaction of the history from
- * which a user could undo it.
- *
- * Returns the oldest revision that fits within the history size limit, or 0 if all revisions fit.
+ * Invariant: while the disk has ample space, data deleted within the last `DELETE_GRACE_MS` counts only
+ * against `node.historyBytes`. A large delete turns live data into history without taking new space. It must
+ * not trigger a compaction, because a user needs that history to undo the delete.
  */
 export function oldestRevisionWithinLimit(
   engine: Engine,
@@ -170,7 +182,7 @@ export function oldestRevisionWithinLimit(
   const { history } = engine;
   const keptBytes = history.keptBytes;
   const diskShareBytes = spareBytes / FREE_SPACE_DIVISOR;
-  // Fast path: most stores are far below every limit.
+  // Fast path: in most stores, the revision history is far below every size limit, so nothing is compacted.
   if (keptBytes <= Math.min(rules.historyBytes ?? DEFAULT_BYTES, diskShareBytes)) return 0;
   const deletedBytes =
     state === 'ample' ? history.shrunkBytesSince(store.revisionAt(nowMs - DELETE_GRACE_MS) ?? 0) : 0;

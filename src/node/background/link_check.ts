@@ -5,8 +5,8 @@
  *
  * A follower whose reads are slow times small queries to the leader. If those round trips are slow too, it
  * probes its links to the other voters with ever larger, padded queries. It then adds both timings to its
- * next queries to the leader, as a `Complaint`. The leader stands aside if a quorum of followers has much
- * faster links (assess.ts).
+ * next queries to the leader, as a `Complaint`. The leader gives up its leadership if a quorum of followers
+ * has much faster links (assess.ts).
  *
  *     query := { link: COMPLAINT } | { link: PADDING }      answer := { link: true }      (status_queries.ts)
  *
@@ -26,8 +26,8 @@ import type { Uses } from '../replication/replicator.ts';
 const TIMEOUT_MS = 30_000;
 const FRESH_MS = 3_000;
 /**
- * How many timed round trips to the leader a follower keeps. It reports the link as slow only if more than a
- * third of them are, so that a single pause causes no report.
+ * How many recent round-trip times to the leader a follower keeps. The follower reports its link as slow only
+ * if more than a third of this many trips were slow, so that a single pause causes no report.
  */
 const TRIPS = 20;
 /**
@@ -54,16 +54,20 @@ const querySchema = lazy(() => {
 });
 
 /**
- * A stretch of time in which this follower's linearizable reads are slow, and the link timings taken in it.
+ * A period in which this follower's linearizable reads are slow. During it, the follower times its network
+ * links to find out whether the leader's link is the cause. This object holds the timings.
  */
 interface Period {
   readonly leader: NodeId;
   slowAtMs: number;
-  /** The last queries to the leader, oldest first. */
+  /**
+   * The latest queries that time the link to the leader, oldest first. `tookMs` is missing while a query
+   * awaits its answer.
+   */
   trips: { readonly atMs: number; tookMs?: number }[];
   /**
-   * The timing of this follower's links to the other voters. Undefined before it starts, and null while it
-   * runs.
+   * How fast this follower can send to the voters other than the leader. Undefined before that measurement
+   * starts, and null while it runs.
    */
   probe?: Pick<Complaint, 'probeMs' | 'probeBytes'> | null;
 }
@@ -81,7 +85,10 @@ export class LinkCheck {
     this.#rpc = rpc;
   }
 
-  /** Returns what a follower has recently said about its link to this node. */
+  /**
+   * Returns a follower's report that its network link to this leader is slow, or undefined if it has sent
+   * none within `FRESH_MS`.
+   */
   complaintOf(id: NodeId): Complaint | undefined {
     const { atMs = 0, complaint } = this.#complaints.get(id) ?? {};
     return this.#host.clock.monotonicMs() - atMs < FRESH_MS ? complaint : undefined;
@@ -104,14 +111,15 @@ export class LinkCheck {
     const { priority, mostDelayMs, readMs } = health.facts;
     const nowMs = clock.monotonicMs();
     const { leader: before, slowAtMs = 0 } = this.#period ?? {};
-    // Keep the timings while no leader is known. A slow link delays heartbeats too, so this follower may have
-    // timed out on the very leader that it must tell about the link.
+    // Discard the link timings when reads have been fast for a while or another node leads, but not while no
+    // leader is known. A slow link delays heartbeats too, so this follower may have timed out on a leader
+    // that still leads and must be told about the link.
     if (nowMs - slowAtMs > FORGET_MS || (leader !== 0 && leader !== before)) this.#period = undefined;
     if (readMs >= SLOW_MS && leader !== 0 && leader !== id)
       this.#period = Object.assign(this.#period ?? { leader, trips: [] }, { slowAtMs: nowMs });
     const period = this.#period;
     if (period === undefined || !health.policy.mayLead) return;
-    // A trip that is still under way counts for its time so far.
+    // A query to the leader that is still unanswered counts with the time that it has taken so far.
     const times = period.trips.map(({ atMs, tookMs = nowMs - atMs }) => tookMs);
     const tripMs = times.reduce((sum, ms) => sum + ms / TRIPS, 0);
     const leastMs = Math.max(SLOW_MS, 8 * mostDelayMs);
@@ -126,9 +134,9 @@ export class LinkCheck {
   }
 
   /**
-   * Measures how long this node would need to replicate to a majority without the leader. It sends the other
-   * voters ever larger queries, until one takes a quarter of `tripMs` (the round trip to the leader) or the
-   * largest has been sent.
+   * Measures how fast this node, if it led, could replicate to a majority that excludes the current leader.
+   * It sends the other voters ever larger queries. It stops when a query takes at least a quarter of `tripMs`
+   * (the round trip to the leader), or after the largest query.
    */
   async #measure(period: Period, tripMs: number): Promise<void> {
     const { raft, health, clock } = this.#host;

@@ -27,7 +27,10 @@ export class LogSamples {
     return this.#samples.length;
   }
 
-  /** Records that `bytes` were applied in total up to `index`, unless the last sample is too close. */
+  /**
+   * Records that the entries up to the log index `index` brought the total of applied bytes to `bytes`. Skips
+   * this sample if too few bytes were applied since the previous one, which bounds the number of samples.
+   */
   add(index: number, bytes: number): void {
     const last = this.#samples.at(-1);
     if (last !== undefined && (index === last.index || bytes - last.bytes < this.#retainBytes / STEPS))
@@ -35,7 +38,10 @@ export class LogSamples {
     this.#samples.push({ index, bytes });
   }
 
-  /** Returns the newest sampled index with at least `logRetainBytes` applied after it, or 0. */
+  /**
+   * Returns the index up to which the log can be truncated so that at least `logRetainBytes` of applied
+   * entries remain. Returns 0 if no sampled index is that old.
+   */
   retainedFrom(appliedBytes: number): number {
     const limit = appliedBytes - this.#retainBytes;
     const samples = this.#samples;
@@ -46,7 +52,10 @@ export class LogSamples {
     return samples[0]!.index;
   }
 
-  /** Keeps only the newest sample, for a node that retains no log. */
+  /**
+   * Drops all samples but the newest. A node that keeps no extra log for returning followers calls this, so
+   * that its samples do not pile up.
+   */
   dropOld(): void {
     this.#samples.splice(0, this.#samples.length - 1);
   }

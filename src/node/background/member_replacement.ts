@@ -32,7 +32,8 @@ import type { Uses } from '../replication/replicator.ts';
 /** A member must be silent for longer than this to count as unresponsive. */
 const UNRESPONSIVE_AFTER_MS = 3_000;
 /**
- * Minimum uptime of a learner that replaces an unresponsive voter, so that a flapping node is not promoted.
+ * A learner must have been running for this long before it may replace an unresponsive voter. This keeps a
+ * node that crashes repeatedly from being promoted.
  */
 const MIN_SPARE_UPTIME_MS = 10_000;
 const RETRY_MS = 10_000;
@@ -51,7 +52,10 @@ export class MemberReplacement {
   readonly #host: Host;
   readonly #propose: Replace;
   #lastAttemptMs = Number.NEGATIVE_INFINITY;
-  /** The last logged reason why a replacement is blocked. */
+  /**
+   * The most recently logged reason why an unresponsive voter cannot be replaced. Kept so that the same
+   * reason is not logged twice in a row.
+   */
   #lastProblem = '';
   #lastWarnedMs = Number.NEGATIVE_INFINITY;
 
@@ -120,8 +124,8 @@ export class MemberReplacement {
   }
 
   /**
-   * The learners that are ready for promotion, highest match first. A slow learner qualifies too, because it
-   * is still better than a dead voter.
+   * Returns the learners that are ready to replace a dead voter, highest match index first. A learner that
+   * reports itself as slow qualifies too, because it is still better than a dead voter.
    */
   #spares(): PeerFacts[] {
     return this.#working(this.#host.health.facts.configuration.learners)
@@ -139,9 +143,9 @@ export class MemberReplacement {
   }
 
   /**
-   * Returns '' if a majority of the voters after the replacement reports intact data, and otherwise the
-   * problem. Being caught up does not prove intact data, because a node in repair may still acknowledge
-   * entries.
+   * Checks that a majority of the voters would have intact data after `spare` replaces `dead`. Returns '' if
+   * so, or else a description of the problem. A caught-up log does not prove intact data, because a node that
+   * is repairing its corrupt store still acknowledges entries.
    */
   #dataProblem(dead: Member, spare: Member): string {
     const { health, raft, stateMachine } = this.#host;

@@ -38,8 +38,9 @@ const FULL =
   'the disk is full: writes are rejected until space is freed; deletes are accepted while reserved space remains';
 
 /**
- * The troubles that only the monitor logs. Each row has a test of the condition, a log level, the message for
- * when the test becomes true, and the message for when it becomes false. An empty message is not logged.
+ * The health problems that the monitor logs when they begin and end. Each row holds a test for the problem, a
+ * log level, the message for when the problem begins, and the message for when it ends. An empty message is
+ * not logged.
  */
 const TROUBLES: readonly [(condition: Condition) => boolean, 'warn' | 'error', string, string][] = [
   [
@@ -91,8 +92,9 @@ interface Parts {
 }
 
 /**
- * The state of polling a peer's status. `askedMs` is when the last request was sent, and `answer.atMs` is
- * when the request for that answer was sent.
+ * Tracks this node's periodic requests for one peer's status. `askedMs` is when the latest request was sent.
+ * `answer` is the peer's latest reply, and its `atMs` is when the request was sent, not when the reply
+ * arrived.
  */
 interface Poll {
   askedMs: number;
@@ -117,7 +119,9 @@ export class Monitor {
   }
 
   /**
-   * Samples this node's delays, polls its peers, and transfers leadership if due. Call it every `SAMPLE_MS`.
+   * Measures this node's disk and processor delays. A leader, or a node that may be too slow, also requests
+   * its peers' status. Then transfers leadership if a peer should lead instead, such as one with a higher
+   * priority. Call it every `SAMPLE_MS`.
    */
   run(): void {
     const { clock, health, raft, readyLoop, logger } = this.#host;
@@ -136,7 +140,10 @@ export class Monitor {
     readyLoop.schedule();
   }
 
-  /** Updates the role, configuration and peers in `health.facts` now, without measuring delays. */
+  /**
+   * Copies Raft's current role, configuration and follower progress into `health.facts`, from which the node
+   * judges its health. Unlike `run`, it measures no delays.
+   */
   refresh(): void {
     this.#host.health.note(this.#cluster(0));
   }

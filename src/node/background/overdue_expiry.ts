@@ -14,13 +14,17 @@ import type { KeyRange, MaybePromise } from '../../foundation/record.ts';
 import type { ExpiryBacklog, KeyExpiry, LeaseExpiry, LeaseExpiryOptions } from './expiry.ts';
 
 /**
- * The leader calls `check` several times a second. A gap longer than this between two checks, by the wall
- * clock, means that the timers stood still or the clock was set.
+ * The leader reads the wall clock several times a second, in `check`. A longer gap than this between two
+ * readings means that the process's timers stood still, as in a sleep of the machine, or that the clock was
+ * set. Keys and leases may then have expired unnoticed.
  */
 const OVERDUE_MS = 1_000;
 
 export interface OverdueExpiryOptions extends LeaseExpiryOptions {
-  /** Returns the term if this node leads as the only voter and has applied its log. */
+  /**
+   * Returns the current Raft term if this node is the leader and the only voter, and has applied its log.
+   * Returns undefined in every other case.
+   */
   readonly soleVoterTerm: () => number | undefined;
 }
 
@@ -39,9 +43,11 @@ export class OverdueExpiry implements ExpiryBacklog {
   }
 
   /**
-   * Resolves when the keys and leases that expired while the store was closed or its timers stood still are
-   * deleted. Undefined if there are none. The getter itself looks for them if the wall clock has jumped since
-   * the last `check`, because a call may arrive before any timer fires.
+   * A promise for the deletion of overdue keys and leases: those that expired while the store was closed, or
+   * while the process's timers stood still. Undefined if nothing is overdue.
+   *
+   * If the wall clock has jumped since the last `check`, this getter runs `check` itself. After a sleep of
+   * the machine, a client's call may arrive before any timer fires.
    */
   get backlog(): Promise<void> | undefined {
     if (Math.abs(this.#options.clock.wallMs() - this.#checkedWallMs) > OVERDUE_MS) this.check();
@@ -81,7 +87,7 @@ export class OverdueExpiry implements ExpiryBacklog {
     const term = soleVoterTerm();
     if (term === undefined || Math.abs(this.#checkedWallMs - beforeMs) <= OVERDUE_MS) return;
     storeClock.adjust();
-    // The CORRUPT alarm would reject the commands.
+    // While the CORRUPT alarm is raised, the state machine rejects expiry commands, so propose none.
     if (stateMachine.alarms.has('corrupt')) return;
     const nowMs = storeClock.nowMs();
     if (stateMachine.leases.due(nowMs, 1).length === 0 && this.#keys.hasDue(nowMs) === false) return;

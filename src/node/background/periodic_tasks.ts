@@ -8,17 +8,17 @@
  * Invariants:
  * - A job that returns a promise does not run again before that promise has settled.
  * - Sleep only delays the tasks. It never leaves one out.
- * - Every timer is periodic, because for periodic timers the real ports use the timer functions that they
- *   captured at their creation. A node that wakes while a test has installed fake timers thus keeps running
- *   after the test removes them.
+ * - Every timer here is periodic, so that an application's tests with fake timers cannot stop the node. For
+ *   periodic timers, the production ports use the timer functions that they saved at their creation. A node
+ *   that wakes while fake timers are installed therefore keeps running after they are removed.
  */
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports, TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 
 /**
- * An idle node suspends its normal timers only if it can do so for this long. Less would save too few
- * wake-ups.
+ * An idle node replaces its background jobs' timers with one slow timer only if nothing is due for at least
+ * this long. A shorter break would save too few wake-ups.
  */
 const MIN_SLEEP_MS = 1_000;
 
@@ -26,7 +26,10 @@ export interface Job {
   readonly everyMs: number;
   readonly when: (() => boolean) | undefined;
   readonly run: () => unknown;
-  /** The least time from the start of the node or the end of a run to the next run. */
+  /**
+   * The least pause between the end of one run of this job and the start of the next. The first run also
+   * waits this long after the node starts.
+   */
   readonly restMs?: number;
   /**
    * Whether the job runs on `NodeOptions.guardedTimers`, so that an exception in it does not end the process.
@@ -42,7 +45,7 @@ interface Host {
   readonly logger: Logger;
 }
 
-/** The jobs of one timer. */
+/** The background jobs that share one timer. `run` runs them one after another. */
 interface PeriodicTask {
   readonly timers: Timers;
   readonly intervalMs: number;
@@ -97,8 +100,8 @@ export class PeriodicTasks {
   readonly #sleeper: Sleeper | undefined;
   #handles: TimerHandle[] = [];
   /**
-   * Identifies the current sleep, in which one slow timer runs all jobs. A callback compares it to detect
-   * that the node has woken meanwhile.
+   * A token for the current idle period, in which one slow timer runs all jobs. Waking the node clears it. A
+   * delayed callback compares its own token with this one, to detect that the node has woken meanwhile.
    */
   #sleep: object | undefined;
 
@@ -125,8 +128,9 @@ export class PeriodicTasks {
   };
 
   /**
-   * If the node is idle, replaces the jobs' timers with one slow timer (a sleep). If not, calls `otherwise`.
-   * The running timers stay until the length of the sleep is known, which may take a disk read.
+   * If the node is idle for long enough, replaces the jobs' timers with one slow timer. If it is not, calls
+   * the callback `otherwise`. The slow timer's interval depends on when the next key expires, which may take
+   * a disk read. The current timers keep running until that read ends.
    */
   #trySleep(sleeper: Sleeper, otherwise?: () => void): void {
     if (!sleeper.isIdle()) return otherwise?.();

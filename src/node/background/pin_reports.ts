@@ -3,9 +3,9 @@
  * compaction does not make those scans fail. For a scan at revision 100, the follower sends `{ pin: 100 }`
  * every second.
  *
- * The leader decides when to compact, but any node may serve a scan. A follower therefore reports its lowest
- * pinned revision, and the leader pins it too, until the reports stop. A leader of an earlier release ignores
- * them.
+ * The leader decides when to compact, but any node may serve a scan. A scan "pins" the revision that it
+ * reads, which protects that revision from compaction. A follower reports its lowest pinned revision, and the
+ * leader pins it too, until the reports stop. A leader of an earlier release ignores the reports.
  *
  *     query := { pin: REVISION }        answer := { pin: true }        as in status_queries.ts
  *
@@ -54,7 +54,10 @@ export class PinReports {
     });
   }
 
-  /** Protects the revision that a follower's scans still read from history compaction. */
+  /**
+   * Handles a follower's report of the oldest revision that its scans still read. This node then keeps that
+   * revision when it compacts the history.
+   */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     this.#host.pinnedRevisions.report(parsePeerJson(querySchema(), body).pin);
     return encodeJson({ pin: true });

@@ -11,7 +11,8 @@
  *
  * The snapshot is fetched over peer RPC instead of Raft, because the local log is intact and keeps growing
  * (Alagappan et al., FAST '18: restore corrupt data from peers, never guess). The snapshot must cover the
- * local applied index, so apply pauses during the fetch. Otherwise steady writes would always outrun it.
+ * local applied index, so apply pauses during the fetch. Without that pause, steady writes would keep the
+ * local applied index ahead of every snapshot.
  *
  * A node that has emptied its tree to make space (snapshot_space.ts) recovers in the same way.
  *
@@ -43,25 +44,32 @@ import type { Uses } from '../replication/replicator.ts';
 
 const CALL_TIMEOUT_MS = 5_000;
 /**
- * Kept short: a peer responds to a snapshot request immediately or not at all, and another peer may be
- * available.
+ * How long to wait for a peer's reply to a request for a snapshot. It is short because a working peer replies
+ * at once, even while it is still creating the snapshot, and because another peer can be asked instead.
  */
 const SNAPSHOT_REQUEST_TIMEOUT_MS = 1_000;
 const POLL_MS = 200;
 const RETRY_MS = 1_000;
 /**
- * The longest delay between two attempts at a repair. The delay grows this far so that the attempts do not
- * keep interrupting a snapshot that the leader pushes, which also repairs the store.
+ * The longest delay between two attempts to fetch a snapshot for a repair. The leader may be sending a
+ * snapshot through Raft meanwhile, which repairs the store too. The delay grows this long so that the
+ * attempts do not keep interrupting that transfer.
  */
 const MAX_RETRY_MS = 10_000;
 const CHUNK_ATTEMPTS = 4;
 const MAX_CHUNK_TIMEOUT_MS = 15_000;
 const CHUNK_BYTES = 512 * 1024;
-/** Maximum number of polls while waiting for a snapshot. */
+/**
+ * How many times a node asks a peer whether the snapshot for its repair is ready, before it gives up on that
+ * peer.
+ */
 const MAX_POLLS = 1_500;
 
 const snapshotRequestSchema = lazy(() => z.object({ minIndex: z.number().int().min(0) }));
-/** `made` is absent while the peer is still creating the snapshot. */
+/**
+ * A peer's reply to a request for a snapshot. `made` describes the snapshot, and is absent while the peer is
+ * still creating it.
+ */
 const snapshotResponseSchema = lazy(() =>
   z.object({
     made: z
@@ -95,16 +103,19 @@ export class Repair {
   #running = false;
   #closed = false;
   #stuckIndex = 0;
-  /** The longest time that a request for a snapshot chunk has taken in this download, answered or not. */
+  /**
+   * The longest time that a request for a chunk has taken in the current snapshot download, whether or not it
+   * was answered. The timeout of later requests grows with it.
+   */
   #chunkMs = 0;
   /**
-   * Whether every reported corruption lay in files that the tree lists as damaged. If so, a single node
-   * counts as repaired once that list is empty.
+   * True if all corruption reported so far lies in files that the LSM tree has marked as damaged. A single
+   * node cannot fetch a snapshot, but it then counts as repaired once those files have left the tree.
    */
   #isInListedFiles = false;
   /**
-   * The number of installed snapshots when corruption or data loss was last reported. Only a later install
-   * counts as the repair.
+   * How many snapshots this node had installed when corruption or data loss was last reported. The repair is
+   * complete only once that count has risen, because an earlier install cannot have fixed the damage.
    */
   #installsAtReport = 0;
   #blocked: { readonly over: Promise<void>; readonly end: () => void } | undefined;
@@ -117,8 +128,9 @@ export class Repair {
   }
 
   /**
-   * Defined while the state may contain a partly applied entry. Reads and flushes must wait until it
-   * resolves.
+   * A promise that reads and flushes must wait for. It is defined while the store cannot be trusted:
+   * corruption has interrupted an entry halfway through being applied, or the applied data is lost. It
+   * resolves when the repair ends.
    */
   get blocked(): Promise<void> | undefined {
     return this.#blocked?.over;
@@ -130,14 +142,18 @@ export class Repair {
   }
 
   /**
-   * Blocks reads because all applied data is lost (damaged_storage.ts). Call `reportCorruption` once peers
-   * are reachable to start the repair.
+   * Blocks reads on a node that has lost all its applied data, as when its damaged tree was set aside at
+   * startup (damaged_storage.ts). This does not start the repair. To start it, call `reportCorruption` once
+   * the peers are reachable.
    */
   markDataLost(): void {
     if (this.#blocked === undefined) this.#block();
   }
 
-  /** Blocks reads until a snapshot is installed, and fetches one whenever the leader is not sending one. */
+  /**
+   * Starts the recovery of a node that has emptied its tree to make space for a snapshot. Blocks reads until
+   * a snapshot is installed. Whenever the leader is not sending one, the node fetches one itself.
+   */
   replaceDiscardedTree(): void {
     this.markDataLost();
     this.#replicator.health.note({ isEmptied: true });
@@ -145,7 +161,10 @@ export class Repair {
     if (!this.#running) void this.#run();
   }
 
-  /** The lowest index of a snapshot that repairs the store. */
+  /**
+   * The lowest log index that a peer's snapshot must have reached to repair this store. The snapshot must
+   * cover every entry that this node has applied, even in part.
+   */
   get minIndex(): number {
     return Math.max(this.#replicator.applier.appliedIndex, this.#stuckIndex);
   }
@@ -175,13 +194,14 @@ export class Repair {
     const isSingleNode = hasNoPeers(raft.status().configuration, raft.id);
     if (isSingleNode && stuck)
       return this.#replicator.fail(error instanceof KvError ? withSalvageAdvice(error) : error);
-    // If applying an entry has failed (`stuck`), the snapshot must also cover that partly applied entry. The
-    // exception is a node that has lost all its data (`markDataLost`) and runs no repair yet: it has applied
-    // no part of the entry.
+    // `stuck` means that corruption interrupted the applying of the next entry. That entry may be partly
+    // applied, so the repairing snapshot must cover it too. The exception is a node that has lost all its
+    // data (`markDataLost`) and has not begun its repair: such a node has applied no part of the entry.
     if (stuck && (this.#running || this.#blocked === undefined)) this.#stuckIndex = applier.appliedIndex + 1;
     if (stuck && this.#blocked === undefined) this.#block();
-    // From here on, only a later snapshot install counts as the repair. That holds during a repair too: an
-    // install resumes apply, which may hit new corruption before the repair has ended.
+    // Remember how many snapshots are installed, because only a later install repairs this corruption. Do so
+    // even during a repair if applying an entry has failed. An install resumes applying, which may meet new
+    // corruption before the repair has ended.
     if (stuck || !this.#running) this.#installsAtReport = this.#replicator.snapshots.installedCount;
     const isListed = !stuck && (this.#replicator.engine.stats().tree.damagedFiles ?? 0) > 0;
     this.#isInListedFiles = isListed && (this.#isInListedFiles || !this.#running);
@@ -220,8 +240,9 @@ export class Repair {
       return bytes;
     }
     const { minIndex } = parsePeerJson(snapshotRequestSchema(), body);
-    // The asking peer may take a snapshot as proof that this node has the data, and delete its own copy. So
-    // refuse during an install, which may delete this node's tables.
+    // A peer that is offered a snapshot may delete its own data to make space for it. So offer none while
+    // this node is installing a snapshot itself, because that install may delete the tables that the offer
+    // relies on.
     if (snapshots.installing && !this.#running)
       throw new KvError('UNAVAILABLE', 'cannot serve a snapshot for repair: this node is installing one');
     const latest = snapshots.latest();
@@ -245,8 +266,9 @@ export class Repair {
   }
 
   /**
-   * Whether the repair is done: a snapshot, pulled or pushed, has been installed since the last report, or a
-   * single node's damaged files have left its tree.
+   * Whether the repair is done. That is so once a snapshot has been installed since corruption was last
+   * reported, whether this node fetched it or the leader sent it. On a single node, it is so once the damaged
+   * files have left the tree.
    */
   get #isRepaired(): boolean {
     const { snapshots, applier, engine, health } = this.#replicator;
@@ -278,7 +300,7 @@ export class Repair {
     if (!snapshots.installing) applier.resume();
   }
 
-  /** Makes one repair attempt. */
+  /** Makes one attempt to replace the corrupt store with a peer's snapshot. Asks the leader first. */
   async #repair(): Promise<void> {
     const { raft, applier, snapshots } = this.#replicator;
     const peers = raft
@@ -297,8 +319,8 @@ export class Repair {
   }
 
   /**
-   * Tries to transfer leadership. The repair continues if that fails, because a learner may provide the
-   * snapshot.
+   * Tries to transfer leadership, because a leader cannot apply entries during its repair. The repair
+   * continues even if no other voter takes over, because a learner can provide the snapshot too.
    */
   async #tryTransferLeadership(): Promise<void> {
     const { raft, logger } = this.#replicator;
@@ -321,7 +343,8 @@ export class Repair {
       } catch (error) {
         if (this.#closed) return;
         logger.warn("failed to repair the store from a peer's snapshot", { peer, error });
-        // Another peer's snapshot would not fit either.
+        // This node's disk has no space for the snapshot. Do not try the other peers, whose snapshots would
+        // not fit either.
         if (hasCode(error, 'NO_SPACE')) return;
         // The leader has dropped its snapshot to free disk space. Retry with the leader instead of another
         // peer, because only the leader can throttle writes so that the next transfer finishes.
@@ -333,9 +356,9 @@ export class Repair {
   }
 
   /**
-   * Installs a snapshot from a peer.
-   * @param wasLeader whether this node was leader at the start. A node elected meanwhile aborts, to resume
-   * apply and transfer leadership.
+   * Downloads and installs a snapshot from a peer.
+   * @param wasLeader Whether this node was the leader when the repair attempt began. A node that is elected
+   * during the download aborts it, so that it can resume applying and transfer its leadership.
    */
   async #installFrom(peer: NodeId, wasLeader: boolean): Promise<void> {
     const made = await this.#awaitSnapshot(peer, wasLeader);
@@ -356,9 +379,9 @@ export class Repair {
   }
 
   /**
-   * Fetches one chunk, and retries after a lost message or connection, because a failed download must start
-   * from the beginning. The timeout grows to twice the slowest request so far, because releases up to 0.6.0
-   * send large chunks even over a slow link.
+   * Fetches one chunk of a peer's snapshot. Retries after a lost message or connection, because giving up
+   * would restart the whole download. The timeout grows to twice the duration of the slowest request so far,
+   * because peers of releases up to 0.6.0 send large chunks even over a slow link.
    */
   async #readChunk(peer: NodeId, body: Uint8Array): Promise<Uint8Array> {
     const { clock } = this.#replicator;

@@ -12,14 +12,14 @@ import type { KeyExpiry } from './expiry.ts';
 import type { Sleeper } from './periodic_tasks.ts';
 
 /**
- * An idle node that has slowed its background jobs still runs them this often, to check its disk, history and
- * memory.
+ * An idle embedded node runs its background jobs less often, to save wake-ups. This is the longest time
+ * between two runs, so that the node still checks its disk space, history and memory.
  */
 const MAX_SLEEP_MS = 10_000;
 /**
- * The longest time between an idle node's background runs while a watch is open. Timers stand still while a
- * machine is suspended, so keys may be overdue when it resumes. A call detects that by itself, but a watch or
- * a waiting queue worker learns of an expiry only when a timer fires.
+ * While a watch is open, an idle node runs its background jobs at least this often. Timers stand still while
+ * a machine is suspended, so keys may have expired unnoticed when it resumes. A client's call notices that by
+ * itself. But a watch or a waiting queue worker sees the expiry only after the next background run.
  */
 const MAX_WATCHED_SLEEP_MS = 2_000;
 

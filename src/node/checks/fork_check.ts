@@ -33,22 +33,28 @@ import type { Applier } from '../replication/applier.ts';
 
 const TIMEOUT_MS = 1_000;
 /**
- * How often a member redials a peer that does not answer. A peer that restarts with a wiped directory is then
- * dialed within `membership.bootstrapWaitMs`, before it starts a new store.
+ * How often a member redials a peer that does not answer. A peer that restarts with a wiped directory waits
+ * `membership.bootstrapWaitMs` before it starts a new store. This interval is short so that a dial reaches
+ * the peer during that wait, and shows it that it has lost its data.
  */
 export const VACANT_RETRY_MS = 100;
 const WAIT_STEP_MS = 25;
-/** A longer wait for former peers to dial this new node is logged, because the start would seem to hang. */
+/**
+ * Before a node starts a new store, it waits in case members of a former cluster dial it. It logs that wait
+ * if it is longer than this, because the start would seem to hang.
+ */
 const QUIET_WAIT_MS = 1_000;
 /**
- * Only a store younger than this stops when another cluster dials it. A misconfigured node must not be able
- * to stop an established store.
+ * A dial from another cluster suggests that this node was its member and has lost its directory. The node
+ * stops for that reason only if its store is younger than this. A misconfigured node of another cluster must
+ * not be able to stop an established store.
  */
 const NEW_STORE_MS = 24 * 3_600_000;
 
 /**
- * What a node reports about itself: its id, whether it is a voter in its applied configuration, and its
- * lineage: the terms of its log, each with the random mark that its first entry carries.
+ * What a node tells a peer so that the two can detect diverged logs. `isVoter` says whether the node is a
+ * voter in its applied configuration. `history` lists the terms of its log, each with the random bytes that
+ * the term's first entry carries.
  */
 const claimSchema = lazy(() =>
   z.object({ id: z.number().int().min(1), isVoter: z.boolean(), history: lineageSchema() }),
@@ -69,8 +75,9 @@ interface ForkCheckOptions {
   /** Stops this node permanently. Without `remedy`, the error tells the operator to replace the member. */
   readonly stop: (problem: string, remedy?: string) => void;
   /**
-   * True if the options list other initial members, which dial this node even if its directory belongs to
-   * another cluster.
+   * True if this node was started with a list of initial members that includes other nodes. Those nodes dial
+   * this one even if its directory belongs to another cluster, so their dials do not prove that the directory
+   * was wiped.
    */
   readonly hasOtherFounders: boolean;
 }
@@ -124,9 +131,10 @@ export class ForkCheck {
   }
 
   /**
-   * Gives former peers time to dial a new single node, which cannot otherwise distinguish a first start from
-   * a wiped directory. Counts sleeps instead of elapsed time, so that a process pause does not use up the
-   * wait.
+   * Makes a node with a new directory wait before it starts as a single node. If its directory was wiped,
+   * members of its former cluster dial it during this wait. That is the only way for the node to tell a wipe
+   * from a first start. The wait counts short sleeps instead of elapsed time, so that a pause of the process
+   * does not use it up.
    */
   async awaitFormerPeers(waitMs: number, timers: Timers): Promise<void> {
     if (waitMs > QUIET_WAIT_MS)
@@ -151,14 +159,15 @@ export class ForkCheck {
         `${replacement(to)}. To start a new store instead, stop the other cluster or choose another --peer-listen, and empty the directory`,
       );
     }
-    // Act only on the second dial in a row that expects the same other cluster or node id here. A real member
-    // keeps redialing, so a single handshake is no evidence.
+    // A peer has dialed this address, but expects another cluster or node ID here. Act only if the previous
+    // such dial expected the same. A real member keeps redialing, so a single handshake is no evidence.
     const previous = this.#lastForeignDial;
     this.#lastForeignDial = `${clusterId} ${to}`;
     if (this.#lastForeignDial !== previous) return;
     if (isOwnCluster) {
-      // If this node really is the sole voter, it added every member itself. A dial for an id above `lastId`,
-      // the highest that it has assigned, then proves that its directory is stale.
+      // A node of this cluster expects the member `to` at this address. A true sole voter has added every
+      // member itself, and `lastId` is the highest ID that it has assigned. So a higher ID proves that this
+      // directory is an outdated copy.
       if (!this.#isSoleVoter || to <= lastId) return;
       return stop(
         `stale data directory: this node is the only voter in its configuration, but node ${from} (${remote}) expects the newer member ${to} at this address; the directory was restored from a copy made before the cluster grew`,
@@ -169,8 +178,9 @@ export class ForkCheck {
     const isNew =
       record.bootstrappedMs > 0 && Math.abs(clock.wallMs() - record.bootstrappedMs) < NEW_STORE_MS;
     if (!neverHadPeers || !isNew) return;
-    // With other initial members configured, a wiped directory would have bootstrapped with them, not alone.
-    // So this store ran alone before, and may be the only copy of its data: keep it running.
+    // Keep running if this node was started with a list of other initial members. With that list, a wiped
+    // directory would have bootstrapped together with them, not alone. So this store has run alone on purpose
+    // before, and may be the only copy of its data.
     if (this.#options.hasOtherFounders) return;
     stop(
       `this store was bootstrapped empty at ${new Date(record.bootstrappedMs).toISOString()}, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory. Writes that this store accepted are not in that cluster`,
@@ -214,8 +224,8 @@ export class ForkCheck {
     const { record, raft, applier, logger, stop } = this.#options;
     const { configuration, lastIndex } = raft.status();
     const fork = findFork(record.at(applier), history);
-    // If this node really is the sole voter, it committed every entry itself. Another voter with a longer log
-    // then proves that this directory is stale.
+    // A true sole voter has committed every entry itself. So if a peer also claims to be a voter, and has a
+    // longer or diverged log, this node's directory is an outdated copy from before the cluster grew.
     const isAhead = (history.terms.at(-1)?.last ?? 0) > lastIndex;
     if (this.#isSoleVoter && peerVotes && (fork !== undefined || isAhead)) {
       this.#forked.add(peer);

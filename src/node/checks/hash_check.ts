@@ -7,7 +7,7 @@
  * differ, the node asks all voters.
  *
  * Invariants:
- * - At most one round is in flight, and it reads at most `PAGES_PER_ROUND` pages here.
+ * - At most one round is in flight, and it reads at most `PAGES_PER_ROUND` pages of keys on this node.
  * - A range that differs is compared again in every round until a majority decides.
  * - A peer that does not respond, or has compacted the revision, counts neither for nor against this node.
  */
@@ -30,14 +30,15 @@ import type { Waiters } from '../waiters.ts';
 
 const PAGES_PER_ROUND = 2;
 /**
- * The most pages of keys that this node hashes for a peer's request, before it responds with OVERLOADED. The
- * peer's range spans `PAGES_PER_ROUND` of its own pages, so equal data stays far below this.
+ * When a peer asks for the hash of a key range, this node reads at most this many pages of keys, and responds
+ * with OVERLOADED if the range has more. On the asking peer, the range fills only `PAGES_PER_ROUND` pages. So
+ * nodes with equal data stay far below this limit.
  */
 const MAX_PAGES_FOR_PEER = 64;
 const TIMEOUT_MS = 5_000;
 /**
- * Sent instead of a hash by a node that has applied the requested index but has a lower revision. It matches
- * no hash, so it counts as a difference.
+ * A node sends this instead of a hash if it has applied the same log index as the asking peer, but has
+ * reached a lower revision. Their data must then differ, and this text matches no hash.
  */
 const REVISION_MISSING = 'revision missing';
 
@@ -121,14 +122,16 @@ export class HashCheck {
 
   async #round(peers: readonly NodeId[]): Promise<void> {
     const { applier, stateMachine, pendingInstall } = this.#options;
-    // Index and revision must belong together, which they do not while a snapshot is being installed.
+    // Skip this comparison during a snapshot install or an import. The request tells the peer this node's
+    // applied index and its revision at that index, and during an install the two do not match.
     if (pendingInstall() !== undefined || stateMachine.imports.running !== undefined) return;
     const [index, revision] = [applier.appliedIndex, stateMachine.revision];
     const start = this.#start;
     const range = { start, end: USER_SPACE_END, revision, compactRevision: revision };
     const { hash, next, versions } = await hashRange(this.#options, range, PAGES_PER_ROUND);
-    // Skip a store that is empty or being imported into. An import adds keys without a new revision, even at
-    // a new store's revision, so members could differ legitimately.
+    // Do not compare a store that is still at its initial revision, if it has no keys or an import is
+    // running. An import can add keys without raising the revision, so two healthy members could hold
+    // different keys at that revision.
     if (revision <= NEW_STORE_REVISION && (versions === 0 || stateMachine.imports.running !== undefined))
       return;
     const keys = { start: base64(start), end: base64(next ?? USER_SPACE_END) };

@@ -28,7 +28,9 @@ export class MemberChecks {
   readonly start: StartCheck;
   readonly forks: ForkCheck;
   readonly hashes: HashCheck;
-  /** The peer queries that the checks respond to. */
+  /**
+   * The handlers for peers' queries about this node's epoch, log history and key hashes, by the query's name.
+   */
   readonly responders: StatusResponders;
 
   constructor(

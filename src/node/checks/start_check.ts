@@ -9,12 +9,14 @@
  * node led and the entries that it acknowledged since the peer started. The node neither accepts Raft
  * messages nor campaigns until enough peers accept.
  *
- * Normally a majority including this node is enough. An initial member's first start needs more, because new
- * peers have no history: the responders must intersect every majority that it could have belonged to. With
- * three members, that is both peers. See docs/internals/decisions/0020_a_member_that_has_forgotten.md.
+ * Normally a majority including this node is enough. An initial member's first start needs more, because
+ * peers that are new themselves remember nothing. The peers that respond must then include a node from every
+ * majority in which this member could have taken part before. With three members, both peers must respond.
+ * See docs/internals/decisions/0020_a_member_that_has_forgotten.md.
  *
  * Invariants:
- * - A response is compared with this node's state when it arrives, so a late one causes no false alarm.
+ * - A peer's response is compared with this node's state at the time when the response arrives, not when the
+ *   request was sent. A late response therefore causes no false alarm.
  * - A sole voter skips the check.
  */
 import * as z from 'zod';
@@ -37,8 +39,9 @@ import { asStorageError } from '../stop_reason.ts';
 
 const ROUND_MS = 1_000;
 /**
- * A running node begins a new epoch after this many rounds of `ROUND_MS`, if its log has changed. A copy of
- * the directory from before then has an outdated epoch, which the peers detect.
+ * A running node begins a new epoch after this many intervals of `ROUND_MS`, provided that its log has
+ * changed. Any earlier copy of its directory then holds an outdated epoch. If the node is restored from such
+ * a copy, its peers notice.
  */
 const ROUNDS_PER_EPOCH = 60;
 
@@ -46,28 +49,36 @@ const epochRequestSchema = lazy(() =>
   z.object({
     epoch: epochSchema().extend({
       id: z.number().int().min(1),
-      /** The sender's last log index. Sent only if its durability mode can lose acknowledged entries. */
+      /**
+       * The sender's last log index. It is sent only if the sender runs without `fsync`, and so may have lost
+       * entries that it had acknowledged. The leader then resends the entries after this index.
+       */
       lastIndex: z.number().int().min(0).optional(),
     }),
   }),
 );
 const epochResponseSchema = lazy(() =>
   z.object({
-    /** Absent in responses from older releases, which ignore the epoch and return only their status. */
+    /**
+     * The peer's verdict on the announced epoch. A peer of an older release omits it, and returns only its
+     * status.
+     */
     epoch: z
       .object({
         accepted: z.boolean(),
         /**
-         * False if the responder is an initial member on its first start, and so knows no earlier epoch of
-         * the requester.
+         * False if the responding peer is itself an initial member on its first start. Such a peer cannot
+         * remember an earlier epoch of the asking node, so its acceptance proves less.
          */
         remembers: z.boolean(),
         /**
-         * Number of peers that the requester needs for a majority, in the responder's configuration.
+         * How many peers the asking node needs, besides itself, for a majority. The responding peer computes
+         * this from its own configuration, which may be newer.
          */
         others: z.number().int().min(0),
         /**
-         * A term that the requester is known to have persisted, and an index that it acknowledged in it.
+         * The highest term that the responding peer knows the asking node to have persisted, and the highest
+         * index that the node acknowledged in that term. If the node's log ends earlier, it has lost data.
          */
         held: z.object({ term: z.number(), index: z.number() }).optional(),
       })
@@ -87,15 +98,19 @@ interface StartCheckOptions {
   /** The data directory, for messages. */
   readonly path: string;
   /**
-   * Whether acknowledged entries survive any crash (`storage.durability` is "fsync"). Otherwise the node may
-   * lose its newest entries, and the leader resends them.
+   * Whether acknowledged entries survive any crash, which is so if `storage.durability` is "fsync". In the
+   * other modes, a crash may lose the newest entries. That does not count as lost state, and the leader
+   * resends them.
    */
   readonly keepsAcknowledged: boolean;
   /** Whether a majority of the initial members can bootstrap (`membership.bootstrapWithMajority`). */
   readonly bootstrapsWithMajority: boolean;
   /** Whether the peer's log has forked from this node's (fork_check.ts). */
   readonly isForked: (peer: NodeId) => boolean;
-  /** Reports that a follower's log ends at `lastIndex`, even if it acknowledged more. */
+  /**
+   * Tells Raft that a restarted follower's log ends at `lastIndex`, even if the follower had acknowledged
+   * later entries. The leader then resends those entries.
+   */
   readonly onLogEnd: (follower: NodeId, lastIndex: number) => void;
   /** Stops the node with a fatal error. */
   readonly onFailure: (error: unknown) => void;
@@ -153,14 +168,16 @@ export class StartCheck {
    * node has lost no state.
    */
   admits(from: NodeId, payload: Uint8Array): boolean {
-    // The peer has just connected to this node and can now respond, so ask it again to accept the epoch.
+    // An introduction frame means that the peer has just connected, and can now send responses. So ask it
+    // again to accept this node's epoch.
     if (payload[0] === FRAME_INTRODUCTION) this.announceEpoch(from);
     return this.#passed || payload[0] !== FRAME_RAFT;
   }
 
   /**
-   * Asks a peer to accept this node's epoch, which it does unless it knows a later or conflicting one. Until
-   * enough peers have accepted, even those that did are asked again, because the membership may have changed.
+   * Asks a peer to accept this node's epoch. The peer refuses if it knows a later or conflicting epoch of
+   * this node, which shows that this directory was wiped or rolled back. Until enough peers have accepted, a
+   * peer that has already accepted is asked again, because the membership may have changed.
    */
   announceEpoch(peer: NodeId): void {
     const epoch = this.#epoch;
@@ -177,15 +194,16 @@ export class StartCheck {
   }
 
   /**
-   * Records the terms and indexes that peers have persisted, so that a peer that restarts with less can be
-   * told of its loss. Call on role, leader and connection changes, because Raft forgets the followers'
-   * progress.
+   * Remembers the term and log index that each peer is known to have persisted. If a peer later restarts with
+   * less, this node can tell it that it has lost data. Call whenever the role, the leader or a connection
+   * changes, because Raft forgets its followers' progress on such changes.
    */
   observe(): void {
     const { id, role, leader, term, progress } = this.#options.raft.status();
     if (role === 'leader')
       for (const peer of progress) if (peer.match > 0) this.#recordPosition(peer.id, term, peer.match);
-    // A leader persisted its term before it received any vote.
+    // A follower knows that its leader has persisted the current term, because a candidate does so before it
+    // receives any vote.
     if (leader !== 0 && leader !== id) this.#recordPosition(leader, term, 0);
   }
 
@@ -198,16 +216,16 @@ export class StartCheck {
     if (!success) throw new KvError('PROTOCOL', 'malformed epoch request from a peer');
     const { raft, record, isForked, onLogEnd } = this.#options;
     const { id, lastIndex, ...epoch } = data.epoch;
-    // Ignore the epoch of a forked peer. In its history, the same id may belong to a different node, so its
-    // epoch must not be recorded for this cluster's member.
+    // Do not record the epoch of a peer whose log has diverged from this node's. That peer belongs to another
+    // history of the cluster, in which its ID may name a different node.
     if (isForked(id))
       throw new KvError('CLUSTER_MISMATCH', `the log of node ${id} has diverged from this node's`);
     if (lastIndex !== undefined) onLogEnd(id, lastIndex);
     const { configuration } = raft.status();
     this.observe();
     const held = this.#peerPositions.get(id);
-    // Always accept a learner's epoch: it does not vote, and one that never replicated may rejoin with a new
-    // directory.
+    // Always accept a learner's epoch. A learner does not vote, so it does no harm if it has lost state. A
+    // learner that never received any data may also join again with a new directory.
     const isVoting = isVoter(configuration, id);
     try {
       const answer: EpochResponse = {
@@ -223,8 +241,8 @@ export class StartCheck {
   }
 
   /**
-   * An operator message that lists the peers this node is waiting for, with advice. Empty if it is not
-   * waiting.
+   * A message for the operator that names the peers which have not yet accepted this node's epoch, and so
+   * keep the node from taking part in Raft. Empty if the node is not waiting for any.
    */
   get waitingFor(): string {
     if (this.#passed || this.#epoch === undefined) return '';
@@ -239,7 +257,10 @@ export class StartCheck {
       : `this node needs a majority to rejoin the cluster, with no response yet from node ${missing}`;
   }
 
-  /** Stops the check. Resolves when pending writes of the epoch record have finished. */
+  /**
+   * Stops announcing this node's epoch to its peers. Resolves when pending writes of `epochs.json` have
+   * finished.
+   */
   close(): Promise<void> {
     this.#closed = true;
     this.#epoch = undefined;
@@ -288,7 +309,11 @@ export class StartCheck {
     this.#lastWaitingFor = waitingFor;
   }
 
-  /** @param answer undefined from an older release without epochs, which counts as acceptance */
+  /**
+   * Handles a peer's response to this node's epoch. Stops the node if the response shows that it has lost
+   * state.
+   * @param answer Undefined if the peer runs an older release without epochs. That counts as acceptance.
+   */
   #onResponse(peer: NodeId, epoch: Epoch, answer: EpochResponse | undefined): void {
     // Ignore responses for an earlier epoch.
     if (this.#epoch !== epoch) return;
@@ -312,7 +337,8 @@ export class StartCheck {
 
   #hasQuorum(): boolean {
     const responses = [...this.#accepted.values()];
-    // The cluster may have shrunk while this node was down, so use the smallest reported quorum.
+    // Find how many peers must accept this node's epoch. The cluster may have shrunk while this node was
+    // down, so use the smallest number that this node or any responding peer computes from its configuration.
     const needed = Math.max(1, Math.min(this.#othersNeeded(), ...responses.map(({ others }) => others)));
     if (!this.#options.record.founding || this.#options.bootstrapsWithMajority)
       return responses.length >= needed;

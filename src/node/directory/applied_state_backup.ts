@@ -32,7 +32,9 @@ const CRC_BYTES = 4;
 export class AppliedStateBackup {
   readonly #disk: Disk;
   readonly #path: string;
-  /** Applied index of the last backup written, or 0 if none is known. */
+  /**
+   * The applied index that this process last wrote to `applied.state`, or 0 if the file's content is unknown.
+   */
   #index = 0;
   readonly #lock = new SerialLock();
 
@@ -43,8 +45,8 @@ export class AppliedStateBackup {
   }
 
   /**
-   * Writes `applied` to `applied.state`, unless that file is already at or after `cutIndex`, where the log
-   * will be truncated.
+   * Makes `applied.state` cover the log entries up to `cutIndex`, which are about to be truncated. Writes
+   * `applied` to the file, unless the file already holds a state at or after that index.
    * @throws DiskError
    */
   ensureCovers(cutIndex: number, applied: AppliedState): Promise<void> {
@@ -52,8 +54,9 @@ export class AppliedStateBackup {
   }
 
   /**
-   * Deletes `applied.state` unless it is known to be at or after `index`. An older state holds the results
-   * that client sessions keep for retries, and those may contain values that `kvorum reclaim` must erase.
+   * Deletes `applied.state`, unless the state in it is known to be at or after the log index `index`.
+   * `kvorum reclaim` needs this to erase old values from all files. An applied state includes the command
+   * results that client sessions keep for retries, and those results may contain such values.
    * @throws DiskError
    */
   removeBefore(index: number): Promise<void> {
@@ -87,8 +90,9 @@ export class AppliedStateBackup {
 }
 
 /**
- * Backs up the applied state before the log is truncated at `cutIndex`. Skipped for a single voter, which has
- * no peer to repair from.
+ * Copies the applied state to `applied.state` before the log is truncated at `cutIndex`. If the tree is later
+ * damaged, that copy tells the node which peers to repair from. A single voter skips the copy, because it has
+ * no such peers.
  */
 export async function backUpAppliedState(
   backup: AppliedStateBackup,
@@ -100,13 +104,15 @@ export async function backUpAppliedState(
   try {
     await backup.ensureCovers(cutIndex, applied);
   } catch (error) {
-    // On a full disk, freeing space by truncating the log matters more than the backup.
+    // Ignore a full disk. Truncating the log frees space, which matters more than an up-to-date
+    // `applied.state`.
     if (!isNoSpace(error)) throw asStorageError(error);
   }
 }
 
 /**
- * Reads the backup. Returns undefined if it is missing or corrupt.
+ * Reads the copy of the applied state in `applied.state`. Returns undefined if the file is missing or
+ * corrupt.
  * @throws KvError UNSUPPORTED_VERSION; DiskError
  */
 export async function readAppliedStateBackup(disk: Disk, path: string): Promise<AppliedState | undefined> {

@@ -29,9 +29,11 @@ export function singleNodeIdentity(
 }
 
 /**
- * Creates the identity of an initial member. Several members derive the same cluster ID from their list. A
- * sole initial member picks a random ID. If it loses its disk and bootstraps again, members that joined it
- * then see a different cluster.
+ * Creates the identity of one of a new cluster's initial members. If there are several, each derives the same
+ * cluster ID by hashing the member list.
+ *
+ * A sole initial member picks a random cluster ID instead. If it later loses its disk and bootstraps again,
+ * it gets another ID. Members that had joined it then do not mistake the empty store for their cluster.
  */
 export function initialMemberIdentity(
   random: Random,
@@ -53,7 +55,7 @@ export function initialMemberIdentity(
 
 /**
  * Creates the identity of an initial member of a cluster restored from a snapshot.
- * @param seed at least 8 bytes, equal on all initial members
+ * @param seed The bytes from which the cluster ID is derived: at least 8, and equal on all initial members.
  */
 export function restoredIdentity(
   nodeId: number,

@@ -15,7 +15,7 @@ import { crc32 } from '../../storage/crc32.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { isNewer, newerFormatError } from '../../storage/newer_format.ts';
 
-/** Schema of the `checksum` field. */
+/** The `checksum` field of a JSON file such as node.json: a CRC-32 as eight hexadecimal digits. */
 export const checksumSchema = lazy(() => z.string().regex(/^[0-9a-f]{8}$/));
 
 export function checksumOf(document: object): string {
@@ -36,7 +36,10 @@ export function verifyChecksummed<T>(parsed: unknown, schema: z.ZodType<T>): T {
   return schema.parse(document);
 }
 
-/** Larger numbers are not valid format versions. */
+/**
+ * The highest valid `formatVersion` of a JSON file. A larger number is not taken for the format of a later
+ * release.
+ */
 const MAX_VERSION = 0xffff;
 const versionSchema = lazy(() =>
   z.looseObject({

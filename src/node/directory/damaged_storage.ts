@@ -50,8 +50,9 @@ export interface TreeRecoveryContext {
 }
 
 /**
- * An applied state that outlived the node's damaged tree. The node starts from it with an empty tree, until a
- * peer's snapshot repairs it.
+ * The applied state from which a node starts. If the node's tree is damaged, this state comes from a file
+ * that survived, such as `applied.state`. The node then runs with an empty tree until a peer's snapshot
+ * repairs it.
  */
 export interface KnownState {
   readonly index: number;
@@ -62,8 +63,8 @@ export interface KnownState {
 }
 
 /**
- * Returns the state from which the node can start without its tree. Returns undefined if there is no usable
- * state or no other voter.
+ * Returns the applied state from which a node with a damaged tree can start, and then rebuild its data.
+ * Returns undefined if no usable state has survived, or if there is no other voter to repair from.
  */
 export async function findRecoveryState(context: TreeRecoveryContext): Promise<KnownState | undefined> {
   const known = await findAppliedState(context);
@@ -89,7 +90,11 @@ export function withTreeSetAside(error: KvError, newPath: string): KvError {
   });
 }
 
-/** Returns an applied state at or after the start of the log, if there is one. */
+/**
+ * Finds an applied state from which the log continues without a gap. Looks in the manifests of the current
+ * tree and of damaged trees, in `applied.state`, and in `snapshots/`. Returns undefined if none is recent
+ * enough.
+ */
 export async function findAppliedState(context: TreeRecoveryContext): Promise<KnownState | undefined> {
   const { disk, path, log } = context;
   const from = log.firstIndex() - 1;
@@ -102,7 +107,8 @@ export async function findAppliedState(context: TreeRecoveryContext): Promise<Kn
   const backup = await readAppliedStateBackup(disk, path);
   if (backup !== undefined && backup.index >= from) return decodeKnownState(backup);
   const snapshot = await readNewestSnapshotState(disk, `${path}/snapshots`);
-  // A snapshot beyond the end of the log may have been received but never installed.
+  // Do not use a snapshot file whose index lies beyond the end of the log. The node may have received that
+  // snapshot but never installed it.
   if (snapshot === undefined || snapshot.index < from || snapshot.index > log.lastIndex()) return undefined;
   return decodeKnownState(snapshot);
 }
@@ -136,7 +142,7 @@ function latestConfiguration(
   return configuration;
 }
 
-/** Returns the trees that were set aside, oldest first, with the size of their tables. */
+/** Lists the directories `tree.damaged-N`, oldest first, each with the size of its tables. */
 export async function damagedTrees(disk: Disk, path: string): Promise<{ path: string; sizeBytes: number }[]> {
   const trees = [];
   for (const number of (await damagedTreeNumbers(disk, path)).sort((a, b) => a - b)) {
@@ -161,7 +167,10 @@ async function damagedTreeNumbers(disk: Disk, path: string): Promise<number[]> {
 /** Matches the names that salvage gives to corrupt log directories (offline/salvage.ts). */
 export const DAMAGED_LOG_PATTERN = /^log\.damaged-(\d{1,6})$/;
 
-/** Whether this node has or had peers, judging by the files other than its log. */
+/**
+ * Whether this node has ever had peers, judging by node.json, the tree's manifest and `applied.state`. It
+ * does not read the log, because the log may be damaged.
+ */
 export async function hasPeers(
   disk: Disk,
   path: string,
@@ -176,8 +185,8 @@ export async function hasPeers(
       const applied = await read();
       if (applied !== undefined) configurations.push(decodeNodeState(applied.state).configuration);
     } catch {
-      // Ignore damage to this file, so that it does not mask the corruption of the log that is being
-      // reported.
+      // Skip a manifest or `applied.state` that cannot be read. The caller is usually reporting other damage,
+      // such as a corrupt log, and an error from here would hide that report.
     }
   }
   // An empty initial configuration means that the node joined an existing cluster.

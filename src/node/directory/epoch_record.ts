@@ -5,13 +5,13 @@
  *
  * A node begins a new epoch at each start and periodically while running. An epoch is an incrementing number
  * plus a random mark. The node persists it before announcing it, and peers persist it before replying. A
- * member whose directory was wiped or rolled back reuses a number with a different mark, which start_check.ts
- * detects.
+ * member whose directory was wiped or rolled back announces a number that it has used before, but with a
+ * different mark. start_check.ts detects that.
  *
  * Invariants:
  * - An epoch is announced only after it is durable.
- * - The number advances only after the previous epoch is confirmed, so repeated restarts cannot skip past the
- *   number that peers know.
+ * - The number advances only after the peers have accepted the previous epoch. A rolled-back node therefore
+ *   cannot overtake the number that its peers know by restarting repeatedly.
  * - An epoch accepted by `acceptPeerEpoch` is durable when the call resolves. On a full disk, changes instead
  *   stay in memory until a later write succeeds, because the node must be able to start and free space.
  */
@@ -73,7 +73,10 @@ export async function writeFirstRecord(disk: Disk, path: string, identity: Initi
   } satisfies Document);
 }
 
-/** Returns the record to assume for a directory without `epochs.json`: every initial voter is at epoch 1. */
+/**
+ * Returns the epochs to assume for a directory without `epochs.json`, which a single node or an old release
+ * has created. This node and every other initial voter count as being at epoch 1.
+ */
 function legacyRecord({ nodeId, configuration }: InitialIdentity): Document {
   const first = { number: 1, mark: '' };
   const others = configuration.voters.filter((id) => id !== nodeId);
@@ -110,7 +113,10 @@ export class EpochRecord {
   readonly #path: string;
   #document: Document;
   #own: Epoch;
-  /** Tail of the promise chain that serializes writes. */
+  /**
+   * Resolves when the last queued write of `epochs.json` has ended. Each write waits for it, so no two
+   * overlap.
+   */
   #writeChain: Promise<void> = Promise.resolve();
 
   private constructor(disk: Disk, path: string, document: Document) {
@@ -125,27 +131,31 @@ export class EpochRecord {
     return new EpochRecord(disk, path, (await readEpochFile(disk, path)) ?? legacyRecord(identity));
   }
 
-  /** This node's latest durable epoch, which is safe to announce. */
+  /** This node's latest epoch that is safely on disk. Only such an epoch may be announced to the peers. */
   get own(): Epoch {
     return this.#own;
   }
 
   /**
-   * True for an initial member until its peers have accepted its first epoch. Until then it has never voted
-   * from this directory.
+   * True while this node is one of a new cluster's initial members, and its peers have not yet accepted its
+   * first epoch. Such a node has never voted with this data directory.
    */
   get founding(): boolean {
     return this.#document.founding;
   }
 
-  /** The reason why this directory must no longer be used, or empty if it is usable. */
+  /**
+   * The error message with which the node has stopped for good (MEMBER_STATE_LOST), as after it found that
+   * its directory was rolled back. Empty if the directory is usable.
+   */
   get lost(): string {
     return this.#document.lost;
   }
 
   /**
-   * Begins a new epoch, unless the peers have not accepted the current one yet. Otherwise repeated restarts
-   * could count a rolled-back directory past the epoch that the peers know.
+   * Increments this node's epoch and saves it. Does nothing if the peers have not yet accepted the current
+   * epoch. Without that rule, a node restored from an old copy could restart until its epoch exceeds the one
+   * that its peers remember, and they would not notice the rollback.
    * @throws DiskError
    */
   async begin(random: Random): Promise<void> {
@@ -170,7 +180,7 @@ export class EpochRecord {
   }
 
   /**
-   * Marks the directory as permanently unusable.
+   * Records in `epochs.json` that this node must never start from this directory again, and why.
    * @throws DiskError
    */
   async markUnusable(why: string): Promise<void> {
@@ -179,8 +189,9 @@ export class EpochRecord {
   }
 
   /**
-   * Records a peer's epoch and drops removed members. Returns false if the epoch is older than or conflicts
-   * with the known one, which means that the peer has lost state.
+   * Saves the epoch that a peer announces, and forgets the epochs of members that have left the cluster.
+   * Returns false if this node already knows a higher epoch of that peer, or the same number with another
+   * random mark. Either means that the peer's directory was wiped or rolled back.
    * @throws DiskError
    */
   async acceptPeerEpoch(
@@ -192,7 +203,8 @@ export class EpochRecord {
     const known = peers.find((peer) => peer.id === id);
     if (known !== undefined && known.number >= number) {
       if (known.number !== number || known.mark !== mark) return false;
-      // A duplicate request: wait for the first one's write, which may still be in flight.
+      // The peer has announced this same epoch before. The write that saves it may still be running, so wait
+      // for that write before accepting.
       await this.#writeChain;
       return true;
     }
@@ -207,12 +219,13 @@ export class EpochRecord {
     return this.#writeChain;
   }
 
-  /** Persists the record. Returns false if the disk is full. */
+  /** Writes `epochs.json`. Returns false if the disk is full. */
   async #save(): Promise<boolean> {
     const written = this.#writeChain.then(() =>
       writeChecksummedJson(this.#disk, this.#path, FILE, this.#document),
     );
-    // This caller receives the error below. Later writes must still run.
+    // Keep a failed write from rejecting the queue of writes, so that later ones still run. The `await` below
+    // still receives the error.
     this.#writeChain = written.catch(() => undefined);
     try {
       await written;

@@ -23,7 +23,10 @@ import { writeFirstRecord } from './epoch_record.ts';
 
 const FORMAT_VERSION = 1;
 const FILE = 'node.json';
-/** Errors that mean incompatibility rather than corruption. */
+/**
+ * These errors from reading node.json mean that this release cannot use the directory, not that the file is
+ * damaged. They are passed on unchanged, whereas all other errors become CORRUPT.
+ */
 const INCOMPATIBILITY_CODES: ReadonlySet<ErrorCode> = new Set(['TREE_UNAVAILABLE', 'UNSUPPORTED_VERSION']);
 
 export interface Identity {
@@ -99,7 +102,8 @@ export async function readIdentity(disk: Disk, path: string): Promise<Identity |
 }
 
 export async function writeIdentity(disk: Disk, path: string, identity: Identity): Promise<void> {
-  // Write the epoch record first: node.json without it looks like a directory that predates epochs.
+  // Write `epochs.json` before node.json. After a crash in between, a directory with only node.json would be
+  // mistaken for one from an old release that kept no epochs.
   await writeFirstRecord(disk, path, identity);
   await replaceIdentity(disk, path, identity);
 }

@@ -71,7 +71,10 @@ export class ReleaseRecord {
     return this.#lowestLevel;
   }
 
-  /** Notes that a member has run a release of this feature level. */
+  /**
+   * Records that some member has run a release whose feature level is `level`, and lowers `lowestLevel` to it
+   * if needed. `save` writes the change to `release.json`.
+   */
   observe(level: number): void {
     this.#lowestLevel = Math.min(this.#lowestLevel, level);
   }
@@ -89,13 +92,17 @@ export class ReleaseRecord {
       });
   }
 
-  /** Resolves when no write is running. */
+  /** Resolves when no write of `release.json` is running. */
   async close(): Promise<void> {
     await this.#saving;
   }
 }
 
-/** Records that this release has opened the directory. @throws DiskError */
+/**
+ * Records in `release.json` that this release of Kvorum has opened the directory, unless the file names a
+ * later one.
+ * @throws DiskError
+ */
 export async function recordRelease(disk: Disk, path: string, isNew: boolean): Promise<ReleaseRecord> {
   const last = await readReleaseFile(disk, path);
   const firstLevel = isNew ? SUPPORTED_LEVEL : (last?.firstLevel ?? 0);
@@ -105,15 +112,15 @@ export async function recordRelease(disk: Disk, path: string, isNew: boolean): P
   try {
     if (release !== last?.release) await write(last?.lowestLevel);
   } catch (error) {
-    // A full disk must not prevent startup.
+    // Skip the update of `release.json` on a full disk, so that the node can still start.
     if (!(error instanceof DiskError && error.code === 'NO_SPACE')) throw error;
   }
   return new ReleaseRecord(firstLevel, last?.lowestLevel ?? firstLevel, write);
 }
 
 /**
- * Adds the release that can open the directory to an UNSUPPORTED_VERSION error. Returns other errors
- * unchanged.
+ * Adds "Open it with Kvorum X" to an UNSUPPORTED_VERSION error, if `release.json` shows that a later release
+ * X has opened the directory. Returns any other error unchanged.
  */
 export async function withReleaseHint(error: unknown, disk: Disk, path: string): Promise<unknown> {
   if (!(error instanceof KvError && error.code === 'UNSUPPORTED_VERSION')) return error;

@@ -7,10 +7,10 @@
  * to write the mark, so the follower drops the entry. It accepts the leader's resend once the mark is
  * durable.
  *
- * The mark is a file in `log/` that has the feature level in its name. Releases up to 0.3.0 take it for a
- * segment in a newer format. That is the only way to make all of those releases fail with
- * UNSUPPORTED_VERSION. But any mark locks all of them out, so the feature levels that one of them supports
- * have no mark.
+ * The mark is a file in `log/` that has the feature level in its name. Releases up to 0.3.0 do not know
+ * marks, but they take this file for a log segment in a newer format. That is the only way to make all of
+ * those releases fail with UNSUPPORTED_VERSION. They fail on any mark, whatever feature level it names. So no
+ * mark is written for a feature level that one of those releases supports.
  *
  * Invariants:
  * - The mark is durable before the log or the tree holds its feature level.
@@ -80,14 +80,16 @@ export class LevelMark {
    */
   raise(level: number): Promise<void> {
     const raised = this.#lastRaise.then(() => (this.#covers(level) ? undefined : this.#set(level)));
-    // The caller receives the error through the returned promise.
+    // Keep a failure from rejecting `#lastRaise`, so that later writes of the marker file still run. The
+    // caller receives the error through the returned promise.
     this.#lastRaise = Promise.allSettled([raised]);
     return raised;
   }
 
   /**
-   * Returns whether these entries may be logged. If they set a feature level, the marker file that locks out
-   * older releases must name it first. If it does not yet, starts to write that file in the background.
+   * Returns whether these entries may be appended to the log yet. An entry that raises the feature level must
+   * wait until a marker file in `log/` names that feature level, because the file locks out older releases.
+   * If the file is not written yet, this starts writing it in the background and returns false.
    * @throws KvError PROTOCOL
    */
   admits(entries: readonly Entry[]): boolean {
@@ -105,8 +107,9 @@ export class LevelMark {
   }
 
   /**
-   * Yields a snapshot's records unchanged. Before the record that sets the feature level, writes the marker
-   * file that locks out releases without support for it.
+   * Yields a snapshot's records unchanged. One of the records holds the cluster's feature level. Before
+   * yielding that record, this writes the marker file in `log/` that locks out the releases that do not
+   * support that feature level.
    */
   async *raisingFor(records: AsyncIterable<StoredRecord[]>): AsyncGenerator<StoredRecord[]> {
     for await (const page of records) {
@@ -117,8 +120,9 @@ export class LevelMark {
   }
 
   /**
-   * At startup, makes the marker file in `log/` name the feature level of the stored data. It restores a lost
-   * or damaged file, and lowers a feature level that never reached the log or the tree.
+   * At startup, makes the marker file in `log/` name the feature level of the stored data. That rewrites a
+   * lost or damaged marker file. It also lowers a marker that was written for a higher feature level which
+   * then never reached the log or the tree.
    * @param flushedLevel Reads the feature level in the tree, which holds the entries up to `flushedIndex`.
    * @throws KvError UNSUPPORTED_VERSION, STORAGE_FAILED
    */

@@ -45,9 +45,12 @@ const documentSchema = lazy(() =>
 
 interface StoredLineage {
   readonly lineage: Lineage;
-  /** The wall-clock time at which this node applied the first entry of an empty cluster, or 0. */
+  /**
+   * When the cluster was created: the wall-clock time at which this node applied log entry 1. It is 0 if
+   * unknown.
+   */
   readonly bootstrappedMs: number;
-  /** Why the file could not be used, if it exists. */
+  /** The error from reading `lineage.json`, if the file exists but is unreadable or damaged. */
   readonly problem?: string;
 }
 const NOTHING_STORED: StoredLineage = { lineage: EMPTY_LINEAGE, bootstrappedMs: 0 };
@@ -68,7 +71,8 @@ export async function readLineageFile(disk: Disk, path: string, clusterId: strin
   try {
     const text = new TextDecoder().decode(await disk.readFile(file));
     const stored = verifyChecksummed(JSON.parse(text), documentSchema());
-    // Ignore the file of another cluster, which `kvorum recover` of an earlier release leaves in place.
+    // Ignore a `lineage.json` with another cluster's ID. In earlier releases, `kvorum recover` gives the
+    // directory a new cluster ID, but leaves the old cluster's file in place.
     return stored.clusterId === clusterId ? stored : NOTHING_STORED;
   } catch (error) {
     return { ...NOTHING_STORED, problem: messageOf(error) };
@@ -82,8 +86,9 @@ export interface ParentHistory {
 }
 
 /**
- * Describes the point at which a restored or recovered cluster branches off `history`. `history` is undefined
- * for a restore from a snapshot file, which does not name its origin.
+ * Describes where a restored or recovered cluster branches off the old cluster, `history`: the old cluster's
+ * ID, and the log position and revision at which its data was copied. `history` is undefined for a restore
+ * from a snapshot file, because such a file does not name its cluster.
  */
 export function parentAt(
   history: ParentHistory | undefined,
@@ -141,7 +146,7 @@ export class LineageRecord {
   #saving: Promise<void> = Promise.resolve();
   #isSaveQueued = false;
   #closed = false;
-  /** Called when a write fails for another reason than a full disk. The node must then stop. */
+  /** Called when writing `lineage.json` fails for any reason but a full disk. The node must then stop. */
   onFailure: (error: unknown) => void = () => undefined;
 
   private constructor(options: LineageRecordOptions, { lineage, bootstrappedMs }: StoredLineage) {
@@ -180,13 +185,14 @@ export class LineageRecord {
   }
 
   /**
-   * Records the no-op entry that opens a term.
-   * @param before the position of the entry that precedes it
+   * Records the start of a Raft term in `lineage.json`: the index of the leader's no-op entry, and the random
+   * bytes in that entry that identify this history.
+   * @param before The position of the entry that precedes the no-op entry.
    */
   beginTerm(entry: Entry, before: AppliedPosition): void {
     const { index, term } = entry;
     const mark = markOf(entry);
-    // The term is already recorded if its entry is applied again, in the log replay after a restart.
+    // After a restart, the log replay applies a term's first entry again. Do not record that term twice.
     if (this.#lineage.terms.some((span) => span.term === term && span.mark === mark)) return;
     if (index === 1 && mark !== '') this.#bootstrappedMs = this.#options.clock.wallMs();
     this.#lineage = this.at(before);
@@ -195,8 +201,9 @@ export class LineageRecord {
   }
 
   /**
-   * Copies from the leader's lineage, `leaders`, the applied terms that this node has not recorded, such as
-   * those whose entries it skipped by installing a snapshot.
+   * Fills the gaps in this node's list of past terms (its lineage) from the leader's list, `leaders`. A node
+   * has such gaps if it skipped entries by installing a snapshot. Only terms up to this node's applied index
+   * are copied.
    */
   adopt(leaders: Lineage, position: AppliedPosition): void {
     const known = this.at(position);
@@ -206,13 +213,16 @@ export class LineageRecord {
     this.#save();
   }
 
-  /** Stops writing. Resolves when the writes that were requested before have finished. */
+  /** Stops updating `lineage.json`. Resolves when the writes that are already queued have finished. */
   close(): Promise<void> {
     this.#closed = true;
     return this.#saving;
   }
 
-  /** Applied entries are authoritative: recorded terms that contradict them are dropped. */
+  /**
+   * Returns the recorded list of terms, merged with the terms of newly applied entries (`applied`). A
+   * recorded term that contradicts those entries is dropped, because the applied log is the truth.
+   */
   #extendedBy(applied: Lineage): Lineage {
     const terms = this.#lineage.terms.filter((span) => findFork({ terms: [span] }, applied) === undefined);
     return mergeLineages({ ...this.#lineage, terms }, applied);

@@ -91,15 +91,21 @@ export interface NodeStorage {
   readonly appliedTerm: number;
   readonly appliedConfiguration: Configuration;
   /**
-   * Set if the engine has lost applied data. Reads, apply and flushes must then wait for a peer's snapshot.
+   * The error that explains why the tree lacks data that this node had applied, as after a damaged tree was
+   * set aside. Undefined if nothing is lost. While data is lost, the node must not read, apply or flush until
+   * it has installed a peer's snapshot.
    */
   readonly lost: KvError | undefined;
   /**
-   * Writes `applied.state`, so that the node can restart even after its trees are deleted.
+   * Copies the applied state, which includes the membership, to `applied.state`. The node can then restart
+   * and find its peers even after its LSM tree and any damaged trees are deleted.
    * @throws DiskError
    */
   backUpState(): Promise<void>;
-  /** Returns the applied state before the first entry. */
+  /**
+   * Returns the encoded applied state of a node that has applied no entry: no keys, and the initial
+   * membership.
+   */
   emptyState(): Uint8Array;
   close(): Promise<void>;
 }
@@ -156,7 +162,8 @@ async function openLocked(
   opened.push(levelMark);
   await refuseInterruptedRecovery(disk, path);
   await refuseInterruptedRestore(disk, path);
-  // Make the directories durable too: a crash that loses a directory loses even the synced files in it.
+  // Create the subdirectories and sync their names to disk. If a crash loses a directory, it also loses the
+  // files in it, even those that were synced.
   for (const name of ['log', 'tree', 'snapshots']) await makeDurableDirectory(disk, `${path}/${name}`);
   let identity = await readIdentity(disk, path);
   const isNew = identity === undefined;
@@ -184,8 +191,8 @@ async function openLocked(
   }
   const context: TreeRecoveryContext = { disk, path, identity, log };
   const { tree, damage } = await openTreeOrSetAside(context, options, memory);
-  // A flushed memtable that stays in memory acts as a cache, so keep none if the configured cache is smaller
-  // than a memtable.
+  // The engine can keep flushed memtables in memory as a read cache. Keep none if the user has set the block
+  // cache smaller than one memtable, because they would take more memory than that cache.
   const { blockCacheBytes = Number.POSITIVE_INFINITY, memtableSizeBytes } = config.storage;
   const retainsFlushed = tree.getNow !== undefined && blockCacheBytes >= memtableSizeBytes;
   const pool = memtablePoolFor(config.storage, options.publisher);
@@ -224,15 +231,16 @@ async function openLocked(
     const applied = (engine.durable?.index ?? 0) >= known.index ? engine.durable : lostState;
     if (applied !== undefined) await stateBackup.ensureCovers(applied.index, applied);
   };
-  // Keep the snapshot files of older releases while the tree's data is lost: one of them may be this node's
-  // only copy (snapshot_space.ts).
+  // Older releases kept snapshot files in `snapshots/`. Delete them, unless the tree has lost its data: one
+  // of those files may then be this node's only copy of the data (snapshot_space.ts).
   if (lost === undefined) await removeOldSnapshots(context);
   if (lost === undefined)
     await levelMark.align(() => readLevel(engine, stateMachine.revision), known.index, log);
   const { clusterId } = identity;
   const lineage = await LineageRecord.open({ disk, path, clusterId, log, clock: ports.clock, logger });
   opened.push(lineage);
-  // A directory that is still empty after an interrupted initialization also counts as new.
+  // `release.json` records which release created the directory. A directory without any entry counts as
+  // created by this release, even if an earlier, interrupted start has already written its node.json.
   const release = await recordRelease(disk, path, isNew || (known.index === 0 && log.lastIndex() === 0));
   opened.push(release);
   return {
@@ -253,8 +261,9 @@ async function openLocked(
     lost,
     close: () =>
       closeAll(opened).catch(async (error: unknown) => {
-        // Ignore the error if the program has deleted the directory, because nothing is left to save. If the
-        // check for that fails too, throw the original error.
+        // Ignore a failure to close the files if the application has deleted the data directory, because
+        // nothing is left to save. If the directory's existence cannot be checked, throw the error from
+        // closing.
         if (await disk.exists(path).catch(() => true)) throw error;
       }),
   };
@@ -264,7 +273,8 @@ async function removeOldSnapshots({ disk, path }: TreeRecoveryContext): Promise<
   try {
     await removeSnapshotFiles(disk, `${path}/snapshots`);
   } catch (error) {
-    // Ignore a full disk: the node can start all the same, and its next start tries again.
+    // Ignore a full disk. The node can start with the old snapshot files in place, and its next start tries
+    // again to delete them.
     if (!isNoSpace(error)) throw error;
   }
 }
@@ -282,15 +292,16 @@ async function refuseInterruptedRecovery(disk: Disk, path: string): Promise<void
 async function refuseInterruptedRestore(disk: Disk, path: string): Promise<void> {
   const file = `${path}/${RESTORE_DIRECTORY}`;
   if (!(await disk.exists(file))) return;
-  // A restore moves node.json into place last. If it exists, the restore is complete except for removing its
-  // temporary directory.
+  // A restore moves node.json into place last. So if node.json exists, the restore has finished, and only its
+  // temporary directory remains to be removed.
   if (await disk.exists(`${path}/node.json`)) return disk.removeTree(file);
   const problem = 'a restore into this directory was interrupted: run "kvorum restore" again';
   throw new KvError('CORRUPT', `${path}: ${problem}`, { details: { file, problem, reason: 'interrupted' } });
 }
 
 /**
- * Checks the tree's format version. Runs before the log is opened, because opening may modify the log.
+ * Rejects a tree that a later release has written. Call it before opening the log. Opening may modify the
+ * log, and a directory of a later release must stay unchanged.
  * @throws KvError UNSUPPORTED_VERSION
  */
 async function checkTreeVersion(disk: Disk, path: string, { tree }: Identity): Promise<void> {
@@ -298,14 +309,15 @@ async function checkTreeVersion(disk: Disk, path: string, { tree }: Identity): P
   try {
     await readManifest(disk, `${path}/tree`);
   } catch (error) {
-    // Corruption is detected again and handled when the tree is opened.
+    // Ignore a corrupt manifest here. Opening the tree later meets the same corruption and handles it.
     if (!isCorruptionError(error)) throw error;
   }
 }
 
 /**
- * Opens the log. On a full disk, first deletes unreferenced tables and old snapshot files, and retries. An
- * interrupted snapshot install may have left those, and the normal cleanup runs only after the log is open.
+ * Opens the log. If the disk is full, deletes old snapshot files and the tables that the manifest does not
+ * list, and tries again. An interrupted snapshot install may have left such files, and the normal cleanup
+ * removes them only after the log is open.
  */
 async function openLogFreeingSpace(options: OpenStorageOptions, identity: Identity): Promise<SegmentedLog> {
   const { disk, path } = options;
@@ -313,7 +325,8 @@ async function openLogFreeingSpace(options: OpenStorageOptions, identity: Identi
     return await openLog(options, identity);
   } catch (error) {
     if (!(error instanceof KvError && error.code === 'NO_SPACE') || identity.tree !== 'tables') throw error;
-    // Without a manifest no file is known to be unneeded, and the caller empties the reserve file instead.
+    // Without a readable manifest, no table is known to be unused, so delete none. Rethrow NO_SPACE, upon
+    // which `openStorage` empties the reserve file and tries again.
     const manifest = await readManifest(disk, `${path}/tree`).catch(() => undefined);
     if (manifest === undefined) throw error;
     const live = new Set(manifest.levels.files().map(({ fileNumber }) => fileNumber));
@@ -353,8 +366,9 @@ async function openLog(
 }
 
 /**
- * Returns a problem description if there is a tree but no log segment. The log is created first, so it must
- * have been lost, along with the term, vote and unflushed writes.
+ * Detects a lost log: the directory has an LSM tree, but no log segment. A node creates its log before its
+ * tree, so the log must have been lost, along with the term, the vote and the unflushed writes. Returns a
+ * description of that problem, or undefined if there is none.
  */
 export async function detectMissingLog(disk: Disk, path: string): Promise<string | undefined> {
   const [log, tree] = await Promise.all([namesIn(disk, `${path}/log`), namesIn(disk, `${path}/tree`)]);
@@ -373,7 +387,10 @@ async function assertLogExists(disk: Disk, path: string): Promise<void> {
   throw new KvError('CORRUPT', `${file}: ${problem}`, { details: { file, offset: 0, problem } });
 }
 
-/** Opens the tree. If it is corrupt and peers have the data, sets it aside and opens an empty one. */
+/**
+ * Opens the LSM tree. If the tree is corrupt and other voters have the data, renames it to `tree.damaged-N`
+ * and opens an empty tree instead.
+ */
 async function openTreeOrSetAside(
   context: TreeRecoveryContext,
   { config, ports, logger }: OpenStorageOptions,
@@ -399,8 +416,9 @@ async function openTreeOrSetAside(
 }
 
 /**
- * Returns the applied state to start from: the tree's, or the last known one if there is a gap between tree
- * and log.
+ * Returns the applied state from which the node starts. Normally that is the state in the tree. If the log
+ * begins later than the tree ends, applied data is lost. The state then comes from another file, such as
+ * `applied.state`, and `lost` describes the loss.
  * @throws KvError CORRUPT
  */
 async function startupState(

@@ -61,7 +61,8 @@ export async function settleTree(
       await copyToTables(options, log, `${path}/tree`);
     } catch (error) {
       await removeTables(disk, `${path}/tree`).catch((cause: unknown) => {
-        // Ignore a disk error: the next start removes the tables, and the first error is more useful.
+        // Ignore a failure to remove the half-built tables. The next start removes them, and the error that
+        // stopped the conversion is the more useful one to report.
         if (!(cause instanceof DiskError)) throw cause;
       });
       throw conversionError(asStorageError(error), path);
@@ -81,8 +82,9 @@ export async function copyToTables(
   const treePath = `${path}/tree`;
   const source = await readTreeFiles(disk, treePath);
   const { applied, droppedIndex } = source;
-  // In RocksDB's write-ahead log, corruption looks like a harmless torn tail. Nothing is lost only if the
-  // Raft log still has every entry after RocksDB's last readable one.
+  // Corruption in RocksDB's own write-ahead log looks like a harmless torn tail, so RocksDB's data may
+  // silently end too early. That loses nothing as long as the Raft log still has all later entries. Fail if
+  // it does not.
   const index = applied?.index ?? 0;
   if (log.firstIndex() > index + 1 || log.lastIndex() < droppedIndex)
     throw corruptError(
@@ -146,7 +148,9 @@ function isSameRecord(a: StoredRecord, b: StoredRecord): boolean {
   );
 }
 
-/** Removes the output of an unfinished conversion. */
+/**
+ * Removes the built-in tables and their manifest, which an unfinished conversion from RocksDB may have left.
+ */
 async function removeTables(disk: Disk, treePath: string): Promise<void> {
   const names = await disk.list(treePath);
   const tables = names.includes(TABLES_DIRECTORY) ? await disk.list(`${treePath}/${TABLES_DIRECTORY}`) : [];
@@ -159,7 +163,8 @@ async function removeRocksDb(disk: Disk, path: string): Promise<void> {
   const treePath = `${path}/tree`;
   if (!(await disk.exists(`${treePath}/${MANIFEST_NAME}`)))
     throw corruptError(treePath, 'it holds RocksDB, but node.json names the built-in tables');
-  // A killed process may have replaced node.json without making that durable.
+  // Sync the directory before deleting RocksDB's files. A killed process may have switched node.json to the
+  // built-in tables without a sync, and a power loss could then bring back the node.json that names RocksDB.
   await disk.syncDirectory(path);
   await removeEntries(disk, treePath, (name) => ROCKSDB_ENTRY.test(name));
 }

@@ -1,6 +1,6 @@
 /**
- * Measures the node's free disk space, and keeps its reserve file. It decides nothing: each reading goes to
- * the node's facts, and the policy says when to spend the reserve (condition/).
+ * Measures the node's free disk space, and keeps its reserve file. It decides nothing itself. It passes each
+ * measurement to the node's health logic (condition/), which decides when to empty the reserve file.
  *
  * Freeing space needs space, because a delete must be logged and flushed first. If another program fills the
  * disk, the gauge truncates the reserve file to 0 bytes ("spends" it), and the store can delete again. Once
@@ -29,7 +29,8 @@ const NEW_NAME = 'reserve.new';
 /** The smallest reserve: enough to log some deletes, and then for a small flush and a new log segment. */
 export const MIN_RESERVE_BYTES = MIB / 2;
 /**
- * A reserve of the minimum size is written only after this uptime, so that a short script avoids the cost.
+ * A small store writes its reserve file only after it has been open for this long, so that a short script
+ * does not pay for that write.
  */
 const MIN_UPTIME_MS = 500;
 /** How often the reserve file is inspected, in case another program has removed or emptied it. */
@@ -44,14 +45,18 @@ const DATA_SIZE_DIVISOR = 8;
 /** The reserve file grows only while free space is at least this multiple of its target size. */
 const FREE_FACTOR = 4;
 /**
- * The gauge measures again when the writes since the last reading reach the writable space divided by
- * `REMEASURE_DIVISOR`. If they reach that space divided by `BLOCK_DIVISOR` first, writes wait for the
- * measurement, because each written byte takes space twice: in the log and in a table.
+ * These two numbers decide when the free disk space is measured again. A new measurement starts once the
+ * bytes written since the last one reach the then writable space divided by `REMEASURE_DIVISOR`. If they
+ * reach that space divided by `BLOCK_DIVISOR` before the measurement ends, further writes wait for it. They
+ * must wait so early because each written byte takes space twice: in the log and in a table.
  */
 const REMEASURE_DIVISOR = 8;
 const BLOCK_DIVISOR = 3;
 const MIN_MEASURE_INTERVAL_BYTES = MIB;
-/** Bytes that may be written before the first measurement. */
+/**
+ * After startup, this many bytes may be written before writes wait for the first measurement of the free disk
+ * space.
+ */
 const MAX_UNMEASURED_BYTES = 8 * MIB;
 
 export interface SpaceGaugeOptions {
@@ -64,8 +69,9 @@ export interface SpaceGaugeOptions {
   /** Whether a snapshot is being installed. The reserve does not grow then: the install needs the space. */
   readonly isInstalling: () => boolean;
   /**
-   * Returns the store's side of a free-space reading: how much space it needs and uses temporarily, whether a
-   * write has failed, and whether it is freeing space.
+   * Returns the facts about the store that accompany each measurement of the free disk space: how much space
+   * the store needs, how much it uses only temporarily, whether a write has failed for lack of space, and
+   * whether the store is freeing space.
    */
   readonly demand: () => Pick<
     SpaceReading,
@@ -73,7 +79,10 @@ export interface SpaceGaugeOptions {
   >;
   readonly health: { assessment: Assessment; policy: Policy; note(news: Partial<Facts>): void };
   readonly applier: { readonly appliedBytes: number; whenApplied(bytes: number, call: () => void): void };
-  /** Blocks writes while a measurement is overdue. */
+  /**
+   * Holds writes back when so much was written since the last measurement of the free space that the disk
+   * could be full.
+   */
   readonly gate: Pick<SpaceGate, 'hold'>;
   readonly warn: (message: string, error: unknown) => void;
 }
@@ -99,14 +108,17 @@ export class SpaceGauge {
   }
 
   /**
-   * Runs a round: measures the free space, and then grows, shrinks or empties the reserve file. Joins the
-   * running round if there is one. Never rejects.
+   * Measures the free space, and then grows, shrinks or empties the reserve file. If that work is already
+   * running, returns its promise instead. Never rejects.
    */
   run(): Promise<void> {
     return this.#start(() => this.#round());
   }
 
-  /** Shrinks the reserve file to its target size. `run` does so only once the file exceeds twice that. */
+  /**
+   * Shrinks the reserve file to its target size, even if it is only a little too large. The periodic `run`
+   * shrinks it only once it exceeds twice the target.
+   */
   async trim(): Promise<void> {
     while (this.#currentRound !== undefined) await this.#currentRound;
     await this.#start(async () => {
@@ -136,8 +148,8 @@ export class SpaceGauge {
       this.#inspectAtMs = ports.clock.monotonicMs() + INSPECT_MS;
     }
     const { freeBytes, hasFailedWrite } = await this.#measure(this.#bytes);
-    // Empty the reserve file if the node's health policy says so. That policy has restricted writes by now,
-    // so they cannot consume the freed space.
+    // Empty the reserve file if the node's health policy asks for it. The policy has already restricted
+    // clients' writes at this point, so they cannot use up the freed space.
     if (health.policy.spendsReserve) {
       if (this.#isSpent) return;
       this.#isSpent = true;
@@ -147,8 +159,9 @@ export class SpaceGauge {
     }
     if (this.#isSpent) await this.#remove();
     this.#isSpent = false;
-    // Do not grow the reserve while a write counts as failed for lack of space. That may be stale: the log
-    // clears its disk-full flag only when it next allocates space.
+    // Do not grow the reserve file during a snapshot install, or while the log reports that a write failed on
+    // a full disk. That report may be out of date, because the log clears it only when it next allocates
+    // space.
     if (!hasFailedWrite && !this.#options.isInstalling()) await this.#grow(this.#bytes, freeBytes);
   }
 
@@ -228,10 +241,13 @@ export class SpaceGauge {
   }
 }
 
-/** The one place where a node asks its disk for the free space. */
+/** Returns the free space, in bytes, on the disk that holds `path`. */
 export const freeBytesOf = (disk: Disk, path: string): Promise<number> => disk.spaceLeftBytes(path);
 
-/** Empties the reserve file before the node starts. Returns false if there was none. */
+/**
+ * Empties the reserve file, to give a starting node or an offline command space on a full disk. Returns false
+ * if the file is missing or already empty.
+ */
 export async function releaseDiskReserve(disk: Disk, path: string): Promise<boolean> {
   if (!(await inspect(disk, path)).sizeBytes) return false;
   await resize(disk, path, 0);
@@ -239,9 +255,9 @@ export async function releaseDiskReserve(disk: Disk, path: string): Promise<bool
 }
 
 /**
- * Truncates the reserve file to `bytes`. Emptying it works even on file systems where unlinking needs free
- * space. Creates the file if it is missing, because an empty file tells the next start that the reserve was
- * used up.
+ * Truncates the reserve file to `bytes`. The node frees the reserve by truncating instead of deleting,
+ * because on some file systems a delete itself needs free space. A missing file is created, because an empty
+ * file tells the next start that the reserve was used up.
  */
 async function resize(disk: Disk, path: string, bytes: number): Promise<void> {
   const file = await disk.open(`${path}/${NAME}`, 'open');
@@ -252,7 +268,10 @@ async function resize(disk: Disk, path: string, bytes: number): Promise<void> {
   }
 }
 
-/** Returns the size of the reserve file, unless it is missing, and whether it begins with zeros. */
+/**
+ * Returns the reserve file's size, and whether the file begins with zeros. Both are undefined if the file is
+ * missing.
+ */
 async function inspect(disk: Disk, path: string): Promise<{ sizeBytes?: number; isZeros?: boolean }> {
   try {
     const file = await disk.open(`${path}/${NAME}`, 'read');

@@ -7,7 +7,8 @@
  *
  * Invariants:
  * - A directory that has the built-in tables keeps them.
- * - The tables replace RocksDB only if its package is certain not to load, and never without a warning.
+ * - A node falls back from RocksDB to the built-in tables only if RocksDB's package fails to load for a
+ *   permanent reason. It always logs a warning then.
  */
 import { type Logger, processWarnings, weighty } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';

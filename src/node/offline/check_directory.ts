@@ -42,8 +42,8 @@ export interface Damage {
   readonly offset: number | undefined;
   readonly problem: string;
   /**
-   * The range of stored keys whose records may be lost or wrong, if known. Keys include the keyspace byte,
-   * and `end` is exclusive.
+   * The range of keys whose records may be lost or wrong, if known. These are keys as the tree stores them,
+   * so each begins with a byte that separates users' keys from internal ones. `end` is exclusive.
    */
   readonly keyRange?: KeyRange;
 }
@@ -54,7 +54,10 @@ interface CheckReport {
   readonly damages: readonly Damage[];
   /** Informational findings, such as a torn write at the end of the log or files that were not checked. */
   readonly notes: readonly Damage[];
-  /** What earlier salvages and recoveries have lost, for as long as their old files are kept. */
+  /**
+   * Descriptions of the data that earlier salvages and recoveries have lost. Each is reported until the
+   * operator deletes its file, `loss.before-recovery-N`.
+   */
   readonly losses: readonly string[];
 }
 

@@ -14,8 +14,9 @@ export const nodeNotFoundError = (path: string): KvError =>
   new KvError('NOT_FOUND', `${path} is not a Kvorum data directory: node.json is missing`);
 
 /**
- * Runs `use` while the directory is locked, and converts its disk errors. If the command runs as root, the
- * files that it creates are given to the directory's owner, whose node could not open them otherwise.
+ * Runs `use` while the data directory is locked, and converts disk errors into `KvError`s. If the process
+ * runs as root, the files that `use` creates are handed to the directory's owner. The owner's node could not
+ * open files that belong to root.
  * @throws KvError LOCKED, UNSUPPORTED_VERSION, NO_SPACE, STORAGE_FAILED
  */
 export async function withLockedDirectory<T>(disk: Disk, path: string, use: () => Promise<T>): Promise<T> {

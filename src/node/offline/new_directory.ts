@@ -26,8 +26,8 @@ import { asStorageError } from '../stop_reason.ts';
 import { withLockedDirectory } from './locked_directory.ts';
 
 /**
- * A directory with only these files still counts as empty. `rm -r data/*` skips dot files, and so leaves the
- * ignore files of the previous store.
+ * A restore needs an empty directory, but a directory with only these files still counts as empty.
+ * `rm -r data/*` skips dot files, and so leaves the previous store's `.gitignore` and `.npmignore`.
  */
 const GIT_ENTRY = /^\.(gitignore|npmignore|gitkeep|keep)$/;
 
@@ -80,7 +80,8 @@ async function fill<T>(disk: Disk, path: string, build: (tempPath: string) => Pr
     await clear(disk, path);
     const built = await build(tempPath);
     await moveEntries(disk, `${tempPath}/log`, `${path}/log`, () => true);
-    // The ignore files of the temporary store must not replace the user's.
+    // Move the new store's other files into place, but not its `.gitignore` and `.npmignore`, which would
+    // replace the user's own. node.json moves last.
     await moveEntries(
       disk,
       tempPath,
@@ -149,7 +150,7 @@ export async function createLogAt(options: LogOptions, index: number, term: numb
   const log = await openSyncedLog({ ...options, config: { ...options.config, preallocateBytes } });
   try {
     await log.reset(index, term);
-    // Persist the term, so that the node never participates in an earlier one.
+    // Save `term` as Raft's current term, so that the node never votes or leads in an earlier term.
     await log.append({ term, vote: 0, commit: index }, [], true);
   } finally {
     await log.close();

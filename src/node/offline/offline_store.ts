@@ -38,8 +38,9 @@ import { levelSetBy, readLevel, refuseNewerLevel } from '../upgrade/features.ts'
 const SPACE_CHECK_MS = 200;
 
 /**
- * Used for log entries that do not record the limits under which their node applied them. If a command
- * succeeds under these, and a lease gets the TTL that it asks for, the outcome is the same under any limits.
+ * The limits for replaying log entries of release 0.1.0, which do not record the limits that their node had.
+ * These values are deliberately extreme. If a command succeeds under them, and a lease gets the TTL that it
+ * asks for, then the outcome is the same under any node's limits.
  */
 const STRICTEST_LIMITS = {
   maxCommandBytes: 1024,
@@ -50,8 +51,9 @@ const STRICTEST_LIMITS = {
 const LIMIT_CODES: readonly string[] = ['REQUEST_TOO_LARGE', 'LEASE_FULL', 'OVERLOADED'];
 
 /**
- * `limitsAreKnown` is true if `limits` are those of the node that wrote the log. Entries of release 0.1.0 do
- * not record their limits, although their outcome may depend on them.
+ * The settings of an offline command. `limitsAreKnown` is true if the settings' `limits` are those of the
+ * node that wrote the log. That matters for entries of release 0.1.0, whose outcome may depend on limits that
+ * they do not record.
  */
 export type OfflineConfig = Config & { readonly limitsAreKnown?: boolean };
 
@@ -67,8 +69,9 @@ export interface OfflineStoreOptions {
 }
 
 /**
- * A wrapper around both the state machine's `apply` and the engine that the state machine uses. A salvage
- * tracks lost data with one (salvage/lossy_replay.ts).
+ * Intercepts a log replay in two places: each command on its way to the state machine's `apply`, and each of
+ * the state machine's calls to the engine. A salvage uses this to track which commands touch lost data
+ * (salvage/lossy_replay.ts).
  */
 export type Replay = KvEngine & Pick<StateMachine, 'apply'>;
 
@@ -121,7 +124,10 @@ export class OfflineStore {
   get stateMachine(): StateMachine {
     return this.#stateMachine;
   }
-  /** A caller that writes directly to the engine must then call `afterDirectWrites`. */
+  /**
+   * The storage engine. A caller that writes to it directly, bypassing the state machine, must then call
+   * `afterDirectWrites`, so that full memtables are flushed.
+   */
   get engine(): StorageEngine {
     return this.#engine;
   }
@@ -141,7 +147,8 @@ export class OfflineStore {
   }
 
   /**
-   * Reads the feature level. @throws KvError CORRUPT; UNSUPPORTED_VERSION if this release does not support it
+   * Reads the feature level of the stored data.
+   * @throws KvError CORRUPT; UNSUPPORTED_VERSION if this release does not support that feature level
    */
   async level(): Promise<number> {
     const level = await readLevel(this.#engine, this.revision);
@@ -157,8 +164,8 @@ export class OfflineStore {
   }
 
   /**
-   * Applies an entry's commands until the store reaches `lastRevision`. If that happens mid-entry, no further
-   * entry may be applied.
+   * Applies a log entry's commands, but stops as soon as the store reaches `lastRevision`. If that leaves
+   * some of the entry's commands unapplied, the caller must apply no further entry.
    * @throws KvError CORRUPT if earlier entries are missing; CONFIG_INVALID, NO_SPACE, STORAGE_FAILED
    */
   async apply(entry: Entry, lastRevision = Number.POSITIVE_INFINITY): Promise<void> {
@@ -176,7 +183,11 @@ export class OfflineStore {
     this.#endEntry(index, term);
   }
 
-  /** Lets the engine flush what was written outside an entry. @throws KvError NO_SPACE, STORAGE_FAILED */
+  /**
+   * Call this after writing directly to the engine instead of through a log entry. It lets the engine flush a
+   * full memtable, and waits if the flushes have fallen behind.
+   * @throws KvError NO_SPACE, STORAGE_FAILED
+   */
   async afterDirectWrites(): Promise<void> {
     this.#endEntry(this.#index, this.#term);
     if (this.#engine.behind) await this.#failIfDiskFull(this.#caughtUp());
@@ -204,8 +215,9 @@ export class OfflineStore {
   }
 
   /**
-   * Checkpoints the new cluster's initial state and closes the store. `change` derives that state from the
-   * current one. The checkpoint counts as one more entry in `term`, and the new log starts after it
+   * Flushes the initial state of a restored or recovered cluster to the tree, and closes the store. The
+   * callback `change` derives that state from the current one, for example by raising the revision. The new
+   * state counts as one more log entry, in `term`, and the new cluster's log starts after that entry
    * (new_directory.ts).
    * @throws KvError NO_SPACE, STORAGE_FAILED, or any error from `change`
    */
@@ -267,8 +279,8 @@ export class OfflineStore {
   }
 
   /**
-   * Awaits `work`, but rejects on a full disk. The engine would wait forever, because nothing frees space
-   * offline.
+   * Awaits `work`, such as a flush, but rejects with NO_SPACE if the disk is full. The engine itself waits
+   * for free space, and would wait forever, because nothing frees space during an offline command.
    */
   async #failIfDiskFull(work: Promise<void>): Promise<void> {
     const { ports, path } = this.#options;
@@ -282,7 +294,8 @@ export class OfflineStore {
           );
       });
     });
-    // On a full disk, `work` rejects only when the engine closes. Avoid an unhandled rejection.
+    // If the disk is full, this function throws while `work` is still pending. `work` then rejects later,
+    // when the engine closes, and that must not be an unhandled rejection.
     work.catch(() => undefined);
     try {
       await Promise.race([work, full]);

@@ -29,8 +29,8 @@ export interface PointInTimeSource {
   readonly entries: AsyncIterable<readonly Entry[]>;
   readonly moment: ReplayTarget;
   /**
-   * The highest revision that the backup knows of, even in a history other than the restored one. The restore
-   * raises the revision beyond it, because clients may have seen it.
+   * The highest revision anywhere in the backup. It may belong to another history than the one being
+   * restored. The restore raises the new store's revision beyond it, because clients may have seen it.
    */
   readonly knownRevision?: number;
   /** The cluster ID and lineage of the cluster that the snapshot and the entries come from. */
@@ -39,8 +39,9 @@ export interface PointInTimeSource {
 }
 
 /**
- * Builds the store in the directory `path`, which must not exist yet. A temporary copy of the snapshot is
- * saved next to it. The caller must close the store.
+ * Rebuilds the store as it was at a past revision or time, from a snapshot and the log entries after it. The
+ * store is built in the directory `path`, which must not exist yet. A temporary copy of the snapshot is saved
+ * next to that directory. The caller must close the store.
  * @throws KvError as `replayUntil`; CORRUPT, NO_SPACE
  */
 export async function openAtPointInTime(
@@ -68,7 +69,10 @@ export async function openAtPointInTime(
   }
 }
 
-/** The replay target. Set at most one field. With neither, the replay runs through the last entry. */
+/**
+ * The revision or time at which a replay of the log stops. Set at most one field. With neither, the replay
+ * runs through the last entry.
+ */
 export interface ReplayTarget {
   readonly revision?: number | undefined;
   /** Include all writes up to this time, measured by the store clock. */
@@ -84,9 +88,9 @@ export interface ReplayProgress {
 const ENTRIES_PER_REPORT = 1_000;
 
 /**
- * Applies log entries until the store reaches a target revision or time, skipping those already applied. For
- * a time target, the caller must ensure that the entries cover it: if they end earlier, the replay assumes no
- * writes in between.
+ * Applies log entries until the store reaches a target revision or time, skipping those already applied. If
+ * the target is a time, the caller must supply all entries up to that time. When the entries end earlier, the
+ * replay assumes that nothing was written after them.
  *
  * Invariants:
  * - The result is exactly the store at the target. If the target revision falls inside an entry, the rest of

@@ -20,9 +20,12 @@ export const DEFAULT_BUMP_REVISION = 1_000_000_000;
 const MAX_REVISION = 2 ** 52;
 
 /**
- * Returns how much to add to `revision` so that it exceeds `knownRevision` by at least half of
- * `bumpRevision`. It is a multiple of `bumpRevision`, so that members that restore one after another add the
- * same amount, even if the backup archive, and so `knownRevision`, has grown a little in between.
+ * Returns how much a restore adds to `revision`, so that the result exceeds `knownRevision`, the highest
+ * revision in the backup, by at least half of `bumpRevision`. For example, with `revision` 500,
+ * `knownRevision` 600 and `bumpRevision` 1000, it returns 1000.
+ *
+ * The amount is a multiple of `bumpRevision`. Members that restore one after another then add the same
+ * amount, even if the backup has grown a little in between.
  */
 export function bumpBeyond(knownRevision: number, revision: number, bumpRevision: number): number {
   const behind = Math.max(0, knownRevision - revision);
@@ -30,7 +33,8 @@ export function bumpBeyond(knownRevision: number, revision: number, bumpRevision
 }
 
 /**
- * Bumps the revision and drops sessions and alarms. Users, leases and quotas are kept.
+ * Returns the state with which a restored or recovered cluster starts. Raises the revision by `bumpRevision`,
+ * marks earlier revisions as compacted, and drops sessions and alarms. Users, leases and quotas are kept.
  * @throws KvError INVALID_ARGUMENT
  */
 export function withRaisedRevision(kv: KvState, bumpRevision: number): KvState {
@@ -41,8 +45,8 @@ export function withRaisedRevision(kv: KvState, bumpRevision: number): KvState {
   }
   const { alarms: _alarms, times: _times, auth, quotas, ...rest } = kv;
   const users = auth === undefined ? undefined : { ...auth, sessions: [] };
-  // A quota whose usage is still being counted starts its count again at the new revision, because the
-  // revision that it was reading is no longer readable.
+  // A new quota counts the existing keys in the background, reading at one revision (`countingFrom`). That
+  // revision is about to be compacted, so an unfinished count starts again at the new revision.
   const restartedQuotas = quotas?.map((quota) =>
     quota.countingFrom === 0 ? quota : { ...quota, countingFrom: revision, bytes: 0, keys: 0 },
   );

@@ -64,7 +64,9 @@ interface RecoverOptions {
 export interface RecoverResult {
   readonly clusterId: string;
   readonly nodeId: number;
-  /** The suffix appended to the names of the old files. */
+  /**
+   * The suffix that the recovery has appended to the names of the old files, such as `.before-recovery-1`.
+   */
   readonly setAside: string;
   /** Describes the entries that were lost to damage. */
   readonly loss?: string;
@@ -97,7 +99,8 @@ export const isRecoveryBuilt = (disk: Disk, path: string): Promise<boolean> =>
 async function refuseSingleNode(disk: Disk, survivor: Survivor): Promise<void> {
   const { path, identity, configuration, damages } = survivor;
   if (configuration.members.some(({ id }) => id !== identity.nodeId)) return;
-  // Allow a damaged node that once had peers. Salvage refuses such a node, so recovery is its only repair.
+  // A recovery is normally refused for a single node, but allow it for a damaged one that once had peers.
+  // `kvorum check --salvage` refuses such a node, so a recovery is its only repair.
   if (damages.length > 0 && (await hasPeers(disk, path, identity))) return;
   throw new KvError(
     'INVALID_ARGUMENT',
@@ -105,7 +108,11 @@ async function refuseSingleNode(disk: Disk, survivor: Survivor): Promise<void> {
   );
 }
 
-/** REQUIRES: the directory is locked. */
+/**
+ * Builds the new cluster's tree, log and node.json beside the old files, by replaying the log into a copy of
+ * the tree.
+ * REQUIRES: the directory is locked.
+ */
 export async function buildRecoveredFiles(
   options: Omit<RecoverOptions, 'confirm'>,
   survivor: Survivor,
@@ -118,8 +125,8 @@ export async function buildRecoveredFiles(
   else {
     const { copyToTables } = await import('../directory/rocksdb_conversion.ts');
     await makeDurableDirectory(disk, tree);
-    // Pass a first index of 0, which skips the check for a gap between RocksDB and the log: `inspectSurvivor`
-    // has already ruled one out.
+    // `copyToTables` checks that the Raft log continues where RocksDB's data ends. `inspectSurvivor` has
+    // already checked that, so pass a first log index of 0, which always passes.
     await copyToTables(options, { firstIndex: () => 0, lastIndex: () => lastIndex }, tree);
   }
   const store = await OfflineStore.open({ disk, path: tree, ports, config, configuration });
@@ -181,8 +188,8 @@ export async function finishRecoveredFiles(
   await onTreeClosed?.();
   await createLogAt({ disk, path: log, ports, config: config.storage }, start.index, start.term);
   await markNewLog(disk, log, level);
-  // Remove the file that records the log's last durable position. The next startup writes a new one,
-  // `log.durable`, for the log's final path.
+  // Remove `log.recovered.durable`, which records the new log's last durable position under the log's
+  // temporary name. Once the log is renamed to `log/`, the next startup writes `log.durable` instead.
   await removeFile(disk, markPath(log));
   await makeDurableDirectory(disk, `${path}/${RECOVERY_DIRECTORY}`);
   await disk.syncDirectory(path);
@@ -205,8 +212,9 @@ export async function swapInRecoveredFiles(disk: Disk, path: string): Promise<Re
   const newest = Math.max(0, ...numbers);
   const hasIdentityFile = await disk.exists(`${path}/node.json`);
   const isDone = hasIdentityFile && (await readIdentity(disk, path))?.clusterId === recovered.clusterId;
-  // Choose the N of `before-recovery-N`. The old node.json is moved aside first, so if it is gone or already
-  // replaced, an interrupted run has chosen the newest N: reuse it.
+  // Choose the suffix `before-recovery-N` for the old files. Normally N is one above the highest in use. But
+  // the old node.json is the first file to be renamed. So if it is gone or already replaced, an interrupted
+  // run has begun with the highest N, and this run continues with that N.
   const suffix = `before-recovery-${hasIdentityFile && !isDone ? newest + 1 : newest}`;
   if (!isDone) {
     for (const name of ['node.json', 'epochs.json', 'applied.state', 'snapshots'])

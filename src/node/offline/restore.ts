@@ -123,7 +123,11 @@ async function buildDataDirectory(
   return { clusterId, revision: kv.revision, records: reader.recordCount };
 }
 
-/** Leaves out the versions that no read can return. REQUIRES: a key's versions come newest first. */
+/**
+ * Filters a snapshot's records, leaving out the versions that no read at or after `compactRevision` can
+ * return.
+ * REQUIRES: a key's versions come newest first.
+ */
 async function* withoutCompacted(
   pages: AsyncIterable<StoredRecord[]>,
   compactRevision: number,
@@ -136,15 +140,17 @@ async function* withoutCompacted(
       settledKey = record.key;
       return liveRecord(record) !== undefined;
     });
-    // The next page may reuse this one's memory.
+    // Copy the remembered key, because it points into this page's buffer, which the next page may overwrite.
     settledKey &&= new Uint8Array(settledKey);
     if (kept.length > 0) yield kept;
   }
 }
 
 /**
- * Returns the seed of the new cluster id. It is deterministic, so that initial members agree without
- * communicating, and those that restored different states do not. A single node uses a random seed.
+ * Returns the bytes from which a restored cluster's ID is derived. With several members, they are a hash of
+ * the member list and the restored position. Members that restore the same data thus get the same cluster ID
+ * without communicating, and members that restore different data cannot form one cluster. A single node uses
+ * random bytes.
  */
 function clusterIdSeed(
   { members, ports, bumpRevision }: NewDirectoryOptions,
@@ -157,8 +163,9 @@ function clusterIdSeed(
 }
 
 /**
- * Returns the seed of the new token secret. A single node uses fresh random bytes, which its public cluster
- * id does not reveal. Several members must derive the same secret, so they use the cluster id's seed.
+ * Returns the bytes from which a restored cluster derives its new secret for signing tokens. A single node
+ * draws fresh random bytes, so that its public cluster ID reveals nothing about them. Several members must
+ * derive the same secret without communicating, so they reuse the hash from which they derive the cluster ID.
  */
 function secretSeed(options: NewDirectoryOptions, parent: LineageParent): Uint8Array {
   const { members, ports } = options;
@@ -167,10 +174,13 @@ function secretSeed(options: NewDirectoryOptions, parent: LineageParent): Uint8A
 
 export interface PointInTimeRestoreResult {
   readonly clusterId: string;
-  /** The revision of the restored store. Equals its compaction revision. */
+  /**
+   * The revision of the restored store, after the restore has raised it. All earlier revisions are compacted.
+   */
   readonly revision: number;
   /**
-   * The old store's revision at the restore point. All initial members of one cluster must restore to it.
+   * The old store's revision at the point in time that was restored. All initial members of the new cluster
+   * must restore to this same revision.
    */
   readonly pastRevision: number;
   /** The timestamp of the last restored entry, by the old store's clock. */

@@ -6,18 +6,20 @@
  * generation, and is valid only while that number matches.
  *
  * Invariants:
- * - Neither cluster accepts a simple token of the other, and the new secret does not reveal the old one.
- * - The users' generations move far from the source's, so the same holds for the JWTs that nodes issue, even
- *   if both clusters have the same keys.
+ * - Neither cluster accepts a token that the other has signed with its secret (a "simple" token). The new
+ *   secret does not reveal the old one.
+ * - Neither cluster accepts a JWT that the other's nodes have issued, even if both have the same signing
+ *   keys, because the users' generations move far from the source's.
  * - The result depends only on the arguments, so that initial members agree without communicating.
  */
 import { createHmac } from 'node:crypto';
 import type { KvState } from '../../kv/state_machine.ts';
 
 /**
- * The least amount by which a restore raises each user's generation, a number that a token must match to be
- * valid. It exceeds the number of new users and password changes that the source cluster will ever see, so
- * the two clusters never share a generation. A token has space for millions of such raises.
+ * Each user has a generation number, and a token is valid only while it names that number. A restore raises
+ * every generation by at least this amount, so that the source cluster's tokens are invalid in the restored
+ * one. The source raises its generations too, for each new user and password change, but never by this much.
+ * A token's field for the generation has space for millions of restores.
  */
 const MIN_GENERATION_STEP = 2 ** 24;
 
@@ -30,8 +32,9 @@ export function withNewTokenSecret(state: KvState, drawSeed: () => Uint8Array): 
   const { auth } = state;
   if (auth === undefined || auth.secret.length === 0) return state;
   const seed = drawSeed();
-  // `auth.secret` also signs tokens. The bytes that a token signs never begin with a letter, and `purpose`
-  // does, so no value derived here equals a token's signature.
+  // Derive the new values with an HMAC under the old secret, which also signs tokens. A derived value must
+  // never equal a token's signature. It cannot, because its input begins with a letter (of `purpose`), and
+  // the signed bytes of a token never do.
   const derive = (purpose: string): Buffer =>
     createHmac('sha256', auth.secret).update(purpose).update(seed).digest();
   const step = MIN_GENERATION_STEP + derive('generation').readUIntBE(0, 3);

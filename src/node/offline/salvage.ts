@@ -43,7 +43,11 @@ interface SalvageOptions extends TreeSalvageOptions {
   readonly onLogSalvaged: (log: SalvagedLog) => void;
 }
 
-/** The state in which the tree was found. `damaged`: it was replaced. `unusable`: it has no manifest. */
+/**
+ * What a salvage found in the LSM tree. `sound`: the tree needed no repair. `damaged`: the salvage has
+ * replaced it with a tree of its intact records. `unusable`: corruption, such as a lost manifest, prevents
+ * its salvage.
+ */
 type TreeOutcome =
   | { readonly state: 'sound' }
   | { readonly state: 'damaged'; readonly loss?: { readonly message: string; readonly keysFile: string } }
@@ -88,7 +92,8 @@ async function salvageDamage(
 ): Promise<TreeOutcome> {
   const { disk, path } = options;
   const survivor = await inspectSurvivor(disk, path, tree);
-  // A member that joined after the last flush shows only in the log.
+  // Check again that this is a single node, now with the membership from the log. A member that joined after
+  // the last flush appears only there.
   if (survivor.configuration.members.some(({ id }) => id !== identity.nodeId))
     throw memberError(path, identity);
   if (isLogDamaged && survivor.loss === undefined) await rewriteLog(options);
@@ -111,7 +116,8 @@ async function beginNewHistory(options: SalvageOptions, hasLostEntries = false):
   const keysFile = `${path}/${LOST_KEYS_FILE}${setAside}`;
   const wasTreeDamaged = loss !== undefined && (await disk.exists(keysFile));
   if (hasLostEntries || !wasTreeDamaged) {
-    // Subtract the entry that `OfflineStore.finish` has added for the new history's initial state.
+    // Report the last entry that was kept from the old log. The new log's last index is one higher, because
+    // `OfflineStore.finish` counts the new cluster's initial state as an entry.
     const lastIndex = (await lastIndexOf({ ...options, config: config.storage })) - 1;
     options.onLogSalvaged({ lastIndex, setAside: `${path}/log${setAside}`, loss });
   }
@@ -183,7 +189,10 @@ async function salvageLog(options: SalvageLogOptions): Promise<SalvagedLog> {
   return { setAside: await swapInSalvagedLog(disk, path), lastIndex: await lastIndexOf(options) };
 }
 
-/** Writes the new log, beside the old one. */
+/**
+ * Copies the usable entries of the damaged log into a new log, `log.salvaged/`. The damaged log is not
+ * changed.
+ */
 async function buildSalvagedLog(options: SalvageLogOptions): Promise<void> {
   const { disk, path } = options;
   const tempPath = `${path}/log.salvaging`;
@@ -203,8 +212,8 @@ async function buildSalvagedLog(options: SalvageLogOptions): Promise<void> {
     await log.close();
   }
   await markNewLog(disk, tempPath, (await LevelMark.read(disk, `${path}/log`)).level);
-  // Remove the file that records the log's last durable position. The next startup writes a new one,
-  // `log.durable`, for the log's final path.
+  // Remove `log.salvaging.durable`, which records the new log's last durable position under the log's
+  // temporary name. Once the log is renamed to `log/`, the next startup writes `log.durable` instead.
   await removeMark(disk, tempPath);
   await disk.rename(tempPath, `${path}/log.salvaged`);
   await disk.syncDirectory(path);

@@ -33,8 +33,8 @@ export interface Survivor {
   /** The members as of the last readable entry. */
   readonly configuration: Configuration;
   /**
-   * The term of the last readable entry. The most up-to-date directory has the highest term; ties go to the
-   * highest index.
+   * The term of the last readable entry. Among the directories of several surviving members, the one with the
+   * highest `lastTerm` is the most up to date. If the terms are equal, the higher `lastIndex` decides.
    */
   readonly lastTerm: number;
   readonly lastIndex: number;
@@ -54,20 +54,33 @@ export interface Survivor {
 }
 
 export interface Loss {
-  /** The number of entries that the log had after its last usable one, `Survivor.lastIndex`. */
+  /**
+   * The number of log entries known to be lost. They followed the last usable entry, `Survivor.lastIndex`.
+   */
   readonly entries: number;
-  /** How many of the lost entries are readable but follow a gap, and how many writes those contain. */
+  /**
+   * Some lost entries are readable, but cannot be applied because an entry before them is missing.
+   * `readableEntries` counts them, and `readableWrites` counts the writes in them.
+   */
   readonly readableEntries: number;
   readonly readableWrites: number;
-  /** Whether the end of the log is unreadable or gone, so that more may be lost. */
+  /**
+   * Whether the end of the log is unreadable or gone. More entries may then be lost than `entries` counts.
+   */
   readonly isEndLost: boolean;
   readonly message: string;
 }
 
-/** A recovery saves its `Loss` as JSON under this name plus a suffix, as in `loss.before-recovery-1`. */
+/**
+ * The base name of the JSON file in which a recovery or salvage reports what damage has cost. The full name
+ * has a suffix, as in `loss.before-recovery-1`.
+ */
 export const LOSS_FILE = 'loss';
 
-/** Returns the message in a loss file, or undefined if there is no such file. */
+/**
+ * Returns the description of lost data that a recovery or salvage has saved in `file`
+ * (`loss.before-recovery-N`), or undefined if the file does not exist.
+ */
 export async function readLoss(disk: Disk, file: string): Promise<string | undefined> {
   if (!(await disk.exists(file))) return undefined;
   const text = new TextDecoder().decode(await disk.readFile(file));
@@ -75,7 +88,7 @@ export async function readLoss(disk: Disk, file: string): Promise<string | undef
 }
 
 /**
- * Locks the directory and runs `inspectSurvivor`.
+ * Locks a stopped node's data directory, and reports where its log ends and what is damaged or lost.
  * @throws KvError LOCKED if the node is running
  */
 export async function lockAndInspectSurvivor(disk: Disk, path: string): Promise<Survivor> {
@@ -84,6 +97,7 @@ export async function lockAndInspectSurvivor(disk: Disk, path: string): Promise<
 }
 
 /**
+ * Reports where a stopped node's log ends, and what is damaged or lost in its data directory.
  * REQUIRES: the directory is locked.
  * @throws KvError NOT_FOUND, CORRUPT (the data itself is lost), UNSUPPORTED_VERSION; DiskError
  */
@@ -93,7 +107,8 @@ export async function inspectSurvivor(disk: Disk, path: string, verified?: TreeR
   const identity = hasLog ? await readIdentity(disk, path) : undefined;
   if (identity === undefined) throw new KvError('CORRUPT', `${path}/log is missing`);
   const rocksDb = identity.tree === 'rocksdb' ? await verifyRocksDb(disk, `${path}/tree`) : undefined;
-  // A recovery copies every record of RocksDB, so it cannot skip damaged ones.
+  // Fail on any damage in RocksDB's files. A recovery must copy all their records into new tables, and cannot
+  // skip damaged ones.
   if (rocksDb?.damages[0] !== undefined)
     throw new KvError('CORRUPT', `${rocksDb.damages[0].problem}. ${OTHER_SOURCES}`);
   const applied = (rocksDb ?? (await readManifest(disk, `${path}/tree`)))?.applied;
@@ -185,7 +200,10 @@ function lossOf({ lostEntries: entries, isEndLost }: SalvagedEntries, end: LogEn
   return { entries, readableEntries, readableWrites, isEndLost, message };
 }
 
-/** REQUIRES: the log's directory exists. */
+/**
+ * Verifies the Raft log, and returns a description of each damaged or missing part.
+ * REQUIRES: the log's directory exists.
+ */
 export async function findLogDamage(disk: Disk, path: string): Promise<string[]> {
   const lost = await detectMissingLog(disk, path);
   if (lost !== undefined) return [lost];

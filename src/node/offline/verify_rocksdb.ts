@@ -7,7 +7,7 @@ import type { AppliedState } from '../../foundation/record.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import type { TreeReport } from '../../storage/tables/verify_tree.ts';
 
-/** Reads every record, up to the first damage. */
+/** Verifies RocksDB's files by reading every record. Stops at the first damage, and reports only that one. */
 export async function verifyRocksDb(
   disk: Disk,
   path: string,

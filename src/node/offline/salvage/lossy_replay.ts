@@ -7,12 +7,14 @@
  * would start from zero. So this class sits between the state machine and the engine, and tracks which keys
  * cannot be trusted. settle_losses.ts deletes those afterwards.
  *
- * - A lost value reads as random bytes of its length. A write that keeps it is lost too.
+ * - A lost value reads as random bytes of its length. If a write keeps that value, as a change of the key's
+ *   TTL does, the new version's value is lost too.
  * - A key in a gap is _unknown_ until a put or a delete overwrites it. A put restarts it at version 1.
  * - A command whose outcome depends on a lost value or an unknown key is not applied, and the keys that it
  *   may write become unknown.
- * - Once it is unknown whether a command took a revision, later revisions may differ from the original ones.
- *   A command that compares them then has an unknown outcome too.
+ * - A command raises the revision only if it writes something, and damage can hide whether it did. From then
+ *   on, the replay's revisions may differ from the original ones. A command that compares such revisions then
+ *   has an unknown outcome too.
  *
  * Invariant: memory grows with the replayed log, not with the tree.
  */
@@ -71,8 +73,8 @@ export class LossyReplay implements Replay {
   #exactRevision = Number.POSITIVE_INFINITY;
   #hasMetUnknown = false;
   /**
-   * Whether the command being replayed has touched a key whose newest version may be lost, has read a lost
-   * value, and has put a key.
+   * What the command being replayed has done so far. `metUnknown`: it has touched a key whose newest version
+   * may be lost to damage. `readLost`: it has read a value that is lost. `hasPut`: it has put a key.
    */
   #command = { metUnknown: false, readLost: false, hasPut: false };
 
@@ -85,8 +87,8 @@ export class LossyReplay implements Replay {
   }
 
   /**
-   * The keys whose last write may have come from a command whose outcome the replay cannot tell, because it
-   * depends on lost data.
+   * The keys that may have been written last by a command with an unknown outcome. A command's outcome is
+   * unknown if it depends on data that was lost to damage, as an increment of a lost counter does.
    */
   get undecidedKeys(): Uint8Array[] {
     return Array.from(this.#undecided, keyOf);
@@ -97,14 +99,15 @@ export class LossyReplay implements Replay {
   }
 
   /**
-   * Whether damage may have cost the key its true newest version, so that `newest`, the one in the engine,
-   * cannot be trusted.
+   * Whether the key's newest version may have been lost to damage. If so, `newest`, the newest version that
+   * the engine still has, may be out of date and cannot be trusted.
    */
   isUnknown(key: Uint8Array, newest: RecordHeader | undefined): boolean {
     if (key[0] !== SPACE_USER) return false;
     if (this.#undecided.size > 0 && this.#undecided.has(nameOf(key))) return true;
     if (this.#gaps.length === 0) return false;
-    // The key's lease has ended, but the key was not deleted with it, because its lease index row was lost.
+    // A key that still exists after its lease has ended cannot be trusted. The end of the lease should have
+    // deleted the key, but damage has destroyed the key's row in the lease index.
     if (newest?.lease && this.#machine().leases.get(newest.lease) === undefined) return true;
     return this.#gaps.some((gaps) => {
       const gap = firstNotEarlier(gaps, ({ end }) => compareKeys(end, key) <= 0);
@@ -167,8 +170,9 @@ export class LossyReplay implements Replay {
       if (target !== 'value' || !isLost(record)) return false;
       return result === '<' || result === '>' || valueLengthOf(this.header(record.key)!) === value.length;
     };
-    // `unchangedSince` also depends on older versions. A key range lost to damage may also have held older
-    // versions of the key just before its start, so the check includes the key `end`.
+    // An `unchangedSince` comparison reads older versions too. A damaged range that starts right after a key
+    // may have held that key's older versions. So extend the checked range by one key, to catch damage that
+    // starts exactly at `end`.
     if (target === 'unchangedSince' && end !== undefined) return this.#holdsUnknown(key, keyAfter(end));
     if (end !== undefined) return this.#holdsUnknown(key, end) || this.#someLive(key, end, dependsOnLoss);
     if (target === 'unchangedSince' && this.isUnknown(key, this.#engine.at(key, number))) return true;
@@ -285,14 +289,16 @@ export class LossyReplay implements Replay {
   }
 
   /**
-   * Returns a placeholder record for a key whose newest version may be lost. It looks live and has version 0,
-   * so that a delete writes a tombstone and a put writes version 1.
+   * Returns a placeholder record for a key whose newest version may be lost to damage. The placeholder looks
+   * like an existing key, so that a replayed delete writes a tombstone. Its version is 0, so that a replayed
+   * put writes version 1.
    */
   #standIn(key: Uint8Array): StoredRecord {
     this.#command.metUnknown = true;
     const { revision } = this.#machine();
-    // Overlapping range deletes identify a record by `modRevision` and `subRevision`, so each key needs its
-    // own pair. A key without a record gets one from its hash.
+    // When range deletes in one transaction overlap, the state machine recognizes a record by its
+    // `modRevision` and `subRevision`. So each placeholder record needs a distinct pair. For a key with no
+    // surviving record, the key's hash serves as `subRevision`.
     const { modRevision = 0, subRevision = hashKey(key) >>> 0 } = liveRecord(this.#engine.header(key)) ?? {};
     return {
       key,
@@ -314,7 +320,11 @@ export class LossyReplay implements Replay {
   }
 }
 
-/** Replaces a command with an empty transaction, which still uses up its sequence number in its session. */
+/**
+ * Returns an empty transaction to replay instead of a command whose outcome is unknown. The transaction
+ * changes no key, but keeps the command's ID, so the client's session still records that sequence number as
+ * used.
+ */
 function withoutOperations(command: Command): Command {
   const plain = command.type === 'asUser' ? command.command : command;
   if (!('id' in plain)) return command;

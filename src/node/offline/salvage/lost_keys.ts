@@ -40,7 +40,10 @@ export class LostKeys {
     this.#add(field('key', key));
   }
 
-  /** Records a range of lost keys, without the part that holds the store's internal keys. */
+  /**
+   * Records a key range in which damage may have destroyed keys. Leaves out any part of the range that holds
+   * the store's internal keys instead of users' keys.
+   */
   addRange(from: Uint8Array, end: Uint8Array): void {
     const start = laterKey(from, USER_SPACE_START);
     if (compareKeys(start, end) >= 0) return;

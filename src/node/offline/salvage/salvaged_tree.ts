@@ -15,7 +15,7 @@
  *
  * Invariants:
  * - The old tree is unchanged until the new one is complete. A failure before that removes the new files.
- * - Every revision at which a read could meet a loss is compacted.
+ * - If a read at some revision could meet lost data, that revision is marked as compacted.
  */
 import { hasCode, KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
@@ -66,8 +66,9 @@ export interface TreeSalvageOptions {
 }
 
 /**
- * Builds a tree from the intact records. If no client can see a loss, the result is `tree.salvaged`.
- * Otherwise it is the files of a new cluster, as `kvorum recover` builds them.
+ * Builds a new LSM tree from the intact records of a damaged one. If no data that a client can read is lost,
+ * the result is the directory `tree.salvaged`. If such data is lost, the result is the files of a new
+ * cluster, as `kvorum recover` builds them.
  * REQUIRES: the directory is locked.
  * @param damaged The paths of the damaged tables.
  * @throws KvError CORRUPT without a manifest; NO_SPACE, CONFIG_INVALID, STORAGE_FAILED; DiskError
@@ -154,7 +155,11 @@ async function replayAndSettle(
   }
 }
 
-/** Keeps the versions that are superseded up to `revision` out of snapshots, and lets merges drop them. */
+/**
+ * Raises the compact revision in the tree's manifest to `revision`. Old versions that were overwritten or
+ * deleted by then, whose values may be lost to damage, are then left out of snapshots, and merges can drop
+ * them.
+ */
 async function raiseCompactRevision(disk: Disk, tree: string, revision: number): Promise<void> {
   const manifest = (await readManifest(disk, tree))!;
   if (revision <= manifest.compactRevision) return;
@@ -184,7 +189,10 @@ function noSpaceError(
   );
 }
 
-/** Moves `tree.salvaged` into place. Each step is synced before the next. */
+/**
+ * Replaces the damaged `tree/` with the rebuilt `tree.salvaged/`, and deletes the damaged tree. Each rename
+ * is synced before the next step, so that a rerun can finish after a crash.
+ */
 export async function swapInSalvagedTree(disk: Disk, path: string): Promise<void> {
   const [tree, salvaged, old] = [`${path}/tree`, `${path}/tree.salvaged`, `${path}/tree.salvaging`];
   await removeCounts(disk, path);
@@ -197,9 +205,10 @@ export async function swapInSalvagedTree(disk: Disk, path: string): Promise<void
 }
 
 /**
- * Completes a swap that was interrupted after the old tree was moved away, and returns whether there was one.
- * An empty `tree/` counts as missing, because a node that starts in between creates one. If `tree/` holds
- * data, `tree.salvaged` may be out of date and is deleted.
+ * Finishes a salvage that crashed after it moved the damaged tree away, but before it renamed `tree.salvaged`
+ * to `tree`. Returns whether that was the case. An empty `tree/` counts as moved away, because a node that
+ * starts after the crash creates one. If `tree/` holds data, `tree.salvaged` may be out of date and is
+ * deleted.
  */
 export async function resumeTreeSwap(disk: Disk, path: string): Promise<boolean> {
   const isInterrupted =

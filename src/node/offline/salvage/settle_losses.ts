@@ -29,7 +29,10 @@ import type { LostKeys } from './lost_keys.ts';
 const PAGE_BYTES = 256 * 1024;
 
 export class Settlement {
-  /** Reads at this revision or later meet no old version whose value was lost to damage. */
+  /**
+   * The oldest revision that is safe to read. A read at an earlier revision could meet an old version of a
+   * key whose value was lost to damage.
+   */
   readableRevision = 0;
   hasWritten = false;
   readonly #store: OfflineStore;
@@ -76,8 +79,9 @@ export class Settlement {
       view.release();
     }
     const level = liveRecord(engine.latest(LEVEL_KEY));
-    // If damage has cost the key that holds the feature level, restore it from the marker file in `log/`. The
-    // value is a varint that fits in one byte.
+    // The cluster's feature level is stored under an internal key. If damage has destroyed that key, write it
+    // again from the marker file in `log/`, which names the feature level too. The value is a varint that
+    // fits in one byte.
     if (isLost(level) || (hasGaps && (level === undefined ? 0 : levelOfRecord(level)) < markedLevel))
       this.#write(LEVEL_KEY, Uint8Array.of(markedLevel));
     await this.#lost.write();
@@ -94,8 +98,9 @@ export class Settlement {
   }
 
   /**
-   * Deletes a key if its newest version, `record`, is lost or untrustworthy. A kept key counts towards its
-   * quotas and its lease, and gets its missing rows in the lease and expiry indexes.
+   * Decides whether a key survives the salvage, given its newest version, `record`. If that version is lost
+   * or cannot be trusted, deletes the key and lists it as lost. A key that survives is counted towards its
+   * quotas and its lease, and its missing rows in the lease and expiry indexes are written again.
    */
   #settle(record: StoredRecord): void {
     const { key, value, lease } = record;
