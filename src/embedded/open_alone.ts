@@ -13,18 +13,17 @@ import { EmbeddedChannel } from './embedded_channel.ts';
 import { backupOf, startEmbeddedNode } from './embedded_node.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
 import { storeView } from './store_view.ts';
-import { TestTime } from './test_time.ts';
 import { publisherFor } from './threads/store_readers.ts';
 
 export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   const { options, path, config, logger } = settings;
   const publisher = publisherFor(options.readers);
-  // Most stores have a real disk, and need not load the one in memory.
+  // Most stores have a real disk, and need not load the disk and the clock of a store in memory.
   const disk = options.memory
     ? new (await import('../storage/disk/memory_disk.ts')).MemoryDisk()
     : new NodeDisk();
   const backup = await backupOf(settings);
-  const time = options.memory ? new TestTime(realPorts().clock) : undefined;
+  const time = options.memory ? new (await import('./test_time.ts')).TestTime(realPorts().clock) : undefined;
   const node = await startEmbeddedNode({ path, disk, config, logger, publisher, clock: time?.clock }).catch(
     explainLocked,
   );
@@ -43,15 +42,7 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   if (time !== undefined)
     store.advanceTime = async (ms) => {
       internalsOf(store).core.checkOpen();
-      const endMs = node.storeTimeMs + ms;
-      // The store clock may lead the wall clock: by a millisecond, or by years if a test has faked `Date`.
-      // The first step then advances it too little, and the second covers the whole gap.
-      let leftMs = ms;
-      do {
-        time.advance(leftMs);
-        await keepProcessAlive(() => node.followClock());
-        leftMs = Math.max(1, endMs - time.clock.wallMs());
-      } while (node.storeTimeMs < endMs);
+      await keepProcessAlive(() => time.advance(ms, node));
     };
   return store;
 }

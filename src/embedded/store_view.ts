@@ -18,12 +18,12 @@ import { createStore } from '../client/store.ts';
 import type { Channel } from '../client/types/channel.ts';
 import type { AnyKey, ReadCallOptions, Store } from '../client/types/store_types.ts';
 import { closeOnExit, keepProcessAlive } from '../foundation/close_on_exit.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { Clock } from '../foundation/ports.ts';
 import { realPorts, unrefPorts } from '../foundation/real_ports.ts';
 import { withRestarts } from '../foundation/restarted_read.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../kv/model/keyspace.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
-import { refuseAdvance } from './test_time.ts';
 import { getMany } from './threads/get_many.ts';
 import type { ReaderThread } from './threads/reader_thread.ts';
 import { type ReadersSource, StoreReaders } from './threads/store_readers.ts';
@@ -96,4 +96,11 @@ export function storeView(settings: OpenSettings, parts: StoreParts): AnyStore {
       return values.map((bytes, i) => bytes && decode(bytes, storedKeyOf(keys[i]!, config.limits)));
     },
   });
+}
+
+async function refuseAdvance(): Promise<void> {
+  throw new KvError(
+    'UNSUPPORTED',
+    'advanceTime needs open({ memory: true }), because stored data would keep that time',
+  );
 }

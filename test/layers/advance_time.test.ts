@@ -85,4 +85,22 @@ test('advances in one step when the wall clock lies years behind the store clock
   }
 });
 
+test('is ahead by only the sum of its advances once a Date that was set back is restored', async () => {
+  await using store = await open({ memory: true });
+  await store.put('hour', '', { ttlMs: HOUR_MS });
+  await store.put('minute', '', { ttlMs: 60_000 });
+  const { now } = Date;
+  Date.now = () => now() - 1e11;
+  try {
+    for (let step = 0; step < 3; step++) await store.advanceTime(20_000);
+    assert.is(await store.get('minute'), undefined);
+  } finally {
+    Date.now = now;
+  }
+  await store.advanceTime(HOUR_MS - 120_000);
+  assert.ok(await store.get('hour'));
+  await store.advanceTime(60_000);
+  assert.is(await store.get('hour'), undefined);
+});
+
 test.run();
