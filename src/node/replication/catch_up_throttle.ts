@@ -21,8 +21,8 @@ const MAX_FACTOR = 3;
 const FACTOR_RISE_PER_S = 1;
 /**
  * The leader delays writes by a multiple of the commit time, to let a follower catch up. Once no follower
- * needs the delay, that multiple falls by this much per second. It falls more slowly than it rises, because a
- * follower acknowledges in bursts.
+ * needs the delay, that multiple falls by this much per second. It falls more slowly than it rises: a
+ * follower acknowledges in bursts, and one burst must not end the delay that the follower still needs.
  */
 const FACTOR_FALL_PER_S = 0.5;
 const MAX_DELAY_MS = 100;

@@ -1,9 +1,11 @@
 /**
  * Heuristics on single values, with which this folder guesses what a schema has done to a field.
  *
- * For example, if a pass turns `' Tea'` into `'tea'`, the schema has only normalized the value (`isRespelt`).
- * If it turns 5 into 0, it may have rounded a second time (`isErased`). And 1,700,000,000 may be a reading of
- * the clock in seconds (`timeOf`).
+ * For example:
+ * - If a run of the schema turns `' Tea'` into `'tea'`, it has only normalized the value (`isRespelt`).
+ * - If it turns a stored 5 into 0, data may be lost (`isErased`). A schema that rounds grams to whole
+ *   kilograms does that when it runs again on its own output.
+ * - If it produces 1,700,000,000, that may be a timestamp which it has just generated (`timeOf`).
  */
 import { typeName } from '../../../client/codecs.ts';
 import {
