@@ -2,12 +2,13 @@
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { writeChecksummedJson } from '../../src/node/directory/checksummed_json.ts';
+import { SLEW } from '../../src/node/replication/store_clock.ts';
 import { type ClockStatus, clockStatusOf } from '../../src/wire/messages/clock_status.ts';
 import { text } from '../support/bytes.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
-import { blockFor, useVirtualTime } from '../support/virtual_time.ts';
-import { until } from '../support/waiting.ts';
+import { blockFor, testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
 import { ClusterLab, type LabNode } from './cluster_lab.ts';
 
 useVirtualTime();
@@ -124,6 +125,50 @@ for (const count of [1, 3])
       assert.not(await has(later, 'new'), 'downtime counts');
     },
   );
+
+// A lag also arises without a sleep: a new leader continues from a time that reached it late.
+for (const lags of [[8], [50], [400], [1_900], [2_500, 3_300], [1_500, 300], [NIGHT_MS, NIGHT_MS + 900]])
+  scenario(`keeps a lag of ${lags.join(' and then ')} ms when all nodes crash`, 3, async (lab, store) => {
+    const { id: leader } = await lab.leader();
+    for (const lagMs of lags) {
+      setWallClocks(lab, lagMs);
+      await store.put('new', 'x', ONE_HOUR);
+    }
+    const { timeMs } = clockOf(lab.node(leader));
+    const startMs = testPorts.clock.monotonicMs();
+    const followers = [1, 2, 3].filter((id) => id !== leader);
+    await crashAndStart(lab, lags.at(-1)!, followers);
+    const passedMs = testPorts.clock.monotonicMs() - startMs;
+    const gainMs = clockOf(await lab.leader()).timeMs - timeMs - passedMs;
+    assert.ok(gainMs <= SLEW * passedMs + 1, `the store clock gained ${gainMs} ms in ${passedMs} ms`);
+    assert.ok(gainMs > -50 - Math.min(1_000, lags.at(-1)! / 4), `the store clock lost ${-gainMs} ms`);
+  });
+
+scenario(
+  'drops a small lag after a restart without TTLs, and ignores a later jump',
+  3,
+  async (lab, store) => {
+    setWallClocks(lab, 900);
+    await store.put('lasting', 'x');
+    await crashAndStart(lab, 900);
+    const leader = await lab.leader();
+    assert.ok(Math.abs(clockOf(leader).offsetMs) < 5);
+    setWallClocks(lab, NIGHT_MS);
+    await sleep(10_000);
+    assert.ok(clockOf(leader).offsetMs < -0.99 * NIGHT_MS);
+  },
+);
+
+scenario('ignores a jump of the wall clocks once a resumed lag has slewed away', 3, async (lab, store) => {
+  setWallClocks(lab, 30);
+  await store.put('new', 'x', ONE_HOUR);
+  const again = await crashAndStart(lab, 30);
+  await sleep(15_000);
+  setWallClocks(lab, NIGHT_MS);
+  await again.delete('new');
+  await sleep(10_000);
+  assert.ok(clockOf(await lab.leader()).offsetMs < -0.99 * NIGHT_MS);
+});
 
 scenario('drops the lag of a restarted cluster when its last TTL has ended', 3, async (lab, store) => {
   setWallClocks(lab, NIGHT_MS);

@@ -10,9 +10,11 @@
  * While the clocks disagree (`isOff`), it rejects all reads at a wall-clock time. Once they agree again, it
  * rejects only reads at times before that moment (`reliableFromMs`).
  *
- *     clock.json := { formatVersion, isOff, reliableFromMs, lagMs, checksum }    missing until they disagree
+ *     clock.json := { formatVersion, isOff, reliableFromMs, lagMs, checksum }    missing until needed
  *
- * `lagMs` is how far the store clock is behind. Release 0.3.0 neither writes nor reads it.
+ * `lagMs` is at least as much as the store clock is behind. A small lag is common: a new leader continues
+ * from a time that reached it late. If all nodes then restarted from their wall clocks, every TTL would end
+ * early by the lag. Release 0.3.0 ignores `lagMs`, and releases up to 0.6.0 use it only with `isOff`.
  *
  * Invariants:
  * - If the wall clock jumps away and back while one process runs, reads at earlier times work again.
@@ -40,6 +42,11 @@ const AGREED_OFFSET_MS = MAX_CLOCK_OFFSET_MS / 2;
  * `AGREED_OFFSET_MS`.
  */
 const JUMP_MS = (MAX_CLOCK_OFFSET_MS - AGREED_OFFSET_MS) / SLEW / 2;
+/**
+ * A lag of the store clock is saved only if it exceeds the saved one by more than this. A restart may cut
+ * that much from a TTL, which is within the 1% that the store clock may gain in half a second.
+ */
+const UNSAVED_LAG_MS = 5;
 
 const schema = lazy(() =>
   z.object({
@@ -48,7 +55,12 @@ const schema = lazy(() =>
     lagMs: z.number().min(0).optional(),
   }),
 );
-type Saved = z.infer<ReturnType<typeof schema>>;
+
+interface Saved {
+  readonly isOff: boolean;
+  readonly reliableFromMs: number;
+  readonly lagMs: number;
+}
 
 interface ClockCheckOptions {
   readonly disk: Disk;
@@ -63,7 +75,7 @@ interface ClockCheckOptions {
 export class ClockCheck {
   readonly #options: ClockCheckOptions;
   readonly #warnings: BoundedWarnings;
-  #state: Saved = { isOff: false, reliableFromMs: 0 };
+  #state: Saved = { isOff: false, reliableFromMs: 0, lagMs: 0 };
   #saved = this.#state;
   #saving: Promise<void> | undefined;
   /** When this process last saw the store clock and the wall clock disagree. */
@@ -80,13 +92,13 @@ export class ClockCheck {
   async load(): Promise<void> {
     const { disk, path, storeClock } = this.#options;
     if (!(await disk.exists(`${path}/${FILE}`))) return;
-    // clock.json is written only after the store clock and the wall clock have disagreed. So if the file is
-    // damaged, assume that they still disagree.
-    this.#state = parse(await disk.readFile(`${path}/${FILE}`)) ?? { isOff: true, reliableFromMs: 0 };
+    // If clock.json is damaged, assume the worst: that the store clock and the wall clock disagree.
+    const file = parse(await disk.readFile(`${path}/${FILE}`)) ?? { isOff: true, reliableFromMs: 0 };
+    // If the clocks disagree and clock.json does not give the lag, assume the largest possible one: the
+    // store clock then continues from the time of the last applied entry.
+    this.#state = { ...file, lagMs: file.lagMs ?? (file.isOff ? Number.POSITIVE_INFINITY : 0) };
     this.#saved = this.#state;
-    // Restore the store clock's lag behind the wall clock. If clock.json does not give the lag, assume the
-    // largest possible one: the store clock then continues from the time of the last applied entry.
-    if (this.#state.isOff) storeClock.resume(this.#state.lagMs ?? Number.POSITIVE_INFINITY);
+    storeClock.resume(this.#state.lagMs);
   }
 
   get status(): ClockStatus {
@@ -152,6 +164,8 @@ export class ClockCheck {
     if (!storeClock.known) return;
     const { timeMs, offsetMs, reliableFromMs } = this.status;
     const before = this.#state;
+    const lagMs = lagToSave(-offsetMs, before.lagMs);
+    if (lagMs !== before.lagMs) this.#state = { ...before, lagMs };
     if (Math.abs(offsetMs) > MAX_CLOCK_OFFSET_MS) {
       if (!before.isOff || this.#offAt === undefined) {
         const problem = offsetText(offsetMs, "this node's wall clock");
@@ -160,12 +174,12 @@ export class ClockCheck {
         });
       }
       this.#offAt = momentOf(clock);
-      if (!before.isOff) this.#offSinceMs = this.#offAt.monotonicMs;
-      const lagMs = Math.max(0, -offsetMs);
-      if (!before.isOff || before.lagMs === undefined || Math.abs(lagMs - before.lagMs) > AGREED_OFFSET_MS)
+      if (!before.isOff) {
+        this.#offSinceMs = this.#offAt.monotonicMs;
         this.#state = { isOff: true, reliableFromMs, lagMs };
+      }
     } else if (before.isOff && Math.abs(offsetMs) <= AGREED_OFFSET_MS) {
-      this.#state = { isOff: false, reliableFromMs: this.#hasJumpedBack() ? reliableFromMs : timeMs };
+      this.#state = { isOff: false, reliableFromMs: this.#hasJumpedBack() ? reliableFromMs : timeMs, lagMs };
       logger.info('the store clock agrees with the wall clock again', { offsetMs });
     }
     if (this.#state !== before) this.#startSaving();
@@ -202,7 +216,19 @@ export class ClockCheck {
   }
 }
 
-function parse(bytes: Uint8Array): Saved | undefined {
+/**
+ * Returns the lag that clock.json should hold, given the store clock's present lag and the saved one. A new
+ * value is rounded up by a margin, so that a lag that wavers or slews away causes few writes. The price is
+ * that a TTL may end late after a restart, by up to twice the margin.
+ */
+function lagToSave(lagMs: number, savedMs: number): number {
+  const marginMs = Math.min(Math.max(20, Math.ceil(lagMs / 8)), AGREED_OFFSET_MS / 2);
+  const isCovered = lagMs <= savedMs + UNSAVED_LAG_MS && savedMs <= Math.max(0, lagMs) + 2 * marginMs;
+  if (isCovered) return savedMs;
+  return lagMs > UNSAVED_LAG_MS ? lagMs + marginMs : 0;
+}
+
+function parse(bytes: Uint8Array): z.infer<ReturnType<typeof schema>> | undefined {
   try {
     return verifyChecksummed(JSON.parse(new TextDecoder().decode(bytes)), schema());
   } catch {

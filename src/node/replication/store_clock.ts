@@ -42,8 +42,8 @@ const SETTLE_MS = 1_000;
 export const WINDOW_MS = 1_000;
 /**
  * The store clock jumps only to correct an offset from the wall clock above this, and slews to correct a
- * smaller one. That holds for removing a lag and for undoing a forward jump. The exception is a forward jump
- * of a sole voter's wall clock, which the store clock follows at any size.
+ * smaller one. That holds for removing a lag and for undoing a forward jump. Two jumps are made at any size:
+ * following a sole voter's wall clock forward, and removing the lag with which a node has restarted.
  */
 const MIN_STEP_MS = 1_000;
 
@@ -60,7 +60,7 @@ export class StoreClock {
   #lagMs = 0;
   /**
    * Whether this node has restored the store clock's lag behind the wall clock from clock.json at startup,
-   * and has not received the time from a leader since.
+   * and still has that lag. It loses the lag by slewing, or by receiving the time from a leader.
    */
   #hasResumed = false;
   /**
@@ -116,7 +116,7 @@ export class StoreClock {
    * cluster only slews towards the wall clock, because its leader's wall clock may be wrong.
    */
   get canCatchUp(): boolean {
-    return this.#lagMs > MIN_STEP_MS && (this.#hasResumed || this.#isSoleVoter());
+    return this.#hasResumed || (this.#lagMs > MIN_STEP_MS && this.#isSoleVoter());
   }
 
   /**
@@ -225,6 +225,7 @@ export class StoreClock {
     this.#steppedFromMs = this.#appliedMs();
     this.#lastMs += stepMs;
     this.#lagMs = Math.max(0, errorMs);
+    if (errorMs <= 0) this.#hasResumed = false;
     this.#offsetMs = this.#timeAt(monotonicMs) + stepMs - monotonicMs;
     this.#sinceMs = monotonicMs;
     this.#rate = 1 + Math.max(-SLEW, Math.min(SLEW, errorMs / SETTLE_MS));
