@@ -6,6 +6,7 @@ import * as z from 'zod';
 import { isPeerAddress } from '../../../foundation/address.ts';
 import { isAddress } from '../../../foundation/settings/config.ts';
 import { component, count, wholeNumber } from '../routing/components.ts';
+import { isYes } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
 const MEMBERS = '/v1/members';
@@ -13,11 +14,7 @@ const MEMBERS = '/v1/members';
  * Unlike other flags, only a word for "yes" sets it, because an unset variable or a typo must not stop the
  * cluster. Any other text asks for an ordinary removal.
  */
-const FORCE = z
-  .string()
-  .transform((text) => /^(1|t|true|y|yes|on)$/i.test(text))
-  .optional()
-  .meta({ type: 'boolean' });
+const FORCE = z.string().transform(isYes).optional().meta({ type: 'boolean' });
 const MEMBER = `${MEMBERS}/{id}`;
 const PATH_PARAMS = { id: wholeNumber };
 

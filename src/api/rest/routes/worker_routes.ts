@@ -39,7 +39,7 @@ import { parseRunTime } from '../../run_time.ts';
 import { component, count, flag, wholeNumber } from '../routing/components.ts';
 import { boundedPlainView, isParsable, withHeapShare } from '../routing/heap_share.ts';
 import { jsonBody, jsonDocument } from '../routing/json_body.ts';
-import { duration, nameInPath, pageLimit } from '../routing/parameters.ts';
+import { duration, isYes, nameInPath, pageLimit } from '../routing/parameters.ts';
 import { storeOf } from '../routing/queue_store.ts';
 import {
   JSON_TYPE,
@@ -82,7 +82,7 @@ function isDead(inUrl: boolean | undefined, inBody: unknown): boolean {
   const text = typeof inBody === 'object' ? '' : String(inBody);
   const isNo = /^(0|f|false|n|no|off)$/i.test(text);
   if (inUrl === isNo) throw invalidArgument(`dead is ${inUrl} in the URL, but not in the body: give it once`);
-  if (inUrl === undefined && !isNo && !/^(1|t|true|y|yes|on)$/i.test(text))
+  if (inUrl === undefined && !isNo && !isYes(text))
     throw invalidArgument('dead in the body must be true or false');
   return !isNo;
 }

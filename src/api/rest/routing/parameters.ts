@@ -175,3 +175,6 @@ export function readOptionsOf({
     );
   return { level, minRevision: 0, revision: 0, atTimeMs };
 }
+
+/** Whether a flag's text is a word for "yes", in any letter case. */
+export const isYes = (text: string): boolean => /^(1|t|true|y|yes|on)$/i.test(text);
