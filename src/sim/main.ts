@@ -21,7 +21,7 @@ import {
 } from './faults/fault_plan.ts';
 import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
-import { runMany, type SeedReport } from './run_many.ts';
+import { MAX_SEEDS_PER_PROCESS, runMany, type SeedReport } from './run_many.ts';
 
 const USAGE = `usage: npm run sim -- [OPTIONS]
 
@@ -227,7 +227,7 @@ async function main(args: readonly string[]): Promise<number> {
   // The parent process enforces the time limit for a worker.
   const withinSeconds = simArgs.worker ? undefined : simArgs.within;
   const untilMs = performance.now() + (withinSeconds ?? Number.POSITIVE_INFINITY) * 1_000;
-  if (simArgs.worker || simArgs.jobs === 1 || simArgs.seeds === 1) {
+  if (simArgs.worker || simArgs.seeds <= (simArgs.jobs === 1 ? MAX_SEEDS_PER_PROCESS : 1)) {
     let failed = 0;
     const totals = new Totals();
     for (
@@ -260,7 +260,7 @@ async function main(args: readonly string[]): Promise<number> {
     jobs: simArgs.jobs,
     untilMs,
     nowMs: () => performance.now(),
-    report: (singleSeedOption) => totals.add(singleSeedOption),
+    report: (report) => totals.add(report),
   });
   totals.print(simArgs.twice, simArgs.seeds);
   return totals.failed > 0 ? 1 : 0;

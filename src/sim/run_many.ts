@@ -37,10 +37,11 @@ export interface RunManyOptions {
 
 const MAIN = fileURLToPath(new URL('./main.js', import.meta.url));
 /**
- * Maximum seeds per worker. Large enough to amortize JIT warm-up, and small enough that losing a worker is
- * cheap.
+ * The most seeds that one process runs. A simulated crash closes nothing, and Node never collects a signal of
+ * `AbortSignal.any` that has a listener. So an open watch or lease keeps its whole run in memory, about 35 MB
+ * per seed, and every collection gets slower. A new process costs a few seconds of JIT warm-up.
  */
-const MAX_SEEDS_PER_WORKER = 125;
+export const MAX_SEEDS_PER_PROCESS = 16;
 const WORKER_TIMEOUT_MS = 180_000;
 /**
  * Runs allocate many short-lived objects. A larger nursery lets them die before they are copied. A larger old
@@ -53,7 +54,7 @@ const EMPTY_STATS = { ops: 0, events: 0, simulatedMs: 0 };
 export async function runMany(options: RunManyOptions): Promise<void> {
   const end = options.seed + options.seeds;
   // Use batches of about equal size, so that the workers finish at about the same time.
-  const rounds = Math.ceil(options.seeds / (options.jobs * MAX_SEEDS_PER_WORKER));
+  const rounds = Math.ceil(options.seeds / (options.jobs * MAX_SEEDS_PER_PROCESS));
   const batchSize = Math.ceil(options.seeds / (options.jobs * rounds));
   let next = options.seed;
   const work = async (): Promise<void> => {
