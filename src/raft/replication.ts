@@ -129,12 +129,13 @@ export function sendHeartbeats(state: RaftState): void {
 
 /**
  * Runs every heartbeat interval. Probes followers that respond but make no progress, which suggests a lost
- * append.
+ * append. A follower in the probe state is probed even if it has every entry, as after a reconnect in an idle
+ * cluster. Until it answers a probe, it is not promoted and does not count as ready to lead.
  */
 export function recoverLostAppends(state: RaftState): void {
   for (const progress of state.followers) {
     const isStuck = progress.respondedSinceHeartbeat && progress.match === progress.matchAtHeartbeat;
-    if (isStuck && progress.match < state.view.lastIndex) {
+    if (isStuck && (progress.match < state.view.lastIndex || progress.state === PROBE)) {
       // The follower may only be slow to persist. An empty append checks this cheaply, without resending
       // entries.
       if (progress.state === REPLICATE || progress.probeSent) sendEmptyAppend(state, progress);

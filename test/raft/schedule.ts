@@ -184,6 +184,7 @@ export class Schedule {
     const { cluster } = this;
     cluster.heal();
     for (const node of cluster.all) if (!node.up) node.restart();
+    if (this.random.chance(0.5)) this.#checkIdleRecovery();
     let proposed = 0;
     let asked = 0;
     let reader: ClusterNode | undefined;
@@ -206,6 +207,30 @@ export class Schedule {
     };
     cluster.runUntil(finished, 'everything finishes once the faults are over', 600);
     this.#checkStates();
+  }
+
+  /**
+   * Checks that recovery needs no proposal. A leader promotes a learner, or hands over to a preferred voter,
+   * only while it streams entries to that member, so an idle leader must get there too.
+   */
+  #checkIdleRecovery(): void {
+    const { cluster } = this;
+    const streamsToAll = (): boolean => {
+      for (const node of cluster.all) if (node.up && node.snapshotWanted > 0) node.takeSnapshot();
+      const leader = cluster.leader();
+      if (leader === undefined || !this.#allCaughtUp(leader)) return false;
+      const { configuration, progress } = leader.raft.status();
+      return progress.every(({ id, state }) => state === 'replicate' || !isMember(configuration, id));
+    };
+    cluster.runUntil(streamsToAll, 'an idle leader streams to every member', 600);
+    for (const from of cluster.all)
+      for (const to of cluster.all) if (from.up && this.random.chance(0.3)) from.raft.peerUnreachable(to.id);
+    for (let steps = this.random.below(20); steps > 0; steps--) {
+      const node = this.random.pick(cluster.all);
+      if (node.up) node.tick();
+      this.#deliver();
+    }
+    cluster.runUntil(streamsToAll, 'an idle leader streams again after lost connections', 600);
   }
 
   /** Returns the nodes created so far that belong to the leader's current configuration. */

@@ -34,6 +34,22 @@ test('adds an empty node as a learner, catches it up by snapshot and promotes it
   assert.equal(learner.machine.configuration.learners, []);
 });
 
+for (const losesProbe of [false, true]) {
+  test(`promotes a learner of an idle cluster after a lost connection${losesProbe ? ' and probe' : ''}`, () => {
+    const cluster = new Cluster(configurationOf([1, 2, 3], [4]));
+    const leader = cluster.elect(1);
+    cluster.run(8);
+    leader.raft.peerUnreachable(4);
+    for (let ticks = losesProbe ? 8 : 0; ticks > 0; ticks--) {
+      leader.tick();
+      cluster.deliver(({ type }) => type !== 'appendRequest');
+    }
+    assert.not(leader.raft.proposeConfiguration({ type: 'promote', id: 4 }).ok);
+    cluster.run(8);
+    assert.ok(leader.raft.proposeConfiguration({ type: 'promote', id: 4 }).ok);
+  });
+}
+
 test('refuses to promote a learner that is unresponsive or far behind', () => {
   const node = new SingleCore({
     configuration: configurationOf([1, 2, 3], [4]),
