@@ -9,7 +9,9 @@ test('starts, or names the limit on open files as the reason why it cannot', () 
   if (skipUnlessLinux('ulimit')) return;
   const main = fileURLToPath(new URL('../../esm/cli/main.js', import.meta.url));
   const args = ['-c', 'ulimit -n 40; exec "$0" "$@"', process.execPath, main, 'serve', '--help'];
-  const { status, stderr } = spawnSync('sh', args, { encoding: 'utf8' });
+  // The process would have no descriptor left for its coverage file, and would print that too.
+  const env = { ...process.env, NODE_V8_COVERAGE: '' };
+  const { status, stderr } = spawnSync('sh', args, { encoding: 'utf8', env });
   // Newer versions of Node.js open one module at a time.
   if (status === 0) return assert.is(stderr, '');
   assert.equal([status, /^kvorum: the limit on open files is too low .*\n$/.test(stderr)], [1, true], stderr);
