@@ -69,9 +69,11 @@ while time.monotonic() < end or (len(written) < MIN_WRITES and len(errors) < MAX
         client.put(f"{prefix}/n/{value}", value)
         written.append(value)
     except Exception as error:
-        errors.append(f"{type(error).__name__}: {error}"[:200])
+        # etcd3gw keeps the server's message out of the error's text.
+        message = f"{error} {getattr(error, 'detail_text', '')}"
+        errors.append(f"{type(error).__name__}: {message}"[:200])
         # While no leader was there, the token has not been used.
-        if "invalid auth token" in str(error):
+        if "invalid auth token" in message:
             login()
     time.sleep(PAUSE_SECONDS)
 
