@@ -129,8 +129,10 @@ export function sendHeartbeats(state: RaftState): void {
 
 /**
  * Runs every heartbeat interval. Probes followers that respond but make no progress, which suggests a lost
- * append. A follower in the probe state is probed even if it has every entry, as after a reconnect in an idle
- * cluster. Until it answers a probe, it is not promoted and does not count as ready to lead.
+ * append.
+ *
+ * A lost connection puts a follower into the probe state, even if it has every entry. The leader probes that
+ * follower too, because it promotes only followers that have left the probe state.
  */
 export function recoverLostAppends(state: RaftState): void {
   for (const progress of state.followers) {

@@ -189,7 +189,7 @@ export class Schedule {
     let asked = 0;
     let reader: ClusterNode | undefined;
     const finished = (): boolean => {
-      for (const node of cluster.all) if (node.up && node.snapshotWanted > 0) node.takeSnapshot();
+      this.#takeWantedSnapshots();
       const leader = cluster.leader();
       if (leader === undefined) return false;
       if (proposed === 0 || leader.raft.term !== proposed) {
@@ -216,7 +216,7 @@ export class Schedule {
   #checkIdleRecovery(): void {
     const { cluster } = this;
     const streamsToAll = (): boolean => {
-      for (const node of cluster.all) if (node.up && node.snapshotWanted > 0) node.takeSnapshot();
+      this.#takeWantedSnapshots();
       const leader = cluster.leader();
       if (leader === undefined || !this.#allCaughtUp(leader)) return false;
       const { configuration, progress } = leader.raft.status();
@@ -231,6 +231,10 @@ export class Schedule {
       this.#deliver();
     }
     cluster.runUntil(streamsToAll, 'an idle leader streams again after lost connections', 600);
+  }
+
+  #takeWantedSnapshots(): void {
+    for (const node of this.cluster.all) if (node.up && node.snapshotWanted > 0) node.takeSnapshot();
   }
 
   /** Returns the nodes created so far that belong to the leader's current configuration. */
