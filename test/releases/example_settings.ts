@@ -182,4 +182,14 @@ export const EXAMPLES: Readonly<Record<string, ReleaseExamples>> = {
     },
     settings: { ...SETTINGS_SINCE_0_3, 'docs/guide/queues.md': ONE_NODE, 'docs/security/stolen.md': STOLEN },
   },
+  '0.7.0': {
+    programs: 97,
+    commands: 64,
+    notRun: {
+      'docs/guide/testing_your_app.md:82': EXCERPT,
+      'docs/guide/testing_your_app.md:121': EXCERPT,
+      ...NOT_RUN_SINCE_0_3,
+    },
+    settings: { ...SETTINGS_SINCE_0_3, 'docs/guide/queues.md': ONE_NODE, 'docs/security/stolen.md': STOLEN },
+  },
 };

@@ -5,7 +5,7 @@
  * Most pages do not change between releases. A page's programs or commands do not run again if one page of a
  * later release has them all, in their order. Without `--full`, today's manual counts too.
  */
-// needs: etcdctl, nats-server, curl, jq, openssl, redis-server
+// needs: etcdctl, nats-server, curl, jq, openssl, redis-server, grpcurl
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -19,7 +19,15 @@ import { EXAMPLES } from './example_settings.ts';
 import { FIXTURES_DIR, KEPT_RELEASES } from './kept_program.ts';
 
 const IS_FULL = process.env['KVORUM_FULL'] === '1';
-const binaries = requireBinaries(['etcdctl', 'nats-server', 'curl', 'jq', 'openssl', 'redis-server']);
+const binaries = requireBinaries([
+  'etcdctl',
+  'nats-server',
+  'curl',
+  'jq',
+  'openssl',
+  'redis-server',
+  'grpcurl',
+]);
 
 /** Returns each program, and each command line without its comment. `runPage` ignores `npm install`. */
 const stepsIn = (blocks: readonly Block[]): string[] =>

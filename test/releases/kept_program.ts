@@ -24,6 +24,7 @@ const LEVELS: Readonly<Record<string, number>> = {
   '0.4.0': 3,
   '0.5.0': 4,
   '0.6.0': 5,
+  '0.7.0': 5,
 };
 
 export function levelOf(release: string): number {

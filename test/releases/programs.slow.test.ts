@@ -137,6 +137,10 @@ const COMMANDS: Readonly<
     ['reclaim --yes --json', 0, /"complete":true/],
     ['upgrade finish', 0, /active feature level: [5-9]/],
   ],
+  '0.7.0': [
+    // The program has left this learner.
+    ['member remove 2 --force', 0, /^id +role .*\n1 +leader .*\n$/],
+  ],
 };
 
 reuseCommandProcess();

@@ -21,8 +21,10 @@ const UNTYPED = Object.entries({
   // Nitro's globals.
   '0.5.0/docs/guide/adapters.md.87.js': [6, 8],
   '0.6.0/docs/guide/adapters.md.76.js': [6, 8],
+  '0.7.0/docs/guide/adapters.md.76.js': [6, 8],
   // Imports the block before it, which has another name here.
   '0.6.0/docs/guide/transports.md.91.js': [5],
+  '0.7.0/docs/guide/transports.md.91.js': [5],
 }).flatMap(([file, lines]) => lines.map((line) => `${file}:${line}`));
 
 function programsOf(release: string): [string, string][] {
