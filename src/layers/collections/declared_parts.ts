@@ -7,7 +7,7 @@
  */
 import { propertyOf } from '../../foundation/is_object.ts';
 import { fieldOf } from './indexes.ts';
-import { isSame, type Path } from './record_parts.ts';
+import { isSame, type Name, type Path } from './record_parts.ts';
 import { outputOf, type Run, tryRun, validate } from './schema_runs.ts';
 import type { StandardSchema } from './types.ts';
 
@@ -68,15 +68,15 @@ function expanded(schemas: readonly unknown[], stagesOf = ({ stages }: Declared)
   return found;
 }
 
+export const declaredBelow = (parents: readonly Declared[], name: Name): Declared[] =>
+  expanded(parents.map(({ named, others }) => fieldOf(named, name) ?? others));
+
 /** Lists the schemas that may apply to a place, those of all options of a union included. */
 export const declaredAt = (schema: StandardSchema, path: Path): Declared[] =>
-  path.reduce<Declared[]>(
-    (parents, name) => expanded(parents.map(({ named, others }) => fieldOf(named, name) ?? others)),
-    expanded([schema]),
-  );
+  path.reduce(declaredBelow, expanded([schema]));
 
 export const hasParts = ({ named, isOpen }: Declared): boolean => named !== undefined || isOpen;
-const checksParts = (stage: unknown): boolean => expanded([stage]).some(hasParts);
+export const checksParts = (stage: unknown): boolean => expanded([stage]).some(hasParts);
 
 /** Like `declaredAt`, but ends each pipe at the first stage that checks the parts of its input. */
 export const inputSchemasOf = (schemas: readonly unknown[]): Declared[] =>

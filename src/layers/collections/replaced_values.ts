@@ -1,10 +1,11 @@
 /**
  * Finds the stored values that a migration would lose to a fallback of the schema, such as zod's `catch`.
- * A migration rewrites every record unseen, so it refuses them.
+ * A migration rewrites every record unseen, so it refuses those that the schema itself may have written.
  *
  * A value is lost if the schema changes it, and gives the same result for an invalid value in its place.
  */
 import { isPlain } from '../../client/rich_codec.ts';
+import { mayHaveWritten } from './conversions.ts';
 import {
   type Declared,
   declaredAt,
@@ -159,8 +160,9 @@ export async function replacedValues(
   // The function may have moved a value, as it does to rename a field.
   const old = groupsOf(valuesIn(stored), (value) => digestOf(value));
   const isStored = ({ before }: Caught) => old.get(digestOf(before))?.some((one) => isSame(one, before));
-  const suspects = changed.filter(isStored);
-  const lost = await filteredOutAmong(run, input, caught.filter(isStored));
+  const isProtected = (one: Caught) => isStored(one) && mayHaveWritten(schema, one.path, one.before);
+  const suspects = changed.filter(isProtected);
+  const lost = await filteredOutAmong(run, input, caught.filter(isProtected));
   const issues: SchemaIssue[] = lost.map(({ path }) => ({ path, message: REPLACED }));
   for (const level of groupsOf(suspects, ({ path }) => path.length).values()) {
     const unchecked = await uncheckedAmong(run, input, level);

@@ -12,6 +12,7 @@ import { startsAsWrapper } from '../../client/stored_value.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { Warnings } from '../../foundation/warnings.ts';
+import { mayHaveWritten } from './conversions.ts';
 import { Inference } from './inference/inference.ts';
 import { isSameButForTimes, renewedTimes } from './inference/values.ts';
 import { deepCopyOf } from './kept_argument.ts';
@@ -107,6 +108,9 @@ export class Validator {
         const again = outputOf(await tryRun(whole, decodeRecord(old)));
         if (!isSame(again, stored))
           outcome = await this.#inference.revise(outcome, { stored, input: given, again, isMigration });
+        // The passes cannot tell some plain fallbacks from transforms, but the schema's definition can.
+        if (isMigration && outcome.result.issues && !first.issues && !mayHaveWritten(schema, [], given))
+          outcome = { result: first, run: whole };
       }
       if (outcome.result.issues) throw this.#violation(outcome.result.issues, outcome.remedy);
       return { ...outcome, output: outcome.result.value };

@@ -1,4 +1,4 @@
-/** Tests that `migrate` tells amounts from time stamps, and loses no value to a fallback. */
+/** Tests that `migrate` tells amounts from time stamps, and applies only the plain fallbacks. */
 import * as assert from 'uvu/assert';
 import * as v from 'valibot';
 import { z } from 'zod';
@@ -95,18 +95,178 @@ for (const [form, at] of Object.entries({
   });
 
 const count = z.number().catch(0);
+const theme = z.enum(['light', 'dark']).catch('light');
+const vTheme = v.fallback(v.picklist(['light', 'dark']), 'light');
+const date = z.string().transform(toDate);
+const Tree: z.ZodType = z.lazy(() => z.object({ n: z.int(), kids: z.array(Tree) }).catch({ n: 0, kids: [] }));
+const formsOf = (schema: object) => [{ schema }, { stored: schema }, { schema, stored: schema }];
+/** A row has a schema for the field `x`, its stored value, and the value that a migration stores. */
+const PLAIN: readonly (readonly [string, z.core.$ZodType | v.GenericSchema, unknown, unknown])[] = [
+  ['a wrong type', count, 'many', 0],
+  ['a dropped option', theme, 'sepia', 'light'],
+  ['a nested field', z.object({ theme, n: z.int() }), { theme: 'sepia', n: 1 }, { theme: 'light', n: 1 }],
+  ['an item', z.array(count), [1, 'many'], [1, 0]],
+  ['a field of an item', z.array(z.object({ theme })), [{ theme: 'sepia' }], [{ theme: 'light' }]],
+  ['a value of a record', z.record(z.string(), theme), { a: 'sepia', b: 'dark' }, { a: 'light', b: 'dark' }],
+  ['an item of a tuple', z.tuple([theme, z.int()]), ['sepia', 1], ['light', 1]],
+  ['an object', z.object({ n: z.int() }).catch({ n: 0 }), { n: 'many' }, { n: 0 }],
+  ['an array', z.array(z.string()).catch([]), ['a', 1], []],
+  ['an array of caught items', z.array(z.string().catch('')).max(1).catch([]), ['a', 1], []],
+  ['a recursive object', Tree, { n: 1, kids: [{ n: 'many' }] }, { n: 1, kids: [{ n: 0, kids: [] }] }],
+  ['null in place of transformed items', z.array(date).catch([]), null, []],
+  ['a null fallback', z.int().nullable().catch(null), 'many', null],
+  ['a missing fallback', z.object({ n: z.int().optional().catch(undefined) }), { n: 'many' }, {}],
+  ['a computed fallback', z.int().catch(() => 7), 'many', 7],
+  ['an inner default', z.int().default(1).catch(0), 'many', 0],
+  ['an outer default', count.default(1), 'many', 0],
+  [
+    'a refinement',
+    z
+      .int()
+      .refine((n) => n > 5)
+      .catch(9),
+    1,
+    9,
+  ],
+  ['a coercion', z.coerce.number().catch(0), 'many', 0],
+  ['text that is normalized first', z.string().trim().toLowerCase().min(5).catch('guest'), 'Ann', 'guest'],
+  ['a number in place of normalized text', z.string().min(1).trim().catch('guest'), 7, 'guest'],
+  ['zod/mini', mini.catch(mini.number(), 0), 'many', 0],
+  ['Valibot', vTheme, 'sepia', 'light'],
+  [
+    "Valibot's checks",
+    v.fallback(v.pipe(v.string(), v.trim(), v.minLength(5), v.brand('Name')), 'guest' as never),
+    'Ann',
+    'guest',
+  ],
+  ["Valibot's checked array", v.pipe(v.array(vTheme), v.maxLength(2), v.readonly()), ['sepia'], ['light']],
+  ["Valibot's object", v.fallback(v.object({ n: v.number() }), { n: 0 }), { n: 'many' }, { n: 0 }],
+];
+const objectOf = (x: z.core.$ZodType | v.GenericSchema) => ('_zod' in x ? z.object({ x }) : v.object({ x }));
+for (const [title, x, before, after] of PLAIN)
+  test(`migrate applies a plain fallback, with ${title}`, async () => {
+    for (const options of formsOf(objectOf(x))) {
+      await using rows = await holding({ x: before }, options);
+      assert.match((await rows.check({ schema: true })).problems[0]!.message, 'migrate converts it');
+      assert.equal(await rows.migrated(), { x: after });
+    }
+  });
+
+test('migrate applies a plain fallback beside a caught transform, and keeps the date', async () => {
+  await using rows = await holding({ theme: 'sepia', at: NOON }, { schema: z.object({ theme, at: caught }) });
+  assert.equal(await rows.migrated(), { theme: 'light', at: NOON });
+});
+
+test('migrate applies the plain fallback of an object that holds a null', async () => {
+  const stored = z.object({ n: z.int().nullable() }).catch({ n: null });
+  await using rows = await holding({ n: 'many' }, { stored });
+  assert.equal(await rows.migrated(), { n: null });
+});
+
+test('migrate without stored refuses to empty a caught array of dates', async () => {
+  const schema = z.object({ all: z.array(z.object({ at: date })).catch([]) });
+  await using rows = await holding({ all: [{ at: NOON }] }, { schema });
+  await rows.refuses(rows.migrated());
+});
+
+const vDate = v.pipe(v.string(), v.transform(toDate));
+/** A row has a schema for the field `x`, and an input whose output that schema replaces by its fallback. */
+const CONVERTING: readonly (readonly [string, z.core.$ZodType | v.GenericSchema, unknown])[] = [
+  ['a transform', caught, NOON.toJSON()],
+  [
+    'a transform without a schema',
+    z
+      .transform((n: unknown) => (typeof n === 'number' ? `${n}` : undefined))
+      .nonoptional()
+      .catch('0'),
+    7,
+  ],
+  ['a transform after the fallback', count.transform(String), 7],
+  ['a transform of the object', z.object({ n: count }).transform(({ n }) => ({ n: `${n}` })), { n: 7 }],
+  ['a transform of the array', z.array(count).transform((all) => all.map(String)), [7]],
+  ['a transform in an object', z.object({ at: date }).catch(null as never), { at: NOON.toJSON() }],
+  ['a transform in an array', z.array(z.object({ at: date })).catch([]), [{ at: NOON.toJSON() }]],
+  [
+    'a transform of keys',
+    z
+      .record(
+        z
+          .string()
+          .length(1)
+          .transform((key) => `#${key}`),
+        z.int(),
+      )
+      .catch({}),
+    { a: 1 },
+  ],
+  [
+    'a transform that removes a field',
+    z.object({ n: z.int(), card: z.string().transform(() => undefined) }).catch({ n: 0, card: undefined }),
+    { n: 7, card: 'secret' },
+  ],
+  ['a coercion in a pipe', z.string().pipe(z.coerce.number()).catch(0), '7'],
+  ['a codec', z.stringbool().catch(false), 'yes'],
+  [
+    'an overwrite',
+    z
+      .int()
+      .max(100)
+      .overwrite((n) => n * 100)
+      .catch(0),
+    7,
+  ],
+  [
+    'an overwrite of text',
+    z
+      .string()
+      .overwrite((text) => `#${text}`)
+      .max(4)
+      .catch('#'),
+    'abc',
+  ],
+  ['text that is normalized last', z.string().lowercase().toUpperCase().catch('US'), 'de'],
+  [
+    "Valibot's transform in an object",
+    v.fallback(v.object({ at: vDate }), null as never),
+    { at: NOON.toJSON() },
+  ],
+  [
+    "Valibot's transform of the object",
+    v.pipe(
+      v.object({ n: v.fallback(v.number(), 0) }),
+      v.transform(({ n }) => ({ n: `${n}` })),
+    ),
+    { n: 7 },
+  ],
+  [
+    "Valibot's text that is normalized last",
+    v.fallback(v.pipe(v.string(), v.regex(/^[a-z]+$/), v.toUpperCase()), 'US'),
+    'de',
+  ],
+  [
+    "Valibot's choice of a schema by the value",
+    v.fallback(
+      v.lazy((_) => vDate),
+      null as never,
+    ),
+    NOON.toJSON(),
+  ],
+];
+for (const [title, x, input] of CONVERTING)
+  test(`migrate refuses to replace the schema's own output by a fallback, with ${title}`, async () => {
+    const schema = objectOf(x);
+    await using writer = await holding({}, { schema });
+    await writer.put(1, { x: input });
+    await using rows = await holding(await writer.get(1), { stored: schema });
+    await rows.refuses(rows.migrated(), 'fallback');
+  });
+
 for (const [title, schema, record] of [
-  ['a wrong type', z.object({ n: count }), { n: 'many' }],
-  ['a value of a later release', z.object({ role: z.enum(['user']).catch('user') }), { role: 'owner' }],
-  ['an item', z.object({ list: z.array(count) }), { list: [1, 'many'] }],
-  ['an object', z.object({ o: z.object({ n: z.int() }).catch({ n: 0 }) }), { o: { n: 'many' } }],
-  ['a missing fallback', z.object({ n: z.int().optional().catch(undefined) }), { n: 'many' }],
-  ['zod/mini', mini.object({ n: mini.catch(mini.number(), 0) }), { n: 'many' }],
   ['Valibot', v.object({ n: v.fallback(v.pipe(v.string(), v.transform(Number)), null as never) }), { n: 0 }],
   ['a plain function', plainSchema(({ n }) => ({ n: typeof n === 'number' ? n : 0 })), { n: 'many' }],
 ] as const)
   test(`migrate and check refuse to replace a value by a fallback, with ${title}`, async () => {
-    for (const options of [{ schema }, { stored: schema }, { schema, stored: schema }]) {
+    for (const options of formsOf(schema)) {
       await using rows = await holding(record, options);
       await rows.refuses(rows.migrated(), 'fallback');
       assert.match((await rows.check({ schema: true })).problems[0]!.message, 'fallback');
@@ -186,17 +346,23 @@ for (const [title, schema, record, expected] of [
     }
   });
 
-test('migrate refuses a fallback for a value that the schema has renamed', async () => {
+test('migrate applies a plain fallback to a value that the schema has renamed', async () => {
   const tier = z.object({ tier: z.enum(['free', 'pro']).catch('free') });
   const schema = z.preprocess((old: Row) => ({ tier: old['tier'] ?? old['plan'] }), tier);
   for (const options of [{ schema }, { schema: tier, stored: schema }]) {
-    await using lost = await holding({ plan: 'gold' }, options);
-    await lost.refuses(lost.migrated(), 'fallback');
+    await using invalid = await holding({ plan: 'gold' }, options);
+    assert.equal(await invalid.migrated(), { tier: 'free' });
     for (const plan of ['free', 'pro']) {
       await using rows = await holding({ plan }, options);
       assert.equal(await rows.migrated(), { tier: plan });
     }
   }
+});
+
+test('migrate refuses to erase a caught date that the schema has renamed', async () => {
+  const stored = z.preprocess((old: Row) => ({ at: old['at'] ?? old['time'] }), z.object({ at: caught }));
+  await using rows = await holding({ time: NOON }, { stored });
+  await rows.refuses(rows.migrated(), 'fallback');
 });
 
 test('migrate converts a valid value whose result equals the fallback', async () => {
