@@ -1,4 +1,4 @@
-/** Tests which directories get a .gitignore, and that npm still packs them. */
+/** Tests which directories get a .gitignore, and which of them npm packs. */
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
@@ -71,7 +71,25 @@ for (const [name, create] of Object.entries(CREATORS)) {
     assert.is(fs.readFileSync(fileIn(path), 'utf8'), 'mine');
     assert.not.ok(fs.existsSync(join(path, '.npmignore')));
   });
+
+  test(`${name} writes no .npmignore into an emptied directory that had none`, async () => {
+    const path = temporaryDirectory();
+    await openAndClose(path);
+    for (const entry of fs.readdirSync(path))
+      if (entry !== '.gitignore') fs.rmSync(join(path, entry), { recursive: true });
+    await create(path);
+    assert.not.ok(fs.existsSync(join(path, '.npmignore')));
+  });
 }
+
+for (const name of ['open', 'a race of shared opens', 'a server', 'kvorum put'])
+  test(`${name} writes no .npmignore into an existing store`, async () => {
+    const path = temporaryDirectory();
+    await CREATORS[name]!(path);
+    fs.rmSync(join(path, '.npmignore'));
+    await CREATORS[name]!(path);
+    assert.not.ok(fs.existsSync(join(path, '.npmignore')));
+  });
 
 test("writes no .gitignore beside the user's files", async () => {
   for (const name of ['app.js', '.gitkeep', '.git']) {
@@ -92,11 +110,11 @@ test('writes a .gitignore into an empty volume, and not again once it is deleted
   assert.not.ok(fs.existsSync(fileIn(path)));
 });
 
-test('lets npm pack a new store and one of 0.6.0, unless the user has excluded it', async () => {
+test('lets npm pack a new store unless the user has excluded it, and no store of 0.6.0', async () => {
   const [root, unpacked] = [temporaryDirectory(), temporaryDirectory()];
   const [packed, excluded] = [
-    ['new', 'dist/a/nested', 'dist/old'],
-    ['dist/edited', 'dist/private'],
+    ['new', 'dist/a/nested'],
+    ['dist/old', 'dist/edited', 'dist/private'],
   ];
   const { main } = unpackProgram('0.6.0');
   for (const name of [...packed, ...excluded]) {

@@ -7,7 +7,8 @@
  *
  * Invariants:
  * - Only a directory that holds nothing of the user's gets the file, and an existing file is never changed.
- * - Only our own unchanged .gitignore gets the .npmignore, also one that an earlier release has written.
+ * - The .npmignore is written only with a new .gitignore, because an existing one may keep a private store
+ *   out of a package.
  * - No store needs the files, so they are not synced.
  * - Disks in memory see no additional operation.
  */
@@ -37,13 +38,8 @@ export async function addGitignore(
   if (!(disk instanceof NodeDisk)) return;
   try {
     const names = await disk.list(path);
-    if (names.includes('.gitignore')) {
-      if (names.includes('.npmignore')) return;
-      if (new TextDecoder().decode(await disk.readFile(`${path}/.gitignore`)) !== GITIGNORE) return;
-    } else {
-      if (!names.every((name) => SYSTEM_ENTRY.test(name) || isOwn?.(name))) return;
-      await createFile(disk, path, '.gitignore', GITIGNORE);
-    }
+    if (!names.every((name) => SYSTEM_ENTRY.test(name) || isOwn?.(name))) return;
+    await createFile(disk, path, '.gitignore', GITIGNORE);
     await createFile(disk, path, '.npmignore', NPMIGNORE);
   } catch (error) {
     // Another opener was first, or the disk is full or read-only, which the store's own writes report.
