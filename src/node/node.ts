@@ -15,6 +15,7 @@ import { lazy } from '../foundation/lazy.ts';
 import { nextTurn } from '../foundation/turns.ts';
 import { hasNoPeers, isSoleVoter, removedMembers } from '../raft/configuration.ts';
 import type { Configuration, NodeId } from '../raft/types.ts';
+import type { TicketSource } from '../service/session_order.ts';
 import { PEER_STATUS, type PeerOperation } from '../wire/peer_codec.ts';
 import { PeriodicTasks } from './background/periodic_tasks.ts';
 import { Repair } from './background/repair.ts';
@@ -276,7 +277,12 @@ export class KvorumNode {
     });
   }
 
-  #answerPeer(operation: PeerOperation, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
+  #answerPeer(
+    operation: PeerOperation,
+    body: Uint8Array,
+    timeoutMs: number,
+    order: TicketSource,
+  ): Promise<Uint8Array> {
     if (operation !== PEER_STATUS || body.length === 0)
       return answerPeer(
         this.service,
@@ -284,6 +290,7 @@ export class KvorumNode {
         operation,
         body,
         timeoutMs,
+        order,
       );
     return dispatchStatusQuery(body, {
       ...this.#checks.responders,

@@ -6,6 +6,7 @@
  *
  * Invariants:
  * - A write is applied once: it is retried, as after a change of leader, only with its session.
+ * - Writes take effect in the order of their calls, also if some are retried (write_line.ts).
  * - Once a write has returned, every read at every level sees it.
  * - No call is retried after its deadline, or once the store is closed or the node has ended.
  */
@@ -14,8 +15,14 @@ import { ServiceChannel } from '../api/service_channel.ts';
 import { tracedChannel } from '../client/channel_wrappers.ts';
 import { ATTEMPT_TIMEOUT_MS, transferMs } from '../client/cluster/call.ts';
 import { refusalOfAttempt } from '../client/cluster/tcp_channel.ts';
-import { cancelled } from '../client/requests/call_options.ts';
+import { cancelled, onAbort } from '../client/requests/call_options.ts';
 import { isRetryableElsewhere, outageHint, retryPauseMs } from '../client/retries/retry_policy.ts';
+import {
+  type AttemptOutcome,
+  type LineTicket,
+  type WriteConnection,
+  WriteLine,
+} from '../client/retries/write_line.ts';
 import { createStore } from '../client/store.ts';
 import type { CallByName, Channel, ChannelOptions } from '../client/types/channel.ts';
 import { SeenRevisions } from '../client/types/seen_revisions.ts';
@@ -30,7 +37,8 @@ import type { CommandResult } from '../kv/model/command.ts';
 import { callerOf } from '../service/caller.ts';
 import { tcpCallOf } from '../service/calls.ts';
 import { INTERNAL_IDENTITY } from '../service/identity.ts';
-import { type CallOptions, LEFT_BEHIND, type Service } from '../service/service.ts';
+import { isRetried } from '../service/retried_errors.ts';
+import { LEFT_BEHIND, type Service } from '../service/service.ts';
 import type { ReadOptions, WatchBatch, WatchRequest } from '../wire/messages/messages.ts';
 
 const WATCH_POLL_MS = 100;
@@ -76,6 +84,25 @@ export class MemberStore {
   }
 }
 
+/** The writes in flight on the member's own node, which stands for a connection in the line of writes. */
+class Attempts implements WriteConnection {
+  readonly usable = true;
+  readonly #rejects = new Set<(error: KvError) => void>();
+
+  track(result: MaybePromise<CommandResult>): MaybePromise<CommandResult> {
+    if (!(result instanceof Promise)) return result;
+    return new Promise((resolve, reject) => {
+      this.#rejects.add(reject);
+      void result.then(resolve, reject).then(() => this.#rejects.delete(reject));
+    });
+  }
+
+  abandonWrites(reason: string): void {
+    const error = new KvError('UNAVAILABLE', `the cluster ${reason}`, { maybeApplied: true });
+    for (const reject of this.#rejects) reject(error);
+  }
+}
+
 class MemberChannel implements Channel {
   readonly needsSession = true;
   readonly seen = new SeenRevisions();
@@ -83,12 +110,18 @@ class MemberChannel implements Channel {
   readonly #local: ServiceChannel;
   readonly #ports: Ports;
   readonly #timeoutMs: number;
+  readonly #writes = new WriteLine<Attempts>();
+  readonly #attempts = new Attempts();
   #isClosed = false;
   #hasEnded = false;
 
   constructor({ service, ports, config, ended }: MemberStoreOptions) {
     this.#service = service;
-    this.#local = new ServiceChannel(service, { caller: CALLER, timers: ports.timers });
+    // The caller tells this process's calls from the node's own, in logs and in the audit.
+    this.#local = new ServiceChannel(service, {
+      caller: { identity: INTERNAL_IDENTITY, caller: callerOf('process', {}) },
+      timers: ports.timers,
+    });
     this.#ports = ports;
     this.#timeoutMs = config.node.requestTimeoutMs;
     void ended.then(() => {
@@ -97,27 +130,60 @@ class MemberChannel implements Channel {
   }
 
   async write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
+    const { clock } = this.#ports;
+    const line = this.#writes;
+    const ticket = line.enter();
     // A leader that has vanished never responds, so an attempt must leave time for the next one.
     let limitMs = ATTEMPT_TIMEOUT_MS + transferMs(command.length);
     const attempt = async ({
       signal,
       timeoutMs = this.#timeoutMs,
     }: ChannelOptions): Promise<CommandResult> => {
-      let result: CommandResult;
+      const deadlineMs = clock.monotonicMs() + timeoutMs;
+      while (line.isHeld(ticket)) await this.#awaitLine(ticket, signal, deadlineMs);
+      const call = { signal, timeoutMs: Math.min(limitMs, Math.max(1, deadlineMs - clock.monotonicMs())) };
+      let outcome: AttemptOutcome = 'answered';
+      line.sent(ticket, this.#attempts);
       try {
-        result = await this.#local.write(command, { signal, timeoutMs: Math.min(limitMs, timeoutMs) });
+        const result = await this.#attempts.track(this.#local.write(command, call));
+        const refusal = refusalOfAttempt(result);
+        if (refusal !== undefined) throw refusal;
+        return result;
       } catch (error) {
+        const hasTimedOut = error instanceof KvError && error.code === 'TIMEOUT';
+        if (signal?.aborted || (hasTimedOut && call.timeoutMs < limitMs)) outcome = 'givenUp';
+        else if (isRetried(error)) outcome = hasTimedOut ? 'timedOut' : 'failed';
         // The cluster may just be slow.
-        if (error instanceof KvError && error.code === 'TIMEOUT') limitMs *= 2;
+        if (hasTimedOut) limitMs *= 2;
         throw error;
+      } finally {
+        line.ended(ticket, outcome);
       }
-      const refusal = refusalOfAttempt(result);
-      if (refusal !== undefined) throw refusal;
-      return result;
     };
-    const result = await this.#retried(attempt, options, true);
-    this.seen.wrote(result.revision);
-    return result;
+    try {
+      const result = await this.#retried(attempt, options, true);
+      this.seen.wrote(result.revision);
+      return result;
+    } finally {
+      line.leave(ticket);
+    }
+  }
+
+  /** Resolves when the earlier writes may have moved on. @throws KvError CANCELLED, CLOSED, TIMEOUT */
+  async #awaitLine(ticket: LineTicket, signal: AbortSignal | undefined, deadlineMs: number): Promise<void> {
+    const { clock, timers } = this.#ports;
+    const leftMs = deadlineMs - clock.monotonicMs();
+    if (leftMs < 1) throw new KvError('TIMEOUT', 'the write was not sent: an earlier one has not ended');
+    const woken = new Promise<void>((resolve) => {
+      ticket.wake = resolve;
+    });
+    const timer = timers.after(leftMs, ticket.wake!);
+    const ignoreSignal = signal && onAbort(signal, ticket.wake!);
+    if (!signal?.aborted) await woken;
+    timer.cancel();
+    ignoreSignal?.();
+    if (signal?.aborted) throw cancelled(false);
+    if (this.#isClosed) throw new KvError('CLOSED', 'the store was closed');
   }
 
   readonly get: Channel['get'] = (request, options) =>
@@ -231,6 +297,3 @@ class MemberChannel implements Channel {
 /** USER_EMPTY means that authentication was enabled between this node's check and the write's apply. */
 const isPassing = (error: KvError): boolean =>
   isRetryableElsewhere(error, 'call') || error.code === 'USER_EMPTY';
-
-/** Tells this process's calls from the node's own, in logs and in the audit. */
-const CALLER: CallOptions = { identity: INTERNAL_IDENTITY, caller: callerOf('process', {}) };

@@ -17,12 +17,14 @@ import type { Span } from '../foundation/observability/tracing/tracer.ts';
 import type { Clock } from '../foundation/ports.ts';
 import { emitWarning } from '../foundation/warnings.ts';
 import type { Command } from '../kv/model/command.ts';
+import { writeIdOf } from '../kv/write_effects.ts';
 import { maxCommandItems } from '../wire/bytes/request_size.ts';
 import { decodeCommand } from '../wire/commands/command_codec.ts';
 import type { Caller } from './caller.ts';
 import { CALLS, type CallName, methodOf } from './calls.ts';
 import type { Identity } from './identity.ts';
 import type { CallOptions, RequestContext, Service } from './service.ts';
+import { orderOf } from './session_order.ts';
 import type { WriteStages } from './write_stages.ts';
 
 /** A call that a server handles, as a `Middleware` sees it. */
@@ -185,6 +187,7 @@ class Pipeline {
       }
       answer = method(...args);
     } catch (error) {
+      if (command !== undefined) orderOf(options?.caller)?.refuse(writeIdOf(command), error);
       this.#end(intercepted, begunCount, error, undefined);
       throw error;
     }

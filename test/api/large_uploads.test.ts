@@ -13,8 +13,11 @@ import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { restApi } from '../../src/api/rest/rest_api.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
+import type { Caller } from '../../src/service/caller.ts';
+import { orderOf } from '../../src/service/session_order.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { OPCODE, SMALL_REQUEST_BYTES } from '../../src/wire/client/client_frames.ts';
+import { encodePut, withWriteId } from '../../src/wire/commands/command_codec.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
 import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
@@ -43,10 +46,17 @@ class Lab {
     this.time.ports().timers,
   );
   writes = 0;
+  /** The connection of the last get. */
+  caller: Caller | undefined;
   finishWrites = (): void => undefined;
 
   holdWrites(service: FakeService): void {
     const finished = new Promise<void>((resolve) => (this.finishWrites = resolve));
+    const get = service.get.bind(service);
+    service.get = (request, options) => {
+      this.caller = options?.caller;
+      return get(request, options);
+    };
     service.before = (name) => {
       if (name !== 'write') return undefined;
       this.writes++;
@@ -132,6 +142,24 @@ overTcp('does not pause a connection on which an earlier release renews a lease'
   put(client);
   await lab.reaches(2, 0);
 });
+
+overTcp(
+  'remembers the id of a refused upload, so that later writes of its session wait for it',
+  async (lab, dial) => {
+    put(await dial());
+    await lab.reaches(1, 0);
+    const client = await dial();
+    const id = { session: 7, sequence: 5, acknowledgedBelow: 4 };
+    client.send(OPCODE.WRITE, 1, (out) =>
+      out.varint(700).raw(withWriteId(encodePut('k', Buffer.alloc(7 * MIB), 0, 0, 0, 0), id)),
+    );
+    await lab.reaches(1, 1);
+    await lab.time.advance(2_000);
+    assert.is((await client.nextError(1)).code, 'OVERLOADED');
+    await assertGets(client);
+    assert.is(orderOf(lab.caller)?.begin({ ...id, sequence: 6 })?.refusal?.code, 'OVERLOADED');
+  },
+);
 
 /** Resolves to whether the write has succeeded. */
 type Send = (address: string, session: ClientHttp2Session) => Promise<boolean>;

@@ -18,6 +18,7 @@ import { type ApiName, type Caller, callerOf } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { RequestContext, Service } from '../../service/service.ts';
+import { orderOf } from '../../service/session_order.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   type Hello,
@@ -37,12 +38,14 @@ import {
   OPCODE,
   SMALL_REQUEST_BYTES,
 } from '../../wire/client/client_frames.ts';
+import { peekWriteId } from '../../wire/commands/command_codec.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
 import { asKvError, encodeError } from '../../wire/error_codec.ts';
 import { termStarts } from '../../wire/messages/lineage.ts';
 import type { GetResponse } from '../../wire/messages/messages.ts';
 import type { AdmittedClient } from '../admission/admission.ts';
 import type { ClientHeap } from '../admission/connection_gate.ts';
+import { tooManyUploads } from '../admission/request_budget.ts';
 import { RequestPace, weightOf } from '../admission/request_pace.ts';
 import { CLOSING } from '../reconnect_queue.ts';
 import { tracedRequest } from '../request_contexts.ts';
@@ -310,15 +313,24 @@ export class ListenerConnection implements StreamOutput {
     let running: Promise<void> | undefined;
     try {
       if (large?.refusal === undefined) running = this.handleFrame(opcode, requestId);
-      else
+      else {
+        this.noteRefusal(opcode, tooManyUploads());
         this.respondLater(
           requestId,
           large.refusal.then((error) => Promise.reject(error)),
           callWriter,
         );
+      }
     } finally {
       if (large !== undefined) void Promise.resolve(running).then(() => large.reservation.release());
     }
+  }
+
+  /** If the current frame is a write, keeps the later ones of its session from overtaking its retry. */
+  private noteRefusal(opcode: number, error: KvError): void {
+    if (opcode !== OPCODE.WRITE) return;
+    const id = peekWriteId(this.frames.payload(this.reader), (reader) => reader.varint());
+    orderOf(this.caller)?.refuse(id, error);
   }
 
   /** An exception here closes the connection. Returns a promise if the request is still running. */
@@ -363,7 +375,10 @@ export class ListenerConnection implements StreamOutput {
     const { service } = this.context;
     try {
       const refusal = this.drainError ?? (opcode === OPCODE.LEASE_KEEP_ALIVE ? undefined : this.heap.refusal);
-      if (refusal !== undefined) throw refusal;
+      if (refusal !== undefined) {
+        this.noteRefusal(opcode, refusal);
+        throw refusal;
+      }
       if (opcode === OPCODE.WRITE) {
         const moreFollow = this.context.batchesWrites === true && this.frames.unreadBytes > 0;
         return this.respondLater(

@@ -14,6 +14,7 @@ import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import { cancelled, onAbort } from '../requests/call_options.ts';
+import type { LineTicket } from '../retries/write_line.ts';
 import type { Reauthentication } from './credentials.ts';
 import type { ConnectionCall, TcpConnection } from './tcp_connection.ts';
 
@@ -79,6 +80,8 @@ export interface PendingCall extends RetryState {
   readonly deadlineMs: number;
   readonly settled: boolean;
   readonly route: Route | undefined;
+  /** Only a write has one. */
+  readonly ticket: LineTicket | undefined;
   /** True if any attempt may have taken effect. */
   outcomeUnknown: boolean;
   readonly attempts: number;
@@ -97,7 +100,7 @@ export interface CallOwner {
   attemptFailed(call: PendingCall, error: KvError, connection: TcpConnection): void;
   answered(call: PendingCall): void;
   /** Called when a call settles. */
-  end(): void;
+  end(call: PendingCall): void;
   abandoned(call: PendingCall, connection: TcpConnection, requestId: number): void;
 }
 
@@ -109,6 +112,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
   readonly trace: TraceContext | undefined;
   sequence = 0;
   route: Route | undefined;
+  ticket: LineTicket | undefined;
   attemptDeadlineMs = 0;
   settled = false;
   outcomeUnknown = false;
@@ -217,7 +221,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
   #settle(): boolean {
     if (this.settled) return false;
     this.settled = true;
-    this.#owner.end();
+    this.#owner.end(this);
     this.#ignoreSignal?.();
     return true;
   }

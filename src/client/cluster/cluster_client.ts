@@ -17,12 +17,14 @@ import { sleep } from '../../foundation/sleep.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import type { CompactionRules } from '../../kv/compaction.ts';
 import { tcpCallOf } from '../../service/calls.ts';
+import { isRetried } from '../../service/retried_errors.ts';
 import { readMembers } from '../../wire/client/client_admin_codec.ts';
 import type { Welcome } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { readLineage } from '../../wire/client/lineage_codec.ts';
 import { cancelled } from '../requests/call_options.ts';
 import { isRetryableElsewhere, type RequestKind, retryPauseMs } from '../retries/retry_policy.ts';
+import { type AttemptOutcome, WriteLine } from '../retries/write_line.ts';
 import type { CallByName, ChannelOptions } from '../types/channel.ts';
 import {
   Call,
@@ -38,7 +40,6 @@ import { ClientCredentials, type LoginOptions, type Reauthentication } from './c
 import { type AddressOf, Endpoints } from './endpoints.ts';
 import { RenewalLine } from './renewal_line.ts';
 import type { TcpConnection } from './tcp_connection.ts';
-import { isWrite, WriteLine } from './write_line.ts';
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
 const SWEEP_MS = 50;
@@ -103,7 +104,7 @@ export class ClusterClient implements CallOwner {
   #waitingBytes = 0;
   #inFlightBytes = 0;
   #lastSequence = 0;
-  readonly #writes = new WriteLine();
+  readonly #writes = new WriteLine<TcpConnection>();
   readonly #renewals: RenewalLine<ClusterClient>;
   readonly #streamWaiters = new Set<() => void>();
   #refreshing = false;
@@ -171,6 +172,7 @@ export class ClusterClient implements CallOwner {
       const call = new Call(request, this, resolve, reject, deadlineMs, options.trace);
       call.sequence = ++this.#lastSequence;
       call.route = route;
+      if (request.opcode === OPCODE.WRITE) call.ticket = this.#writes.enter();
       if (route !== undefined) route.call = call;
       this.begin();
       if (options.signal !== undefined) call.watchSignal(options.signal);
@@ -260,7 +262,6 @@ export class ClusterClient implements CallOwner {
 
   /** Retries or fails a call after a failed attempt. */
   attemptFailed(call: PendingCall, error: KvError, connection: TcpConnection): void {
-    this.#endAttempt(call);
     if (error.maybeApplied) call.outcomeUnknown = true;
     // The node knows the outcome of the earlier attempts.
     else if (error.details['wroteNothing'] === true) call.outcomeUnknown = false;
@@ -280,6 +281,7 @@ export class ClusterClient implements CallOwner {
     const byDefault = this.shouldRetry(error, connection, call, kind);
     const shouldRetry = call.route?.retries(call, error, byDefault) ?? byDefault;
     if (this.#closed || !shouldRetry || (call.outcomeUnknown && !call.request.repeatable)) {
+      this.#endAttempt(call, isRetried(error) ? 'givenUp' : 'answered');
       call.fail(error);
       return;
     }
@@ -287,10 +289,11 @@ export class ClusterClient implements CallOwner {
     const isCutShort = error.code === 'TIMEOUT' && nowMs >= call.deadlineMs - REPLY_MS;
     if (!isCutShort || call.lastError?.code !== 'OVERLOADED') call.lastError = error;
     if (nowMs >= call.deadlineMs) {
+      this.#endAttempt(call, 'givenUp');
       call.fail(this.#deadlineError(call));
       return;
     }
-    if (isWrite(call)) this.#writes.retries(error.code === 'TIMEOUT');
+    this.#endAttempt(call, error.code === 'TIMEOUT' ? 'timedOut' : 'failed');
     // Skip the backoff after a leader redirect, or if the first attempt lost its connection.
     const redirected = leaderless && this.endpoints.leaderKnown && call.attempts <= MAX_REDIRECTS;
     const immediate = redirected || (connection.ended && call.attempts === 1);
@@ -332,29 +335,29 @@ export class ClusterClient implements CallOwner {
       this.#keepAlive = this.ports.timers.every(MAX_TIMER_MS, () => undefined);
   }
 
-  end(): void {
+  end(call?: PendingCall): void {
+    if (call?.ticket !== undefined) this.#writes.leave(call.ticket);
     if (--this.#pending === 0) this.#keepAlive?.cancel();
   }
 
   answered(call: PendingCall): void {
-    this.#endAttempt(call);
-    if (isWrite(call)) this.#writes.answered();
+    this.#endAttempt(call, 'answered');
   }
 
   /** Called when the caller cancels a call that is in flight. */
   abandoned(call: PendingCall, connection: TcpConnection, requestId: number): void {
-    this.#endAttempt(call);
+    this.#endAttempt(call, 'givenUp');
     connection.forget(requestId);
   }
 
-  #endAttempt(call: PendingCall): void {
+  #endAttempt(call: PendingCall, outcome: AttemptOutcome): void {
     this.#inFlightBytes -= call.request.sizeBytes;
-    if (isWrite(call)) this.#writes.ended();
+    if (call.ticket !== undefined) this.#writes.ended(call.ticket, outcome);
   }
 
   /** Whether the call could overtake an earlier write if it were sent now. */
   #isHeld(call: PendingCall): boolean {
-    return isWrite(call) && this.#writes.isHeld(this.endpoints.leader);
+    return call.ticket !== undefined && this.#writes.isHeld(call.ticket, this.endpoints.leader);
   }
 
   #enqueue(call: PendingCall): void {
@@ -370,7 +373,6 @@ export class ClusterClient implements CallOwner {
     }
     this.#waiting.push(call);
     this.#waitingBytes += sizeBytes;
-    this.#writes.hasWaiting ||= isWrite(call);
   }
 
   /** Returns a connection for the next attempt, or undefined if none is available yet. */
@@ -385,13 +387,16 @@ export class ClusterClient implements CallOwner {
     const { sizeBytes, preferLeader } = call.request;
     if (this.#inFlightBytes > 0 && this.#inFlightBytes + sizeBytes > MAX_IN_FLIGHT_BYTES) return false;
     const route = isBinding(call.reauthentication) ? undefined : call.route;
-    const taken = isWrite(call) ? this.#writes.connection : undefined;
+    const { ticket } = call;
+    // Once a write has succeeded again, the others return to the leader together.
+    if (ticket !== undefined && !this.#writes.isRecovering) call.avoid = undefined;
+    const taken = ticket && this.#writes.connection;
     if (taken?.hasSpace === false) return false;
     const connection =
       taken ?? (route === undefined ? this.#pick(preferLeader, call) : route.pick(call, nowMs));
     if (connection === undefined) return call.settled;
     this.#inFlightBytes += sizeBytes;
-    if (isWrite(call)) this.#writes.sent(connection);
+    if (ticket !== undefined) this.#writes.sent(ticket, connection);
     call.sendOn(connection, nowMs);
     return true;
   }
@@ -409,7 +414,6 @@ export class ClusterClient implements CallOwner {
     const waiting = this.#waiting;
     this.#waiting = [];
     this.#waitingBytes = 0;
-    this.#writes.hasWaiting = false;
     // A failed attempt has queued its call behind those that were made meanwhile.
     waiting.sort((a, b) => a.sequence - b.sequence);
     let blocked = false;

@@ -11,6 +11,7 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
+import { AUTH_REQUIRED } from '../../service/retried_errors.ts';
 import { type Credentials, writeCredentials } from '../../wire/client/client_auth_codec.ts';
 import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
@@ -40,7 +41,6 @@ const RENEWAL_FRACTION = 2 / 3;
 const MIN_RENEWAL_DELAY_MS = 1_000;
 
 /** Errors after which the client must reauthenticate. */
-const AUTH_REQUIRED_CODES: ReadonlySet<string> = new Set(['UNAUTHENTICATED', 'USER_EMPTY']);
 
 export class ClientCredentials {
   /** The error with which a node rejected the credentials, if any. */
@@ -100,7 +100,7 @@ export class ClientCredentials {
    * the error is final.
    */
   reauthenticate(error: KvError, connection: TcpConnection): Reauthentication | undefined {
-    if (!AUTH_REQUIRED_CODES.has(error.code)) return undefined;
+    if (!AUTH_REQUIRED.includes(error.code)) return undefined;
     if (this.rejection !== undefined && !this.#hasAnotherPassword()) return undefined;
     const inFlight = this.#reauthentication.get(connection);
     if (inFlight !== undefined) return inFlight;

@@ -254,6 +254,10 @@ export class TcpConnection {
     this.#closeIfDrained();
   }
 
+  abandonWrites(reason: string): void {
+    this.abandon([OPCODE.WRITE], reason);
+  }
+
   /** Grants a stream more flow-control credit. */
   grant(requestId: number, creditBytes: number): void {
     if (this.#isClosed || !this.#streams.has(requestId)) return;

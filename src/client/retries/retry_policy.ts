@@ -1,9 +1,7 @@
 /** Decides which errors a client retries, on another node or a little later, and how long it waits first. */
 import { backoffMs } from '../../foundation/backoff.ts';
 import type { ErrorCode, KvError } from '../../foundation/errors.ts';
-
-const NODE_ERRORS: readonly ErrorCode[] = ['UNAVAILABLE', 'CLOSED', 'OVERLOADED', 'AUTH_STALE'];
-const CALL_ERRORS: readonly ErrorCode[] = [...NODE_ERRORS, 'NOT_LEADER', 'NO_LEADER', 'TIMEOUT'];
+import { CALL_ERRORS, NODE_ERRORS } from '../../service/retried_errors.ts';
 
 const RETRYABLE_ELSEWHERE = {
   /** A snapshot needs no leader. */

@@ -12,6 +12,7 @@
  * - If `submit` returns a promise, its caller must leave the command's bytes unchanged.
  * - While a write waits for the feature level, disk space or its preflight, later ones queue behind it
  *   (admission.ts).
+ * - The writes of a session are proposed or forwarded in their order (service/session_order.ts).
  */
 
 import { REPLY_MS } from '../../foundation/byte_semaphore.ts';
@@ -22,8 +23,11 @@ import { allowingEmptyRanges } from '../../kv/auth/auth_check.ts';
 import { type CommandShape, shapeOf, withWholeGets } from '../../kv/command_budget.ts';
 import type { Command, CommandResult, PlainCommand, TxnCommand, TxnOp } from '../../kv/model/command.ts';
 import type { ImportCommand } from '../../kv/model/import_types.ts';
+import { writeIdOf } from '../../kv/write_effects.ts';
+import { NATS_CALLER } from '../../service/caller.ts';
 import { type Identity, INTERNAL_IDENTITY } from '../../service/identity.ts';
 import { type CallOptions, throwIfFailed } from '../../service/service.ts';
+import { orderOf, type TicketSource, type WriteTicket } from '../../service/session_order.ts';
 import { maxCommandItems } from '../../wire/bytes/request_size.ts';
 import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
@@ -49,6 +53,8 @@ import { trueOutcome } from './write_outcome.ts';
  * the state machine generates.
  */
 const DRAWN_LEASE_BIT = 1n << 62n;
+const RETRY_MS = 25;
+const LEADER_ERRORS: readonly string[] = ['NO_LEADER', 'NOT_LEADER', 'UNAVAILABLE'];
 const SPACE_REFUSALS: readonly string[] = ['QUOTA_EXCEEDED', 'NO_SPACE', 'ALARM_NO_SPACE'];
 
 type Host = Uses<
@@ -97,6 +103,7 @@ interface Submission {
    * The write's ticket in the admission queue (admission.ts). Undefined until the write first waits there.
    */
   readonly place: Place | undefined;
+  readonly ticket: WriteTicket | undefined;
 }
 
 export class CommandSubmitter {
@@ -121,21 +128,72 @@ export class CommandSubmitter {
 
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
   submit(bytes: Uint8Array, call?: CallOptions, decoded?: Command): MaybePromise<CommandResult> {
+    const caller = call?.caller;
+    if (caller?.door === 'rest' || caller === NATS_CALLER)
+      return this.#submitAcrossElections(bytes, call!, decoded);
+    return this.#ticketed(bytes, decoded, call, caller && orderOf(caller), this.#submitOwn);
+  }
+
+  /**
+   * Submits a write of a client that has no library to retry it. While the write fails without effect because
+   * no leader takes it, submits it again within its timeout.
+   */
+  async #submitAcrossElections(
+    bytes: Uint8Array,
+    call: CallOptions,
+    decoded?: Command,
+  ): Promise<CommandResult> {
+    const { health, waiters, clock } = this.#replicator;
+    const deadlineMs = this.#replicator.deadline(call);
+    for (let options = call; ; options = { ...call, timeoutMs: deadlineMs - clock.monotonicMs() }) {
+      try {
+        return await this.#ticketed(bytes, decoded, options, orderOf(call.caller), this.#submitOwn);
+      } catch (error) {
+        if (!(error instanceof KvError) || error.maybeApplied || !LEADER_ERRORS.includes(error.code))
+          throw error;
+        const retryAtMs = clock.monotonicMs() + RETRY_MS;
+        if (health.condition.life !== 'running' || retryAtMs >= deadlineMs) throw error;
+        await waiters.until(
+          () => clock.monotonicMs() >= retryAtMs,
+          deadlineMs,
+          () => error,
+        );
+      }
+    }
+  }
+
+  /** Runs `submit` with a ticket in the order of the write's session, and never throws. */
+  #ticketed(
+    bytes: Uint8Array,
+    decoded: Command | undefined,
+    call: CallOptions | undefined,
+    order: TicketSource | undefined,
+    submit: (submission: Submission) => MaybePromise<CommandResult>,
+  ): MaybePromise<CommandResult> {
+    let ticket: WriteTicket | undefined;
     try {
-      const submission = this.#submission(bytes, decoded, call);
-      const command = submission.decoded;
-      checkClientCommand(command, this.#replicator.config.limits, bytes.length);
-      const { history } = this.#options;
-      if (history.followsWriters) history.noteCommand(command, call?.caller);
-      if (command.type === 'import') return this.#submitImport(submission, command);
-      if (this.admission.counts.memory === 0 && isSmallPut(submission))
-        return this.#submitAdmitted(submission);
-      const outcome = this.#admit(submission, 'caller', this.#submitAdmitted);
-      return trueOutcome(command, outcome, this.#replicator.stateMachine.sessions);
+      const submission = this.#submission(bytes, decoded, call, order);
+      ticket = submission.ticket;
+      ticket?.check();
+      const result = submit(submission);
+      ticket?.endWith(result);
+      return result;
     } catch (error) {
+      ticket?.end(error);
       return Promise.reject(error);
     }
   }
+
+  readonly #submitOwn = (submission: Submission): MaybePromise<CommandResult> => {
+    const { bytes, decoded: command, call } = submission;
+    checkClientCommand(command, this.#replicator.config.limits, bytes.length);
+    const { history } = this.#options;
+    if (history.followsWriters) history.noteCommand(command, call?.caller);
+    if (command.type === 'import') return this.#submitImport(submission, command);
+    if (this.admission.counts.memory === 0 && isSmallPut(submission)) return this.#submitAdmitted(submission);
+    const outcome = this.#admit(submission, 'caller', this.#submitAdmitted);
+    return trueOutcome(command, outcome, this.#replicator.stateMachine.sessions);
+  };
 
   /**
    * Reserves memory for the stored values that the write touches, and then calls `proceed`.
@@ -305,21 +363,34 @@ export class CommandSubmitter {
     }
   }
 
-  /** Submits a command that another node has authorized. REQUIRES: this node leads. */
-  submitForwarded(bytes: Uint8Array, call: CallOptions): Promise<CommandResult> {
-    try {
-      const submission = this.#submission(bytes, undefined, call);
-      checkForwardedCommand(submission.decoded, this.#replicator.config.limits, bytes.length);
-      const outcome = this.#admit(submission, 'peer', (one) => this.#propose(one));
-      return Promise.resolve(
-        trueOutcome(submission.decoded, outcome, this.#replicator.stateMachine.sessions),
-      );
-    } catch (error) {
-      return Promise.reject(error);
-    }
+  /**
+   * Submits a command that another node has authorized, and never forwards it again.
+   * @param order The order of that node's writes.
+   * @param notLeader Returns the error for a node that does not lead.
+   */
+  submitForwarded(
+    bytes: Uint8Array,
+    call: CallOptions,
+    order: TicketSource,
+    notLeader: () => KvError,
+  ): Promise<CommandResult> {
+    const { raft, config, stateMachine } = this.#replicator;
+    return Promise.resolve(
+      this.#ticketed(bytes, undefined, call, order, (submission) => {
+        if (raft.role !== 'leader') throw notLeader();
+        checkForwardedCommand(submission.decoded, config.limits, bytes.length);
+        const outcome = this.#admit(submission, 'peer', (one) => this.#propose(one));
+        return trueOutcome(submission.decoded, outcome, stateMachine.sessions);
+      }),
+    );
   }
 
-  #submission(bytes: Uint8Array, decoded: Command | undefined, call: CallOptions | undefined): Submission {
+  #submission(
+    bytes: Uint8Array,
+    decoded: Command | undefined,
+    call: CallOptions | undefined,
+    order?: TicketSource,
+  ): Submission {
     const command = decoded ?? decodeCommand(bytes, 0, bytes.length, this.#maxItems);
     const isPut = command.type === 'write' && command.operation.type === 'put';
     return {
@@ -330,6 +401,7 @@ export class CommandSubmitter {
       deadlineMs: undefined,
       costBytes: 0,
       place: undefined,
+      ticket: order?.begin(writeIdOf(command)),
     };
   }
 
@@ -367,8 +439,7 @@ export class CommandSubmitter {
   #propose(submission: Submission): MaybePromise<CommandResult> {
     if (submission.shape?.hasLimitedGet) return this.#propose(withoutLimitedGets(submission));
     const { raft, writer, checkOpen } = this.#replicator;
-    const { bytes, decoded, call, deadlineMs } = submission;
-    const needsSpace = this.#needsSpace(decoded);
+    const needsSpace = this.#needsSpace(submission.decoded);
     if (needsSpace || this.admission.last !== undefined)
       return this.#inLine(submission, needsSpace ? 'space' : 'reads', async (held, place) => {
         if (needsSpace) await this.#awaitSpace(held);
@@ -381,9 +452,8 @@ export class CommandSubmitter {
         return this.#proposeInOrder(held, place, raft.role === 'leader' ? this.#check(held) : undefined);
       });
     checkOpen();
-    if (raft.role !== 'leader') return this.#forward(submission);
-    const reading = this.#check(submission);
-    if (reading === undefined) return writer.propose(bytes, deadlineMs, call, decoded, submission.costBytes);
+    const reading = raft.role === 'leader' ? this.#check(submission) : undefined;
+    if (reading === undefined) return this.#send(submission, writer);
     // Avoid an unhandled rejection: if the admission queue rejects the write, nothing else awaits `reading`.
     reading.catch(() => undefined);
     return this.#inLine(submission, 'reads', (held, place) => this.#proposeInOrder(held, place, reading));
@@ -455,35 +525,33 @@ export class CommandSubmitter {
   }
 
   async #proposeInOrder(held: Submission, place: Place, reading: Promise<unknown> | undefined) {
-    const { raft, readyLoop } = this.#replicator;
     await reading;
     await place.earlier;
     // Leave the admission queue before proposing. That wakes the next queued write, but only asynchronously,
     // so the current write is still proposed or forwarded first.
     this.admission.leave(place);
-    if (raft.role !== 'leader') return this.#forward(held);
-    return readyLoop.propose(held.bytes, this.#fixDeadline(held), held.call, held.decoded, held.costBytes);
+    this.#fixDeadline(held);
+    return this.#send(held, this.#replicator.readyLoop);
   }
 
-  #forward(submission: Submission): Promise<CommandResult> {
-    const { raft, proposals } = this.#replicator;
-    // This node has lost the leadership, and some writes that it proposed are still uncommitted and may be
-    // lost. Reject a write whose client still awaits earlier writes, instead of forwarding it. If it were
-    // forwarded, the client's retries of the lost writes would be applied after it, out of order.
-    if (followsPendingWrite(submission.decoded) && proposals.pendingCount > 0)
-      throw new KvError('NO_LEADER', 'this node has stepped down before earlier writes were committed', {
-        details: raft.leader === 0 ? {} : { leader: raft.leader },
-      });
-    return this.#options.forwarding.write(submission.bytes, this.#fixDeadline(submission), submission.call);
+  /** Proposes the write through `proposer` if this node leads, and forwards it otherwise. */
+  #send(submission: Submission, proposer: Pick<Host['writer'], 'propose'>): MaybePromise<CommandResult> {
+    const { raft } = this.#replicator;
+    const { bytes, decoded, call, deadlineMs, costBytes, ticket } = submission;
+    if (raft.role !== 'leader')
+      return this.#options.forwarding.write(bytes, this.#fixDeadline(submission), call, ticket);
+    const earlier = ticket?.turn(raft);
+    if (earlier !== undefined) return this.#sendAfter(earlier, submission);
+    const result = proposer.propose(bytes, deadlineMs, call, decoded, costBytes, ticket);
+    ticket?.sent();
+    return result;
   }
-}
 
-/** Whether the command is pipelined: its client sent it before it had the results of all earlier writes. */
-function followsPendingWrite(command: Command): boolean {
-  const plain = command.type === 'asUser' ? command.command : command;
-  return (
-    'id' in plain && plain.id.fingerprint === undefined && plain.id.acknowledgedBelow < plain.id.sequence
-  );
+  async #sendAfter(earlier: Promise<void>, submission: Submission): Promise<CommandResult> {
+    this.#fixDeadline(submission);
+    await earlier;
+    return this.#send(submission, this.#replicator.readyLoop);
+  }
 }
 
 /**
@@ -514,7 +582,9 @@ function withoutLimitedGets(submission: Submission): Submission {
 function asUser(submission: Submission, command: PlainCommand, author: Identity | undefined): Submission {
   if (author === undefined) return submission;
   const { user, generation } = author;
-  const { bytes, shape, call, deadlineMs, costBytes, place } = submission;
+  const { shape, call, deadlineMs, costBytes, place, ticket } = submission;
+  if (ticket !== undefined) ticket.generation = generation;
+  const bytes = encodeAsUser(user, generation, submission.bytes);
   const decoded: Command = { type: 'asUser', user, generation, command };
-  return { bytes: encodeAsUser(user, generation, bytes), decoded, shape, call, deadlineMs, costBytes, place };
+  return { bytes, decoded, shape, call, deadlineMs, costBytes, place, ticket };
 }

@@ -17,6 +17,7 @@ import type { CommandResult } from '../../kv/model/command.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, LeaseService, MemberAddresses, Service } from '../../service/service.ts';
+import type { TicketSource, WriteTicket } from '../../service/session_order.ts';
 import { traceStages } from '../../service/write_stages.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readTrace, writeTrace } from '../../wire/client/client_codec.ts';
@@ -156,7 +157,12 @@ type Host = Uses<'health' | 'proposals' | 'raft' | 'stateMachine' | 'tracer' | '
 
 /** The local service that handles calls forwarded by peers. */
 interface ForwardTarget extends Service {
-  writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult>;
+  writeHere(
+    command: Uint8Array,
+    timeoutMs: number,
+    order: TicketSource,
+    trace?: TraceContext,
+  ): Promise<CommandResult>;
   /** True if this node has a tracer, so peers may include trace context in forwarded writes. */
   readonly traces: boolean;
   readonly leases: LeaseService & {
@@ -186,7 +192,12 @@ export class Forwarding {
   }
 
   /** @throws KvError OVERLOADED beyond `node.maxPendingBytes`, or any error of the leader */
-  async write(command: Uint8Array, deadlineMs: number, call?: CallOptions): Promise<CommandResult> {
+  async write(
+    command: Uint8Array,
+    deadlineMs: number,
+    call?: CallOptions,
+    ticket?: WriteTicket,
+  ): Promise<CommandResult> {
     const overload = this.#replicator.proposals.overloadBy(
       command.length,
       this.pendingBytes,
@@ -197,7 +208,7 @@ export class Forwarding {
     this.pendingWrites++;
     this.pendingBytes += command.length;
     try {
-      body = await this.#toLeader(PEER_WRITE, command, deadlineMs, call?.request?.span?.context);
+      body = await this.#toLeader(PEER_WRITE, command, deadlineMs, call?.request?.span?.context, ticket);
     } catch (error) {
       this.failedWrites++;
       throw error;
@@ -330,14 +341,16 @@ export class Forwarding {
     body: Uint8Array,
     deadlineMs: number,
     trace?: TraceContext,
+    ticket?: WriteTicket,
   ): Promise<Uint8Array> {
     const { raft, waiters, clock } = this.#replicator;
     const rpc = this.#rpc;
-    if (raft.leader === 0) {
-      return waiters
-        .until(() => raft.leader !== 0, deadlineMs, noLeaderError)
-        .then(() => this.#toLeader(operation, body, deadlineMs, trace));
-    }
+    const wait =
+      raft.leader === 0
+        ? waiters.until(() => raft.leader !== 0, deadlineMs, noLeaderError)
+        : ticket?.turn(raft);
+    if (wait !== undefined)
+      return wait.then(() => this.#toLeader(operation, body, deadlineMs, trace, ticket));
     if (raft.leader === raft.id)
       throw new KvError('NO_LEADER', 'this node has just become the leader; try again', {
         details: { leader: raft.id },
@@ -345,8 +358,8 @@ export class Forwarding {
     const timeoutMs = Math.max(1, deadlineMs - clock.monotonicMs());
     const answer =
       trace !== undefined && rpc.isTracing(raft.leader)
-        ? rpc.call(raft.leader, PEER_TRACED_WRITE, withTrace(body, trace), timeoutMs)
-        : rpc.call(raft.leader, operation, body, timeoutMs);
+        ? rpc.call(raft.leader, PEER_TRACED_WRITE, withTrace(body, trace), timeoutMs, ticket)
+        : rpc.call(raft.leader, operation, body, timeoutMs, ticket);
     return answer.catch(this.#explain);
   }
 
@@ -366,6 +379,7 @@ export async function answerPeer(
   operation: PeerOperation,
   body: Uint8Array,
   timeoutMs: number,
+  order: TicketSource,
 ): Promise<Uint8Array> {
   const options = { timeoutMs };
   if (operation === PEER_STATUS)
@@ -382,7 +396,7 @@ export async function answerPeer(
   if (operation === PEER_WRITE || operation === PEER_TRACED_WRITE) {
     const reader = new ByteReader(body);
     const trace = operation === PEER_WRITE ? undefined : readTrace(reader);
-    const result = await target.writeHere(reader.rest(), timeoutMs, trace);
+    const result = await target.writeHere(reader.rest(), timeoutMs, order, trace);
     const writer = new ByteWriter(64);
     encodeResult(result, writer);
     return writer.finish();

@@ -26,6 +26,7 @@ import type {
   WatchHandle,
   WatchSink,
 } from '../../service/service.ts';
+import type { TicketSource } from '../../service/session_order.ts';
 import { type LogPage, type LogPageRequest, REPLICA_READER } from '../../wire/client/log_page_codec.ts';
 import type {
   ReclaimPlan,
@@ -190,16 +191,17 @@ export class KvService implements LocalService {
   }
 
   /** Handles a write forwarded by a peer. Never forwards it again. */
-  writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult> {
-    if (trace === undefined) return this.#submitForwarded(command, { timeoutMs });
-    return tracedWrite(this.#replicator, trace, timeoutMs, (options) =>
-      this.#submitForwarded(command, options),
-    );
-  }
-
-  #submitForwarded(command: Uint8Array, options: CallOptions): Promise<CommandResult> {
-    if (this.#replicator.raft.role !== 'leader') return Promise.reject(this.notLeader());
-    return this.#submitter.submitForwarded(command, options);
+  writeHere(
+    command: Uint8Array,
+    timeoutMs: number,
+    order: TicketSource,
+    trace?: TraceContext,
+  ): Promise<CommandResult> {
+    const submit = (options: CallOptions): Promise<CommandResult> =>
+      this.#submitter.submitForwarded(command, options, order, () => this.notLeader());
+    return trace === undefined
+      ? submit({ timeoutMs })
+      : tracedWrite(this.#replicator, trace, timeoutMs, submit);
   }
 
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {

@@ -19,7 +19,7 @@
 import { AwaitedClaim, ByteSemaphore, type WaitLimit } from '../../foundation/byte_semaphore.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import type { Command, CommandResult, WriteId } from '../../kv/model/command.ts';
+import type { Command, CommandResult } from '../../kv/model/command.ts';
 import { MAX_CACHED_RESULT_BYTES } from '../../kv/sessions.ts';
 import { writeIdOf } from '../../kv/write_effects.ts';
 import {
@@ -27,6 +27,7 @@ import {
   type ResponseReservation,
   UNCOUNTED_RESPONSE_BYTES,
 } from '../../service/service.ts';
+import type { WriteTicket } from '../../service/session_order.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type { Admission, Line } from './admission.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
@@ -48,6 +49,7 @@ interface CostedWrite {
   readonly bytes: Uint8Array;
   readonly decoded: Command;
   readonly call: CallOptions | undefined;
+  readonly ticket: WriteTicket | undefined;
   deadlineMs: number | undefined;
   /** The memory reserved for the write. Set before `proceed` is called. */
   costBytes: number;
@@ -59,22 +61,6 @@ interface CostedWrite {
  * connection share one queue per source.
  */
 type Source = 'caller' | 'peer' | 'queue';
-
-interface SenderLine extends Line {
-  /**
-   * The waiting writes that belong to a session and must be applied in the order of their sequence numbers.
-   */
-  readonly ordered: Set<OrderedWrite>;
-}
-
-interface OrderedWrite {
-  readonly id: WriteId;
-  /**
-   * Set if an earlier write of the session failed while it waited. This write then fails too, so that it
-   * cannot overtake the client's retry of the earlier one.
-   */
-  refusal?: unknown;
-}
 
 type Host = ConstructorParameters<typeof WriteCosts>[0];
 type Proceed<W> = (write: W) => MaybePromise<CommandResult>;
@@ -89,7 +75,7 @@ export class WriteMemory<W extends CostedWrite> {
    * The writes that wait for memory, in one queue per connection. Writes that have no connection are queued
    * by their `Source`. An empty queue is removed.
    */
-  readonly #lines = new Map<object | Source, SenderLine>();
+  readonly #lines = new Map<object | Source, Line>();
 
   constructor(host: Host, admission: Admission, gate: Pick<AuthGate, 'mayAccess'>) {
     this.#host = host;
@@ -153,7 +139,7 @@ export class WriteMemory<W extends CostedWrite> {
   ): Promise<CommandResult> {
     const { hold = new Hold(borrowed.call) } = begun ?? {};
     const sender = borrowed.call?.caller ?? source;
-    const line = this.#lines.get(sender) ?? { last: undefined, ordered: new Set() };
+    const line = this.#lines.get(sender) ?? { last: undefined };
     const { expectedBytes } = this.#costs;
     let waiting = begun?.waiting;
     // Avoid an unhandled rejection. If the admission queue is full and rejects the write below, nothing ever
@@ -165,22 +151,19 @@ export class WriteMemory<W extends CostedWrite> {
     // Copy the bytes and decode the copy, because the caller may reuse its buffers while the write waits.
     const bytes = new Uint8Array(borrowed.bytes);
     const write = { ...borrowed, bytes, decoded: decodeCommand(bytes) };
-    const own = orderedOf(write.decoded);
     let leave = (): void => undefined;
     try {
       const place = this.#admission.enter(bytes.length, 'memory', line);
       this.#lines.set(sender, line);
-      if (own !== undefined) line.ordered.add(own);
       leave = () => {
         this.#admission.leave(place);
-        if (own !== undefined) line.ordered.delete(own);
         if (line.last === undefined) this.#lines.delete(sender);
       };
       write.deadlineMs ??= this.#host.deadline(write.call);
       const halfTimeMs = (this.#host.clock.monotonicMs() + write.deadlineMs) / 2;
       let cost = await firstCost;
       await place.earlier;
-      if (own?.refusal !== undefined) throw own.refusal;
+      write.ticket?.check();
       let isCurrent = waiting === undefined && expectedBytes === this.#costs.expectedBytes;
       do {
         await waiting;
@@ -192,12 +175,15 @@ export class WriteMemory<W extends CostedWrite> {
       // A session does not cache a result above `MAX_CACHED_RESULT_BYTES`. If such a write were applied just
       // as its client timed out, a retry could not get the result. So reject the write if it has already
       // spent half of its timeout waiting for memory.
-      const isUnkept = own !== undefined && (cost?.resultBytes ?? 0) > MAX_CACHED_RESULT_BYTES;
+      const id = writeIdOf(write.decoded);
+      const isUnkept =
+        id !== undefined &&
+        id.fingerprint === undefined &&
+        (cost?.resultBytes ?? 0) > MAX_CACHED_RESULT_BYTES;
       if (isUnkept && this.#host.clock.monotonicMs() > halfTimeMs)
         throw overloaded(this.#host.config.node.maxPendingBytes);
     } catch (error) {
-      if (own !== undefined && own.refusal === undefined)
-        for (const other of line.ordered) if (follows(other.id, own.id)) other.refusal = error;
+      write.ticket?.fail(error);
       hold.release();
       leave();
       throw error;
@@ -232,15 +218,6 @@ export class WriteMemory<W extends CostedWrite> {
 function overloaded(maxPendingBytes: number): KvError {
   const what = 'too many pending writes that read, rewrite or return stored values';
   return new KvError('OVERLOADED', `${what} (node.maxPendingBytes is ${maxPendingBytes}); try again`);
-}
-
-function orderedOf(command: Command): OrderedWrite | undefined {
-  const id = writeIdOf(command);
-  return id !== undefined && id.fingerprint === undefined ? { id } : undefined;
-}
-
-function follows(later: WriteId, { session, sequence }: WriteId): boolean {
-  return later.session === session && later.sequence > sequence;
 }
 
 interface Wait extends WaitLimit {

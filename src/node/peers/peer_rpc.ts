@@ -20,6 +20,10 @@ import { lazy } from '../../foundation/lazy.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Random } from '../../foundation/ports.ts';
 import type { NodeId } from '../../raft/types.ts';
+import { SessionOrder, type TicketSource, type WriteTicket } from '../../service/session_order.ts';
+import { ByteReader } from '../../wire/bytes/varint.ts';
+import { readTrace } from '../../wire/client/client_codec.ts';
+import { peekWriteId } from '../../wire/commands/command_codec.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import {
   decodeJson,
@@ -33,16 +37,26 @@ import {
   PEER_SNAPSHOT,
   PEER_SNAPSHOT_READ,
   PEER_STATUS,
+  PEER_TRACED_WRITE,
+  PEER_WRITE,
   type PeerOperation,
 } from '../../wire/peer_codec.ts';
 
 /** The maximum number of incoming requests in progress, across all peers. Further requests are rejected. */
 const MAX_INCOMING = 65_536;
+/** For so many idle sessions of each peer, a node remembers the last forwarded write. */
+const MAX_IDLE_SESSIONS = 4_096;
 /**
  * The number of random bytes in the first request id. It is small enough that the ids remain safe integers as
  * they count up.
  */
 const ID_BYTES = 6;
+/**
+ * The id of a forwarded write also carries its `WriteTicket.distance`, in multiples of this unit. No counter
+ * gets that far, and earlier releases only echo the id. A larger distance is cut, which costs one retry.
+ */
+const DISTANCE_UNIT = 2 ** 49;
+const MAX_DISTANCE = 15;
 
 const STATUS_TIMEOUT_MS = 1_000;
 const EMPTY_BODY = new Uint8Array(0);
@@ -70,6 +84,7 @@ type PeerRequestHandler = (
   operation: PeerOperation,
   body: Uint8Array,
   timeoutMs: number,
+  order: TicketSource,
 ) => Promise<Uint8Array>;
 
 export class PeerRpc {
@@ -78,6 +93,8 @@ export class PeerRpc {
   readonly #handle: PeerRequestHandler;
   readonly #breaker: CircuitBreaker;
   readonly #pending = new PendingMap<number, PendingCall>();
+  /** The order of the writes that each peer forwards. */
+  readonly #orders = new Map<NodeId, SessionOrder>();
   readonly #tracingPeers = new Set<NodeId>();
   /**
    * For each connected peer, the value of `#lastId` when that peer's latest response arrived. If a request
@@ -100,17 +117,26 @@ export class PeerRpc {
   /**
    * @throws KvError UNAVAILABLE if the peer is unreachable, TIMEOUT if it does not respond, or the peer's own
    * error
+   * @param ticket Of a write that is forwarded. It learns when the transport has taken the write.
    */
-  call(peer: NodeId, operation: PeerOperation, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
+  call(
+    peer: NodeId,
+    operation: PeerOperation,
+    body: Uint8Array,
+    timeoutMs: number,
+    ticket?: WriteTicket,
+  ): Promise<Uint8Array> {
     if (!this.#breaker.allowsCall(peer))
       return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} is not responding; try again later`));
     const id = ++this.#lastId;
+    const sentId = id + DISTANCE_UNIT * Math.min(ticket?.distance ?? 0, MAX_DISTANCE);
     const sent = this.#transport.send(
       peer,
-      encodeRequest({ id, operation, timeoutMs: Math.ceil(timeoutMs), body }),
+      encodeRequest({ id: sentId, operation, timeoutMs: Math.ceil(timeoutMs), body }),
     );
     if (!sent)
       return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} is unreachable from this node`));
+    ticket?.sent();
     return new Promise((resolve, reject) => {
       this.#pending.set(id, { peer, operation, deadlineMs: this.#nowMs() + timeoutMs, resolve, reject });
     });
@@ -118,6 +144,10 @@ export class PeerRpc {
 
   onRequest(from: NodeId, payload: Uint8Array): void {
     const request = decodeRequest(payload);
+    const { operation, body } = request;
+    const distance = Math.floor(request.id / DISTANCE_UNIT);
+    const order = this.#orders.get(from) ?? new SessionOrder(MAX_IDLE_SESSIONS);
+    this.#orders.set(from, order);
     const answer = (parts: Uint8Array[]): void => {
       this.#incoming--;
       if (!this.#closed) this.#transport.send(from, parts);
@@ -125,10 +155,12 @@ export class PeerRpc {
     this.#incoming++;
     if (this.#incoming > MAX_INCOMING) {
       const error = new KvError('OVERLOADED', 'too many requests from other nodes');
+      if (operation === PEER_WRITE) order.refuse(peekWriteId(new ByteReader(body)), error);
+      if (operation === PEER_TRACED_WRITE) order.refuse(peekWriteId(new ByteReader(body), readTrace), error);
       return answer(encodeResponse({ id: request.id, ok: false, error }));
     }
-    this.#handle(request.operation, request.body, request.timeoutMs).then(
-      (body) => answer(encodeResponse({ id: request.id, ok: true, body })),
+    this.#handle(operation, body, request.timeoutMs, { begin: (id) => order.begin(id, distance) }).then(
+      (result) => answer(encodeResponse({ id: request.id, ok: true, body: result })),
       (error) => answer(encodeResponse({ id: request.id, ok: false, error: asKvError(error) })),
     );
   }
@@ -138,9 +170,10 @@ export class PeerRpc {
     // Even a response to a timed-out call shows that the peer is responsive.
     this.#breaker.reset(from);
     this.#lastIdAtResponse.set(from, this.#lastId);
-    const pending = this.#pending.get(answer.id);
+    const id = answer.id % DISTANCE_UNIT;
+    const pending = this.#pending.get(id);
     if (pending === undefined || pending.peer !== from) return;
-    this.#pending.delete(answer.id);
+    this.#pending.delete(id);
     if (answer.ok) pending.resolve(answer.body);
     else pending.reject(answer.error);
   }

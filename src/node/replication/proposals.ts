@@ -25,6 +25,7 @@ import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { Entry, ProposeResult, RaftCore } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
+import type { WriteTicket } from '../../service/session_order.ts';
 import { type Acknowledgement, stageTimes, type WriteStages } from '../../service/write_stages.ts';
 import {
   decodeLimits,
@@ -45,6 +46,7 @@ interface Waiter {
   readonly deadlineMs: number;
   /** The options of the service call that submitted this write. Used to report the write if it is slow. */
   readonly call: CallOptions | undefined;
+  readonly ticket: WriteTicket | undefined;
   readonly queuedMs: number;
   /** True once the deadline has passed and the caller has received TIMEOUT. */
   overdue: boolean;
@@ -226,12 +228,14 @@ export class Proposals {
     call?: CallOptions,
     decoded?: Command,
     costBytes = 0,
+    ticket?: WriteTicket,
   ): Promise<CommandResult> {
     // After `close`, nothing would flush or reject a new proposal.
     if (this.#stopReason !== undefined) return Promise.reject(this.#stopReason(false));
     const overload = this.overloadBy(command.length);
     if (overload !== undefined) {
       this.failed++;
+      ticket?.fail(overload);
       return Promise.reject(overload);
     }
     this.#queuedBytes += command.length;
@@ -249,6 +253,7 @@ export class Proposals {
         reject,
         deadlineMs,
         call,
+        ticket,
         queuedMs,
         overdue: false,
       });
@@ -270,6 +275,7 @@ export class Proposals {
           reject,
           deadlineMs,
           call: undefined,
+          ticket: undefined,
           queuedMs: nowMs,
           overdue: false,
         },
@@ -349,6 +355,11 @@ export class Proposals {
    */
   #proposeBatch(queue: Waiter[], from: number, timeMs: number): number {
     const { maxEntryBytes, logRoom, raft } = this.#options;
+    const refusal = queue[from]!.ticket?.refusal;
+    if (refusal !== undefined) {
+      this.#rejectAll([queue[from]!], refusal);
+      return from + 1;
+    }
     let to = from;
     let bytes = 0;
     let costBytes = 0;
@@ -365,7 +376,8 @@ export class Proposals {
     } while (
       to < queue.length &&
       bytes + queue[to]!.command.length <= maxEntryBytes &&
-      costBytes + queue[to]!.costBytes <= MAX_ENTRY_COST_BYTES
+      costBytes + queue[to]!.costBytes <= MAX_ENTRY_COST_BYTES &&
+      queue[to]!.ticket?.refusal === undefined
     );
     const waiters = from === 0 && to === queue.length ? queue : queue.slice(from, to);
     const entry = this.#builder.finish(timeMs);
@@ -545,9 +557,9 @@ export class Proposals {
       if (waiter.deadlineMs <= (isFull ? nowMs + REPLY_MS : nowMs)) {
         remaining ??= this.#queue.slice(0, i);
         this.#queuedBytes -= waiter.command.length;
-        this.failed++;
         this.#reportTimings(waiter, nowMs, 0, undefined, 0);
-        waiter.reject(
+        this.#rejectAll(
+          [waiter],
           isFull
             ? logRoom.timeoutError()
             : new KvError('TIMEOUT', 'the write timed out before it was proposed; it did not take effect'),
@@ -617,6 +629,7 @@ export class Proposals {
   #rejectAll(waiters: readonly Waiter[], error: KvError): void {
     for (const waiter of waiters) {
       if (!waiter.overdue) this.failed++;
+      waiter.ticket?.fail(error);
       waiter.reject(error);
     }
   }

@@ -33,6 +33,7 @@ import {
   type Ready,
 } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
+import type { WriteTicket } from '../../service/session_order.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { RAFT_PREFIX } from '../../wire/peer_codec.ts';
@@ -208,9 +209,10 @@ export class ReadyLoop {
     call?: CallOptions,
     decoded?: Command,
     costBytes?: number,
+    ticket?: WriteTicket,
   ): Promise<CommandResult> {
     const { proposals, deadline } = this.#options;
-    const result = proposals.add(command, deadlineMs ?? deadline(call), call, decoded, costBytes);
+    const result = proposals.add(command, deadlineMs ?? deadline(call), call, decoded, costBytes, ticket);
     this.schedule();
     return result;
   }

@@ -17,6 +17,7 @@ import type { MaybePromise } from '../../foundation/record.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
+import type { WriteTicket } from '../../service/session_order.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { dependsOnLimits, ReusedEntry } from '../../wire/commands/entry_codec.ts';
 import type { Waiters } from '../waiters.ts';
@@ -62,11 +63,12 @@ export class SingleNodeWriter {
     call: CallOptions | undefined,
     decoded: Command,
     costBytes?: number,
+    ticket?: WriteTicket,
   ): MaybePromise<CommandResult> {
     const { readyLoop } = this.#options;
     const mayWrite = call?.moreFollow !== true && this.#isIdle() && readyLoop.tryBeginCycle();
     const result = mayWrite ? this.#write(bytes, deadlineMs, call, decoded) : undefined;
-    return result ?? readyLoop.propose(bytes, deadlineMs, call, decoded, costBytes);
+    return result ?? readyLoop.propose(bytes, deadlineMs, call, decoded, costBytes, ticket);
   }
 
   #isIdle(): boolean {

@@ -98,6 +98,8 @@ export function endFrame(writer: ByteWriter, start: number): number {
   return sizeBytes - FRAME_HEADER_BYTES;
 }
 
+const KEPT_BYTES = 64;
+
 /**
  * Splits a byte stream into frames. The API is pull-based, so the caller can pause in the middle of a chunk.
  */
@@ -133,9 +135,9 @@ export class FrameReader {
     reader.reset(this.splitter.bytes);
   }
 
-  /** Keeps only the header of the incomplete frame. REQUIRES: its header has arrived. */
+  /** Keeps only the start of the incomplete frame: its header, and the timeout and id of a write. */
   dropPayload(): void {
-    this.splitter.truncate(FRAME_HEADER_BYTES - LENGTH_BYTES);
+    this.splitter.truncate(KEPT_BYTES);
   }
 
   /** Sets the size limit for later frames, excluding the length field. */
