@@ -31,7 +31,7 @@ interface NodeWork {
 
 export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork): Job[] {
   const { config, raft, health, snapshots, logRoom, clockCheck } = replicator;
-  const { monitor, gauge, housekeeping, duties, alarms, quotas, replacement, pinReports, links } = parts;
+  const { monitor, gauge, housekeeping, duties, alarms, quotas, replacement, pinReports } = parts;
   const { tickMs } = config.raft;
   const { hashIntervalMs } = config.node;
   const isAlive = (): boolean => health.condition.life !== 'failed';
@@ -48,6 +48,11 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     each(SAMPLE_MS, leads, run, { isGuarded: true, ...more });
   return [
     each(tickMs, undefined, node.tick),
+    each(
+      tickMs,
+      () => health.facts.peers.length > 0,
+      () => monitor.tick(),
+    ),
     // While the node frees space on a low disk, writes wait. These jobs then run on every tick, to keep that
     // wait short.
     each(tickMs, isFreeingSpace, () => snapshots.freeSpace()),
@@ -58,7 +63,6 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     each(SWEEP_MS, undefined, () => pinReports.run()),
 
     each(SAMPLE_MS, isAlive, () => monitor.run(), { isGuarded: true }),
-    each(SAMPLE_MS, isAlive, () => links.run(), { isGuarded: true }),
     duty(node.sendStoreTime),
     duty(() => duties.run(raft.term)),
     duty(() => alarms.syncSpaceAlarm(), { failure: 'failed to raise or clear an alarm; retrying' }),

@@ -16,7 +16,6 @@ import { alarmDuties } from './background/alarm_duties.ts';
 import { HistoryLimits } from './background/history_limits.ts';
 import { followersNeedAfter, Housekeeping } from './background/housekeeping.ts';
 import { LeaderDuties } from './background/leader_duties.ts';
-import { LinkCheck } from './background/link_check.ts';
 import { MemberReplacement } from './background/member_replacement.ts';
 import { Monitor } from './background/monitor.ts';
 import { PinReports } from './background/pin_reports.ts';
@@ -81,11 +80,9 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
     membership.replace(id, by, clock.monotonicMs() + REPLACE_TIMEOUT_MS),
   );
   replicator.metrics.push(hold.metrics, () => memberHealthMetrics(replacement.memberConditions()));
-  const links = new LinkCheck(replicator, rpc);
   return {
-    ...{ hold, history, replacement, links },
+    ...{ hold, history, replacement },
     monitor: new Monitor(replicator, {
-      links,
       watches,
       fetchStatus: (id) => forwarding.statusOf(id, deadline()),
     }),

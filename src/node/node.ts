@@ -299,7 +299,6 @@ export class KvorumNode {
       queueActivity: (query) => this.#queues.answerActivity(query),
       reclaim: async (query) => (await this.#reclaims()).answer(query),
       pin: (query) => this.#background.pinReports.answer(query),
-      link: (query) => this.#background.links.answer(query),
       clocks: () => this.#queues.answerClocks(),
     });
   }

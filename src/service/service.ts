@@ -254,6 +254,8 @@ export interface NodeSummary {
   readonly isLeftBehind?: boolean;
   /** True while calls are much faster on other nodes. */
   readonly divertsClients?: boolean;
+  /** The node's disk is slow or stalled, and the others work without it. */
+  readonly blamesDisk?: boolean;
   /** True while the node knows that its revision is stale. */
   readonly isBehind?: boolean;
   /** The store's revision at this node. */

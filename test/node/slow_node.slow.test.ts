@@ -1,6 +1,13 @@
 /** Tests nodes that work, but slowly: the others serve without them, and only if the others are faster. */
 
 import * as assert from 'uvu/assert';
+import {
+  decodeResponse,
+  encodeJson,
+  encodeRequest,
+  FRAME_RESPONSE,
+  PEER_STATUS,
+} from '../../src/wire/peer_codec.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
@@ -140,18 +147,35 @@ function limitLinks(
 
 const LARGE = 'v'.repeat(40_000);
 
-for (const [what, bytesPerS, delayMs] of [
-  ['carry 100 kB a second', 100_000, 0],
-  ['take 300 ms', Number.MAX_SAFE_INTEGER, 300],
-] as const)
-  test(`replaces a leader whose links ${what}`, () =>
-    withCluster(async (lab, leader) => {
-      const follower = lab.follower(leader);
-      limitLinks(lab, [leader.id], bytesPerS, 0, delayMs);
-      await writeFor(follower, GRACE_MS, LARGE, 10);
-      assert.is.not(statusOf(follower).leader, leader.id);
-      assert.ok((await writeFor(follower, 5_000, LARGE)) < 50);
-    }));
+test('keeps a distant leader', () =>
+  withCluster(async (lab, leader) => {
+    const { term } = statusOf(leader);
+    limitLinks(lab, [leader.id], Number.MAX_SAFE_INTEGER, 0, 300);
+    assert.ok((await writeFor(lab.follower(leader), GRACE_MS)) < 2_000);
+    assert.equal([health(leader), statusOf(leader).role, statusOf(leader).term], ['ok', 'leader', term]);
+  }));
+
+test('answers the link probes of release 0.7.0 as unknown queries, which that release takes for answered', () =>
+  withCluster(async (lab, leader) => {
+    const { id } = lab.follower(leader);
+    const transport = lab.network.transportAt(id, `memory:${id}`)!;
+    const transmit = lab.network.transmit.bind(lab.network);
+    const codes: string[] = [];
+    lab.network.transmit = (from, target, payload) => {
+      const response = payload[0] === FRAME_RESPONSE ? decodeResponse(payload) : undefined;
+      if (response?.id === 1) codes.push(response.ok ? 'fine' : response.error.code);
+      return transmit(from, target, payload);
+    };
+    const complaint = { id, priority: 1, tripMs: 300, probeMs: 1, probeBytes: 1024 * 1024 };
+    for (const link of ['', '.'.repeat(1024 * 1024), complaint])
+      transport.send(
+        leader.id,
+        encodeRequest({ id: 1, operation: PEER_STATUS, timeoutMs: 30_000, body: encodeJson({ link }) }),
+      );
+    await until(() => codes.length === 3, 'the answers');
+    assert.equal(codes, ['PROTOCOL', 'PROTOCOL', 'PROTOCOL']);
+    assert.ok((await writeFor(lab.node(id), 1_000)) < 50);
+  }));
 
 for (const burstBytes of [0, 64_000])
   test(`keeps the leader when all links are slow, with bursts of ${burstBytes} bytes`, () =>

@@ -43,10 +43,9 @@ const PROBES: Readonly<Record<string, Checks>> = {
     data_corruption: requireService(corruptionProblem),
     disk: requireService((service) => {
       const status = service.status();
-      const { candidacy, pace } = conditionOf(status);
-      if (candidacy === 'eligible') return snapshotNotes([status])[0];
-      return pace === 'slow'
-        ? "the disk, processor or links are much slower than the other nodes'"
+      if (service.summary().blamesDisk !== true) return snapshotNotes([status])[0];
+      return conditionOf(status).pace === 'slow'
+        ? "the disk is much slower than the other nodes'"
         : 'the disk does not answer';
     }),
     serializable_read: serializableRead,

@@ -1,5 +1,5 @@
 /**
- * Measures how much this node's disk, processor and links delay its work. The node judges its own health from
+ * Measures how much this node's disk and processor delay its work. The node judges its own health from
  * these measurements (docs/internals/decisions/0040_a_stalled_node_stands_aside.md).
  *
  * monitor.ts calls `sample` five times a second, and gets three kinds of measurement:
@@ -93,9 +93,12 @@ export class Delays {
     syncs: new Recent(),
     late: new Recent(),
     starved: new Recent(),
-    queued: new Recent(),
   };
-  #counted = { syncs: 0, syncMs: 0, cpuMs: 0 };
+  #counted = { syncs: 0, syncMs: 0 };
+  /** The clock and the process's CPU time when a timer last fired. */
+  #timer: { readonly atMs: number; readonly cpuMs: number } | undefined;
+  /** The most that a timer was late since the last sample, in all and beyond the process's own CPU use. */
+  #worst = { lateMs: 0, starvedMs: 0 };
   #read = { ...NO_READ };
 
   /** @param intervalMs The planned time between samples. */
@@ -107,10 +110,9 @@ export class Delays {
   /**
    * Measures the node's current waits and delays, from which it judges whether it is stalled, slow or behind.
    * @param elapsedMs The time since the last sample, capped so that a pause of the process hardly counts.
-   * @param gapMs The time since the last sample, without the cap.
    */
-  sample(nowMs: number, elapsedMs: number, gapMs: number): Partial<Facts> {
-    const { log, engine, readyLoop, applier, health, logRoom, raft, pendingInstall } = this.#host;
+  sample(nowMs: number, elapsedMs: number): Partial<Facts> {
+    const { log, engine, readyLoop, applier, health, logRoom, pendingInstall } = this.#host;
     const { sync, flush, append, room } = this.#waits;
     // Waits that a full disk, a repair or a snapshot install causes do not count towards a disk stall. They
     // say nothing about the disk's speed, and other code handles each of these cases.
@@ -133,16 +135,36 @@ export class Delays {
     const waitMs = Math.max(blockedMs, sync.sample(log.runningSync, elapsedMs), flushMs - FLUSH_GRACE_MS);
     const [longestWaitMs = 0] = this.#recent.waits.add(nowMs, Math.max(waitMs, flushMs) || undefined);
     const waits = { waitMs, blockedMs, longestWaitMs };
-    if (health.facts.peers.length === 0) return { ...waits, leastDelayMs: 0, readMs: 0 };
+    if (health.facts.peers.length === 0) {
+      this.#timer = undefined;
+      return { ...waits, leastDelayMs: 0, diskDelayMs: 0, readMs: 0 };
+    }
+    this.noteTimer();
     const sinceApplyMs = this.#apply.since.sample(applier.appliedIndex, elapsedMs);
-    const [queuedBytes = 0] = this.#recent.queued.add(nowMs, raft.status().uncommittedBytes || undefined);
     return {
       ...waits,
-      queuedBytes,
-      ...this.#delays(nowMs, gapMs, earlierSyncMs),
+      ...this.#delays(nowMs, earlierSyncMs),
       readMs: this.#timeRead(nowMs),
       sinceApplyMs,
     };
+  }
+
+  /**
+   * Measures how late a timer has fired. Call it for Raft's frequent ticks too: a container's CPU limit
+   * pauses the process periodically, and the timer of the samples may always fire between those pauses.
+   *
+   * A late timer counts against this node only as far as the process's own CPU use in the same gap does not
+   * explain it. The rest shows a CPU limit or an overloaded machine. The node's own load does not count,
+   * because it would slow any other leader just as much.
+   */
+  noteTimer(): void {
+    const { clock, options, config } = this.#host;
+    const now = { atMs: clock.monotonicMs(), cpuMs: options.cpuMs?.() ?? 0 };
+    const before = this.#timer ?? now;
+    this.#timer = now;
+    const lateMs = now.atMs - before.atMs - Math.min(config.raft.tickMs, this.#intervalMs);
+    this.#worst.lateMs = Math.max(this.#worst.lateMs, lateMs);
+    this.#worst.starvedMs = Math.max(this.#worst.starvedMs, lateMs - (now.cpuMs - before.cpuMs));
   }
 
   /**
@@ -150,31 +172,25 @@ export class Delays {
    * leader steps down as too slow only if its lower bound far exceeds its peers' upper bounds, so measurement
    * error never causes that.
    */
-  #delays(nowMs: number, gapMs: number, earlierSyncMs: number): Pick<Facts, 'leastDelayMs' | 'mostDelayMs'> {
-    const { log, options, config, readyLoop } = this.#host;
+  #delays(nowMs: number, earlierSyncMs: number): Pick<Facts, 'leastDelayMs' | 'diskDelayMs' | 'mostDelayMs'> {
+    const { log, config } = this.#host;
     const { counts, sum } = log.syncSeconds;
     const before = this.#counted;
-    const now = { syncs: counts.reduce((a, b) => a + b), syncMs: sum * 1_000, cpuMs: options.cpuMs?.() ?? 0 };
+    const now = { syncs: counts.reduce((a, b) => a + b), syncMs: sum * 1_000 };
     this.#counted = now;
     // Count the time of log syncs only with the durability `fsync`. In the other modes, no write waits for a
     // sync.
     const hasSynced = now.syncs > before.syncs && config.storage.durability === 'fsync';
     const syncMs = Math.max(earlierSyncMs, (now.syncMs - before.syncMs) / (now.syncs - before.syncs));
-    // Measure how late timers fire. Use Raft's frequent tick timer as well as the timer that takes these
-    // samples. A container's CPU limit pauses the process periodically, and the sampling timer alone may
-    // always fire between those pauses.
-    const lateMs = Math.max(0, gapMs - this.#intervalMs, readyLoop.longestTickGapMs - config.raft.tickMs);
-    readyLoop.longestTickGapMs = 0;
+    const { lateMs, starvedMs } = this.#worst;
+    this.#worst = { lateMs: 0, starvedMs: 0 };
     const syncs = this.#recent.syncs.add(nowMs, hasSynced ? syncMs : undefined);
     const late = this.#typical(this.#recent.late.add(nowMs, lateMs));
-    // A late timer counts against this node only as far as the process's own CPU use does not explain the
-    // delay. The unexplained part shows a CPU limit or an overloaded machine. The node's own load does not
-    // count, because it would slow any other leader just as much.
-    const cpuMs = now.cpuMs - before.cpuMs;
-    const starved = this.#recent.starved.add(nowMs, cpuMs < gapMs / 4 ? lateMs : Math.max(0, lateMs - cpuMs));
-    const diskMs = Math.max(0, this.#typical(syncs.slice(OUTLIERS)) - LATENESS_FACTOR * late);
+    const starved = this.#recent.starved.add(nowMs, starvedMs);
+    const diskDelayMs = Math.max(0, this.#typical(syncs.slice(OUTLIERS)) - LATENESS_FACTOR * late);
     return {
-      leastDelayMs: diskMs + TURNS_OF_A_WRITE * this.#typical(starved.slice(OUTLIERS)),
+      diskDelayMs,
+      leastDelayMs: diskDelayMs + TURNS_OF_A_WRITE * this.#typical(starved.slice(OUTLIERS)),
       mostDelayMs: Math.max(this.#typical(syncs), this.#waits.sync.ms) + TURNS_OF_A_WRITE * late,
     };
   }

@@ -23,7 +23,6 @@ import { handOver } from '../condition/policy.ts';
 import { successors } from '../condition/successor.ts';
 import type { Uses } from '../replication/replicator.ts';
 import { Delays } from './delays.ts';
-import type { LinkCheck } from './link_check.ts';
 
 export const SAMPLE_MS = 200;
 const MAX_STEP_MS = 500;
@@ -59,7 +58,7 @@ const TROUBLES: readonly [(condition: Condition) => boolean, 'warn' | 'error', s
   [
     ({ pace }) => pace === 'slow',
     'warn',
-    "this node's disk, processor or links are much slower than the others': it will not lead meanwhile",
+    "this node's disk or processor is much slower than the others': it will not lead meanwhile",
     '',
   ],
   [({ candidacy }) => candidacy === 'aside', 'warn', '', 'this node may lead again'],
@@ -87,7 +86,6 @@ type Host = Uses<
 
 interface Parts {
   readonly fetchStatus: (id: NodeId) => Promise<NodeStatus>;
-  readonly links: LinkCheck;
   readonly watches: { abandon(): void };
 }
 
@@ -130,7 +128,7 @@ export class Monitor {
     this.#sampledAtMs += gapMs;
     const elapsedMs = Math.min(gapMs, MAX_STEP_MS);
     const nowMs = health.facts.nowMs + elapsedMs;
-    health.note({ nowMs, ...this.#delays.sample(nowMs, elapsedMs, gapMs), ...this.#cluster(elapsedMs) });
+    health.note({ nowMs, ...this.#delays.sample(nowMs, elapsedMs), ...this.#cluster(elapsedMs) });
     const { facts, assessment } = health;
     if (facts.isLeader || assessment.isSuspect) for (const { id } of facts.peers) this.#poll(id);
     const next = handOver(facts, assessment);
@@ -138,6 +136,11 @@ export class Monitor {
     health.note({ handOvers: facts.handOvers + 1, handOverAtMs: facts.tenureMs });
     logger.info(HAND_OVER_MESSAGES[next.reason], { node: next.to, ...next.fields });
     readyLoop.schedule();
+  }
+
+  /** Call it with every tick of Raft, to measure how late timers fire. */
+  tick(): void {
+    this.#delays.noteTimer();
   }
 
   /**
@@ -166,7 +169,6 @@ export class Monitor {
       return {
         ...{ id, match, state, isActive: recentlyActive, silentMs: goesOn && !recentlyActive ? silentMs : 0 },
         report: report && ageMs <= STALE_MS ? { ...report, ageMs } : undefined,
-        complaint: this.#parts.links.complaintOf(id),
       };
     };
     const peers = configuration.members.flatMap(({ id }) => (id === raft.id ? [] : peerOf(id)));

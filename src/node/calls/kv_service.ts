@@ -279,6 +279,7 @@ export class KvService implements LocalService {
       isDiskStalled: health.condition.pace === 'stalled',
       isLeftBehind: health.policy.isLeftBehind,
       divertsClients: health.policy.divertsClients,
+      blamesDisk: health.policy.blamesDisk,
       isBehind: !health.policy.reportsProgress,
       revision: stateMachine.revision,
     };

@@ -15,7 +15,7 @@
  */
 import { electionResult } from '../../raft/configuration.ts';
 import { type Condition, HEALTHY, isHealthy, lacksSpace } from '../../service/condition.ts';
-import type { Complaint, Facts, PeerFacts, PeerReport, SpaceReading } from './facts.ts';
+import type { Facts, PeerFacts, PeerReport, SpaceReading } from './facts.ts';
 
 const MIB = 1024 * 1024;
 /**
@@ -58,7 +58,7 @@ const STALL_FACTOR = 3;
  * A node is slow if it delays a write by at least `SLOW_MS`, and by `SLOW_FACTOR` times as much as a quorum
  * of its peers. It recovers when its delay falls below half of either threshold.
  */
-export const SLOW_MS = 50;
+const SLOW_MS = 50;
 const SLOW_FACTOR = 4;
 /**
  * A peer of release 0.6.0 does not report how long it delays a write, but only its longest sampled wait for
@@ -66,8 +66,16 @@ const SLOW_FACTOR = 4;
  */
 const SAMPLING_ERROR_MS = 450;
 /**
- * A follower is behind once its linearizable reads have been taking at least `PROMPT_MS` for this long. An
- * election delays reads too, but ends sooner.
+ * Idle followers look quick even if their processors are as limited as the leader's. So a leader that has
+ * replaced a slow one keeps its role for `STAY_MS`, unless its disk is at fault. The time doubles with each
+ * such takeover. The former leader must report its slowness within `TAKEOVER_MS`.
+ */
+const STAY_MS = 300_000;
+const MAX_STAY_MS = 16 * STAY_MS;
+const TAKEOVER_MS = 3_000;
+/**
+ * A follower is behind once its linearizable reads have been taking at least `PROMPT_MS` for this long, or
+ * for two election timeouts if that is longer. A paused leader delays reads too, but is replaced sooner.
  */
 const BEHIND_MS = 2_000;
 
@@ -114,6 +122,13 @@ export interface Assessment {
   readonly lastIndexAtStall: number;
   /** Since when this node has delayed writes by `SLOW_MS` or more. Undefined while it does not. */
   readonly delayedAtMs: number | undefined;
+  /** Whether the disk alone makes this node slow. */
+  readonly hasSlowDisk: boolean;
+  /**
+   * `count` is how often this node has replaced a slow leader. If it has in this term, `staysMs` is the
+   * tenure until which a slow processor does not cost it the leadership.
+   */
+  readonly takeover: { readonly count: number; readonly staysMs: number };
 }
 
 const progressFrom = (atMs: number, freeBytes: number) => ({ freeBytes, gainedMs: atMs, busyMs: atMs });
@@ -126,6 +141,8 @@ export const UNASSESSED: Assessment = {
   },
   ...{ majoritySpace: 'ample', isSuspect: false, waitedAtMs: 0, currentAtMs: 0, lastIndexAtStall: 0 },
   delayedAtMs: undefined,
+  hasSlowDisk: false,
+  takeover: { count: 0, staysMs: 0 },
 };
 
 export function assess(facts: Facts, previous: Assessment): Assessment {
@@ -142,17 +159,21 @@ export function assess(facts: Facts, previous: Assessment): Assessment {
   const delayedAtMs = isDelayed ? (previous.delayedAtMs ?? nowMs) : undefined;
   // Compare this node only with peer reports from after it began to delay writes. An older report proves
   // nothing, because whatever slows this node may have slowed that peer since.
-  const isQuickerNow = ({ report }: PeerFacts): boolean | undefined =>
-    report && report.ageMs <= nowMs - delayedAtMs! && isQuicker(report, facts.leastDelayMs * leniency);
-  const isSlow =
-    (isDelayed && hasQuorum(facts, isQuickerNow)) ||
-    hasQuorum(facts, ({ complaint }) => complaint && hasFasterLinks(complaint, facts));
+  const isSlowBy = (delayMs: number): boolean =>
+    delayMs * leniency >= SLOW_MS &&
+    hasQuorum(
+      facts,
+      ({ report }) => report && report.ageMs <= nowMs - delayedAtMs! && isQuicker(report, delayMs * leniency),
+    );
+  const takeover = assessTakeover(facts, previous.takeover);
+  const hasSlowDisk = isSlowBy(facts.diskDelayMs);
+  const isSlow = hasSlowDisk || (facts.tenureMs >= takeover.staysMs && isSlowBy(facts.leastDelayMs));
   const yieldsToQuorum =
     hangs && hasQuorum(facts, ({ report }) => report && waitsLess(report, waitMs, lastIndexAtStall));
   const isAside = isSlow || yieldsToQuorum || (isStalled && was.candidacy === 'aside');
 
   const currentAtMs = facts.readMs < PROMPT_MS ? nowMs : previous.currentAtMs;
-  const isBehind = nowMs - currentAtMs >= BEHIND_MS;
+  const isBehind = nowMs - currentAtMs >= Math.max(BEHIND_MS, 2 * facts.electionTimeoutMs);
   // A node is stuck if it is behind and has stopped applying entries. It is also stuck if it has given up its
   // leadership because of a disk stall that holds up its entries. `isBehind` can miss that second case: it
   // relies on timing linearizable reads, which a node that knows no leader cannot do.
@@ -179,7 +200,21 @@ export function assess(facts: Facts, previous: Assessment): Assessment {
     currentAtMs,
     lastIndexAtStall,
     delayedAtMs,
+    hasSlowDisk,
+    takeover,
   };
+}
+
+function assessTakeover(
+  { isLeader, tenureMs, peers }: Facts,
+  before: Assessment['takeover'],
+): Assessment['takeover'] {
+  const { count, staysMs } = before;
+  if (!isLeader) return staysMs === 0 ? before : { count, staysMs: 0 };
+  const hasReplacedSlow =
+    tenureMs <= TAKEOVER_MS && peers.some(({ report }) => report?.condition.pace === 'slow');
+  if (staysMs > 0 || !hasReplacedSlow) return before;
+  return { count: count + 1, staysMs: Math.min(MAX_STAY_MS, STAY_MS * 2 ** count) };
 }
 
 function lifeOf({ failureCode, isRemoved, isStopping }: Facts): Condition['life'] {
@@ -207,20 +242,6 @@ function isQuicker({ condition, mostDelayMs, longestWaitMs }: PeerReport, ownDel
   const delayMs = mostDelayMs ?? (longestWaitMs ?? Number.POSITIVE_INFINITY) + SAMPLING_ERROR_MS;
   const isFit = isHealthy(condition.lag === 'behind' ? { ...condition, lag: 'current' } : condition);
   return isFit && SLOW_FACTOR * delayMs <= ownDelayMs;
-}
-
-/**
- * Whether a follower's timings of its network links show that it would replicate this leader's load much
- * faster.
- *
- * The follower's round trip to this leader (`tripMs`) must far exceed the time that the leader's own disk and
- * CPU add to a write, because a busy leader answers late even over a fast link. If this leader has the higher
- * configured priority, the round trip must also reach `PROMPT_MS`, because the operator may have chosen a
- * distant leader on purpose.
- */
-function hasFasterLinks({ priority, tripMs, probeMs, probeBytes }: Complaint, own: Facts): boolean {
-  const leastMs = Math.max(priority < own.priority ? PROMPT_MS : SLOW_MS, 2 * SLOW_FACTOR * own.mostDelayMs);
-  return tripMs >= leastMs && SLOW_FACTOR * probeMs * Math.max(1, own.queuedBytes / probeBytes) <= tripMs;
 }
 
 function waitsLess(

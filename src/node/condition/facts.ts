@@ -51,19 +51,6 @@ export interface PeerReport {
 }
 
 /**
- * The timings that a follower sends to the leader when their network link is slow (background/link_check.ts).
- * The leader uses them to decide whether that follower would replicate faster.
- */
-export interface Complaint {
-  readonly priority: number;
-  /** How long the follower's small queries to the leader take. */
-  readonly tripMs: number;
-  /** How long the follower took to send `probeBytes` to a majority that excludes the leader. */
-  readonly probeMs: number;
-  readonly probeBytes: number;
-}
-
-/**
  * What this node knows about one peer. Only a leader knows a peer's replication progress. On other nodes,
  * `isActive` is false and `match` is 0.
  */
@@ -76,7 +63,6 @@ export interface PeerFacts {
   readonly state: 'probe' | 'replicate' | 'snapshot';
   /** The peer's status. Undefined unless the peer has recently answered a poll. */
   readonly report: PeerReport | undefined;
-  readonly complaint: Complaint | undefined;
 }
 
 export interface Facts {
@@ -119,9 +105,10 @@ export interface Facts {
   readonly longestWaitMs: number;
   /**
    * A lower and an upper bound on the latency that this node's disk and CPU add to a typical write
-   * (background/delays.ts).
+   * (background/delays.ts). `diskDelayMs` is the disk's part of the lower bound.
    */
   readonly leastDelayMs: number;
+  readonly diskDelayMs: number;
   readonly mostDelayMs: number;
   /**
    * `readMs` is how long a linearizable read takes on this follower. `sinceApplyMs` is the time since it last
@@ -140,8 +127,6 @@ export interface Facts {
   readonly handOvers: number;
   readonly handOverAtMs: number;
   readonly lastIndex: number;
-  /** The most bytes of this node's log that were uncommitted at once in the last ten seconds. */
-  readonly queuedBytes: number;
   readonly configuration: Configuration;
   readonly peers: readonly PeerFacts[];
 }
@@ -158,9 +143,10 @@ export const initialFacts = (given: Given): Facts => ({
     blockedMs: 0,
     longestWaitMs: 0,
     leastDelayMs: 0,
+    diskDelayMs: 0,
     mostDelayMs: 0,
     readMs: 0,
     sinceApplyMs: 0,
   },
-  ...{ isLeader: false, tenureMs: 0, handOvers: 0, handOverAtMs: 0, lastIndex: 0, queuedBytes: 0, peers: [] },
+  ...{ isLeader: false, tenureMs: 0, handOvers: 0, handOverAtMs: 0, lastIndex: 0, peers: [] },
 });

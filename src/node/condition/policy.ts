@@ -6,7 +6,7 @@
  * retaining log for absent followers. `handOver` decides when a leader transfers its leadership.
  */
 import type { NodeId } from '../../raft/types.ts';
-import { isDamaged, isHealthy } from '../../service/condition.ts';
+import { isDamaged } from '../../service/condition.ts';
 import type { Assessment } from './assess.ts';
 import type { Facts } from './facts.ts';
 import { successors } from './successor.ts';
@@ -72,10 +72,10 @@ export interface Policy {
    */
   readonly reportsProgress: boolean;
   /**
-   * Whether this follower is healthy enough to replace a leader whose network links are slow (link_check.ts).
-   * The follower's own lag is ignored, because those slow links may be its cause.
+   * Whether the node's own disk is slow or stalled while the others work without it. Only that costs its
+   * readiness: a process that gets little processor time may just be running a busy application.
    */
-  readonly mayLead: boolean;
+  readonly blamesDisk: boolean;
   /**
    * Whether this node's scans may delay the cluster's history compaction (pin_reports.ts). A node that cannot
    * apply entries stays at one revision, so its scans would delay compaction forever.
@@ -83,8 +83,8 @@ export interface Policy {
   readonly pinsHistory: boolean;
 }
 
-export function policyOf({ condition, majoritySpace }: Assessment): Policy {
-  const { life, data, space, refused, lag, candidacy } = condition;
+export function policyOf({ condition, majoritySpace, hasSlowDisk }: Assessment): Policy {
+  const { life, data, space, refused, pace, lag, candidacy } = condition;
   const freesSpace = space === 'reclaiming' || space === 'full';
   const dropsHistory = freesSpace || majoritySpace !== 'ample';
   const expectsRoom = life === 'running' && !isDamaged(condition) && space !== 'full' && refused !== 'write';
@@ -102,7 +102,7 @@ export function policyOf({ condition, majoritySpace }: Assessment): Policy {
     divertsClients,
     isLeftBehind: lag === 'stuck',
     reportsProgress: lag === 'current' && data !== 'missing',
-    mayLead: isHealthy({ ...condition, lag: 'current' }),
+    blamesDisk: candidacy === 'aside' && (hasSlowDisk || pace === 'stalled'),
     pinsHistory: expectsRoom && data === 'whole' && lag !== 'stuck',
   };
 }

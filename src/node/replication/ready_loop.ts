@@ -143,11 +143,6 @@ export class ReadyLoop {
   leaderChanges = 0;
   /** The time of the last tick at which this node knew a leader. */
   leaderSeenMs = Number.NEGATIVE_INFINITY;
-  /**
-   * The longest time between two Raft ticks. It shows how late this node's timers fire. delays.ts reads and
-   * resets it five times a second.
-   */
-  longestTickGapMs = 0;
   readonly #knownPeers = new Map<NodeId, string>();
   /** Peers that have announced their address on connecting, but are not yet in this node's configuration. */
   readonly #unlistedPeers = new Set<NodeId>();
@@ -269,9 +264,7 @@ export class ReadyLoop {
   }
 
   tick(): void {
-    const beforeMs = this.#lastTick.monotonicMs;
     this.#lastTick = momentOf(this.#options.clock);
-    this.longestTickGapMs = Math.max(this.longestTickGapMs, this.#lastTick.monotonicMs - beforeMs);
     if (this.#raft.leader !== 0) this.leaderSeenMs = this.#lastTick.monotonicMs;
     this.guard(this.#tickRaft);
     this.scheduleIfNeeded();

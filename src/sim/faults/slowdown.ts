@@ -125,7 +125,11 @@ export class Slowdown {
     const random = this.#random;
     const [leader, ...followers] = await this.#voters();
     const size = random.int(1, Math.floor(followers.length / 2));
-    const minority = (random.chance(0.5) ? [leader, ...followers] : followers).slice(0, size);
+    // A leader does not judge its own links, and stays however slow they are.
+    const minority = (random.chance(0.5) && kind !== 'link' ? [leader, ...followers] : followers).slice(
+      0,
+      size,
+    );
     const factor = logUniform(2, MAX_FACTOR, random);
     const isClear = factor >= CLEAR_FACTORS[kind];
     const lifts = minority.map((node) => this.#impair(node, kind, factor));

@@ -5,7 +5,7 @@
  *     voters N [learners N]  sets the cluster
  *     lead                   makes the node leader, with peers that are healthy and caught up
  *     set FACT=VALUE ...     changes facts (src/node/condition/facts.ts)
- *     peer ID NAME=VALUE ... changes a peer's facts, report, complaint or condition. `health=` is what an
+ *     peer ID NAME=VALUE ... changes a peer's facts, report or condition. `health=` is what an
  *                            older release says, and `report=none` is silence
  *     measure NAME=VALUE ... takes a reading of the disk; the rest is as in the last one
  *     pass MS                lets time pass, in steps of 200 ms
@@ -30,7 +30,6 @@ const REPORT = {
   ...{ ageMs: 0, condition: HEALTHY, priority: 1, uptimeMs: 60_000, longestWaitMs: 0, mostDelayMs: 0 },
   ...{ appliedIndex: LAST_INDEX, commitIndex: LAST_INDEX },
 };
-const COMPLAINT = { tripMs: 0, probeMs: 10, probeBytes: MIB };
 const READING: SpaceReading = {
   ...{ atMs: 0, freeBytes: 100 * MIB, reserveBytes: 0, temporaryBytes: 0, neededBytes: 6 * MIB },
   ...{ isReserveSpent: false, hasFailedWrite: false, isFreeing: false },
@@ -60,7 +59,6 @@ function cluster(voters: number, learners = 0) {
     match: LAST_INDEX,
     state: 'replicate',
     report: REPORT,
-    complaint: undefined,
   } as const;
   return {
     configuration: { ...roles, members, lastId: ids.length },
@@ -71,8 +69,6 @@ function cluster(voters: number, learners = 0) {
 
 function changedPeer(peer: PeerFacts, name: string, value: unknown): PeerFacts {
   if (name in peer) return { ...peer, [name]: value };
-  if (name in COMPLAINT)
-    return { ...peer, complaint: { ...COMPLAINT, ...peer.complaint, priority: 1, [name]: value } };
   const report = peer.report ?? REPORT;
   if (name in report) return { ...peer, report: { ...report, [name]: value } };
   const said = name === 'health' ? undefined : changed(report.condition, { [name]: value });

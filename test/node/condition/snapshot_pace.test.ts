@@ -39,7 +39,6 @@ function run({ data, snapshotBytes, spareBytes, diesAtS = 1_000 }: Case) {
         id: 2,
         isActive: true,
         silentMs: 0,
-        complaint: undefined,
         match,
         state: unsentBytes > 0 ? 'snapshot' : 'replicate',
       },

@@ -1,5 +1,6 @@
 /** grpc.health.v1.Health. The node reports SERVING if it knows a leader and its disk accepts writes. */
 import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
+import { conditionOf, isHealthy } from '../../../service/condition.ts';
 import type { Service } from '../../../service/service.ts';
 import { HealthCheckRequest, HealthCheckResponse, ServingStatus } from '../messages/health.ts';
 import { type ServiceTable, type StreamCall, type StreamHandler, streaming, unary } from '../method.ts';
@@ -39,7 +40,11 @@ export function healthService(
 }
 
 export function isServing(service: Service): boolean {
-  return service.summary().leader !== 0 && service.status().health === 'ok';
+  const { leader, blamesDisk } = service.summary();
+  if (leader === 0) return false;
+  const condition = conditionOf(service.status());
+  // A process that gets too little processor time only stops leading.
+  return isHealthy(condition.pace === 'slow' && !blamesDisk ? { ...condition, pace: 'prompt' } : condition);
 }
 
 class HealthWatch implements StreamHandler<{ service: string }> {
