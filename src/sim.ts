@@ -18,6 +18,7 @@ export {
   type FaultPlan,
   type FaultStep,
   formatFaultPlan,
+  type IrritationKind,
   NO_FAULTS,
   parseFaultPlan,
   type SlowdownKind,

@@ -15,6 +15,8 @@ import {
   type FaultKind,
   type FaultPlan,
   formatFaultPlan,
+  IRRITATION_KINDS,
+  type IrritationKind,
   parseFaultPlan,
   SLOWDOWN_KINDS,
   type SlowdownKind,
@@ -35,6 +37,7 @@ const USAGE = `usage: npm run sim -- [OPTIONS]
   --kinds A,B          only these kinds of faults: KINDS
   --parts A,B          only these parts of the workload, beside plain calls: PARTS
   --slowdown KIND      what is slow or full near the end of every run: SLOWDOWNS
+  --irritations A,B    what happens to the healthy cluster before that: IRRITATIONS; or all, or none
   --plan FILE.json     read the fault plan from a file instead of generating it
   --shrink             search for a smaller run that fails in the same way; its plan goes to shrunk-SEED.json
   --timeline FILE.txt  write the timeline as text
@@ -60,6 +63,7 @@ export interface SimArgs {
   readonly kinds: readonly FaultKind[] | undefined;
   readonly parts: readonly LoadPart[] | undefined;
   readonly slowdown: SlowdownKind | undefined;
+  readonly irritations: readonly IrritationKind[] | undefined;
   readonly shrink: boolean;
   /** Output file paths. */
   readonly timeline: string | undefined;
@@ -88,6 +92,7 @@ export function parseSimArgs(args: readonly string[]): SimArgs {
         kinds: text,
         parts: text,
         slowdown: text,
+        irritations: text,
         shrink: flag,
         timeline: text,
         html: text,
@@ -131,11 +136,17 @@ export function parseSimArgs(args: readonly string[]): SimArgs {
     kinds: stringOption('kinds')?.split(',').map(oneOf('kinds', FAULT_KINDS)),
     parts: stringOption('parts')?.split(',').map(oneOf('parts', LOAD_PARTS)),
     slowdown: slowdown === undefined ? undefined : oneOf('slowdown', SLOWDOWN_KINDS)(slowdown),
+    irritations: irritationsOf(stringOption('irritations')),
     shrink: values['shrink'] === true,
     timeline: stringOption('timeline'),
     html: stringOption('html'),
     worker: values['worker'] === true,
   };
+}
+
+function irritationsOf(list: string | undefined): readonly IrritationKind[] | undefined {
+  if (list === 'all') return IRRITATION_KINDS;
+  return list === 'none' ? [] : list?.split(',').map(oneOf('irritations', IRRITATION_KINDS));
 }
 
 function oneOf<T extends string>(option: string, allowed: readonly T[]): (name: string) => T {
@@ -161,6 +172,7 @@ export async function runOne(
     kinds: simArgs.kinds,
     parts: simArgs.parts,
     slowdown: simArgs.slowdown,
+    irritations: simArgs.irritations,
     faults,
     record,
   };
@@ -194,7 +206,9 @@ function replay({ seed, nodes }: RunResult, simArgs: SimArgs): string {
   const kinds = simArgs.kinds === undefined ? '' : ` --kinds ${simArgs.kinds.join(',')}`;
   const parts = simArgs.parts === undefined ? '' : ` --parts ${simArgs.parts.join(',')}`;
   const slowdown = simArgs.slowdown === undefined ? '' : ` --slowdown ${simArgs.slowdown}`;
-  return `npm run sim -- --seed ${seed} --ops ${simArgs.ops} --nodes ${nodes}${plan}${kinds}${parts}${slowdown}`;
+  const irritations =
+    simArgs.irritations === undefined ? '' : ` --irritations ${simArgs.irritations.join(',') || 'none'}`;
+  return `npm run sim -- --seed ${seed} --ops ${simArgs.ops} --nodes ${nodes}${plan}${kinds}${parts}${slowdown}${irritations}`;
 }
 
 function gitCommit(): string {
@@ -277,6 +291,8 @@ class Totals {
     replicas: new Map<string, number>(),
     schedules: new Map<string, number>(),
     slowdowns: new Map<string, number>(),
+    irritations: new Map<string, number>(),
+    ordered: new Map<string, number>(),
   };
   readonly #startMs = performance.now();
 
@@ -285,7 +301,14 @@ class Totals {
     this.#ops += stats.ops;
     this.#events += stats.events;
     this.#simulatedMs += stats.simulatedMs;
-    for (const part of ['applications', 'replicas', 'schedules', 'slowdowns'] as const)
+    for (const part of [
+      'applications',
+      'replicas',
+      'schedules',
+      'slowdowns',
+      'irritations',
+      'ordered',
+    ] as const)
       for (const [kind, count] of Object.entries(stats[part] ?? {}))
         this.#work[part].set(kind, (this.#work[part].get(kind) ?? 0) + count);
     if (!ok) {
@@ -316,7 +339,8 @@ if (process.argv[1] === fileURLToPath(import.meta.url)) {
       console.log(
         USAGE.replace('KINDS', FAULT_KINDS.join(', '))
           .replace('PARTS', LOAD_PARTS.join(', '))
-          .replace('SLOWDOWNS', SLOWDOWN_KINDS.join(', ')),
+          .replace('SLOWDOWNS', SLOWDOWN_KINDS.join(', '))
+          .replace('IRRITATIONS', IRRITATION_KINDS.join(', ')),
       );
     else process.exitCode = await main(args);
   } catch (error) {

@@ -14,8 +14,9 @@ import { SeededRandom } from './core/seeded_random.ts';
 import { SIM_EPOCH_MS } from './core/sim_process.ts';
 import type { TraceEvent } from './core/trace.ts';
 import { drawFaultPlan } from './faults/draw_fault_plan.ts';
-import type { FaultKind, FaultPlan, SlowdownKind } from './faults/fault_plan.ts';
+import type { FaultKind, FaultPlan, IrritationKind, SlowdownKind } from './faults/fault_plan.ts';
 import { Hazards } from './faults/hazards.ts';
+import { drawIrritations } from './faults/irritations.ts';
 import { BROKER_KINDS } from './faults/network_faults.ts';
 import { Outage } from './faults/outage.ts';
 import { withQueueFaults } from './faults/queue_faults.ts';
@@ -26,6 +27,7 @@ import { InvariantViolated } from './invariants/checks.ts';
 import { compareHashes } from './invariants/equal_state.ts';
 import { judge } from './judge.ts';
 import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
+import { OrderedWrites } from './load/ordered_writes.ts';
 import { type Login, ROOT_LOGIN } from './load/permissions_load.ts';
 import type { Recorder } from './load/recorder.ts';
 import { SimReplica } from './load/replica_machine.ts';
@@ -61,6 +63,11 @@ export interface RunOptions {
   readonly broker?: boolean | undefined;
   /** What is slow or full before the outage that ends a run. Default: drawn from the seed. */
   readonly slowdown?: SlowdownKind | undefined;
+  /**
+   * What happens to the healthy cluster before the slowdown, in this order. Default: drawn from the seed, or
+   * nothing if `slowdown` is set.
+   */
+  readonly irritations?: readonly IrritationKind[] | undefined;
   /** Overrides the settings drawn from the seed. */
   readonly config?: ConfigInput | undefined;
   /** Keeps the events for the timeline. */
@@ -106,6 +113,10 @@ export interface RunStats {
   readonly schedules?: Readonly<Record<string, number>> | undefined;
   /** The same for the slowdown before the outage. */
   readonly slowdowns?: Readonly<Record<string, number>> | undefined;
+  /** The irritations before the slowdown, by kind. */
+  readonly irritations?: Readonly<Record<string, number>> | undefined;
+  /** The acknowledged puts whose order was checked, by channel. */
+  readonly ordered?: Readonly<Record<string, number>> | undefined;
 }
 
 /** The result of `runSeed`. */
@@ -142,6 +153,8 @@ const BUDGET_PER_CALL_MS = 240;
 const RECOVERY_BUDGET_MS = 600_000;
 /** Maximum delay between an expiry time and the leader's next expiry check. */
 const EXPIRY_CHECK_MS = 500;
+/** Beside this many calls of the workload, one store makes a few puts whose order is checked. */
+const CALLS_PER_ORDERED_BURST = 12;
 
 /** Simulates one seed and returns the result. */
 export async function runSeed(options: RunOptions): Promise<RunResult> {
@@ -161,6 +174,9 @@ class Run {
   readonly #disturbances: Disturbances;
   readonly #random: SeededRandom;
   readonly #admin: Login | undefined;
+  readonly #orderCounts: Record<string, number> = {};
+  readonly #orderedGapMs: number;
+  readonly #hasReplicas: boolean;
   #startsBeforeOutage: number | undefined;
   #outage: Outage | undefined;
   #watchTargetRevision = 0;
@@ -208,6 +224,8 @@ class Run {
     });
     this.#world = world;
     this.#admin = admin;
+    this.#orderedGapMs = CALLS_PER_ORDERED_BURST * (pace.busyMs + lullMs / ops);
+    this.#hasReplicas = parts.has('replicas');
     this.#hazards = new Hazards(world);
     if (parts.has('schedules')) this.#scheduling = new Scheduling(world, random.fork('scheduling'), admin);
     const nowMs = (): number => SIM_EPOCH_MS + world.nowMs;
@@ -262,8 +280,17 @@ class Run {
     await hazards.start(this.#plan);
     this.#disturbances.start(this.#plan);
     workload.start();
-    if (this.#scheduling !== undefined) await workload.started.then(() => this.#scheduling?.run());
-    await workload.done;
+    await workload.started;
+    const ordered = new OrderedWrites(
+      this.#world,
+      'ordered',
+      this.#admin,
+      hazards.checks.report,
+      this.#orderCounts,
+    );
+    if (this.#hasReplicas) void ordered.addReplica();
+    void ordered.run(this.#orderedGapMs);
+    await Promise.all([this.#scheduling?.run(), workload.done.then(() => ordered.stop())]);
     if (this.#world.slowReads !== undefined) this.#world.slowReads.pauses = false;
     const endDisturbance = this.#disturbances.begin();
     await hazards.end({
@@ -278,8 +305,13 @@ class Run {
   }
 
   #runOutage(ops: number): Promise<void> {
-    this.#outage = new Outage(this.#hazards, this.#admin);
-    return this.#outage.run(ops, this.#options.slowdown ?? drawSlowdown(this.#random.fork('slowdown')));
+    const { slowdown, irritations } = this.#options;
+    this.#outage = new Outage(this.#hazards, this.#admin, this.#orderCounts);
+    return this.#outage.run(
+      ops,
+      slowdown ?? drawSlowdown(this.#random.fork('slowdown')),
+      irritations ?? (slowdown === undefined ? drawIrritations(this.#random.fork('irritations')) : []),
+    );
   }
 
   #checkHistory(): readonly Violation[] {
@@ -352,6 +384,8 @@ class Run {
       replicas: this.#workload.replicaCounts(),
       schedules: this.#scheduling?.counts(),
       slowdowns: this.#outage?.slowdowns,
+      irritations: this.#outage?.irritations,
+      ordered: this.#orderCounts,
     };
     world.close();
     return {

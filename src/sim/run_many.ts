@@ -17,7 +17,15 @@ export interface SeedReport {
   readonly ok: boolean;
   readonly stats: Pick<
     RunStats,
-    'ops' | 'events' | 'simulatedMs' | 'applications' | 'replicas' | 'schedules' | 'slowdowns'
+    | 'ops'
+    | 'events'
+    | 'simulatedMs'
+    | 'applications'
+    | 'replicas'
+    | 'schedules'
+    | 'slowdowns'
+    | 'irritations'
+    | 'ordered'
   >;
   /** The failure report, or empty if the seed passed. */
   readonly text: string;

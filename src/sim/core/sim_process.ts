@@ -6,7 +6,7 @@
  * - A dead process runs no more callbacks.
  * - A paused process (SIGSTOP) runs none until resumed. Overdue events then run immediately and in order, and
  *   an overdue interval fires once.
- * - A throttled process runs for `SLICE_MS` at a time, and is as if paused in between.
+ * - A throttled process runs for one slice at a time, and is as if paused in between.
  * - The monotonic clock advances during a pause, like CLOCK_MONOTONIC.
  * - The process's clock advances `rate` milliseconds per virtual millisecond, and its timers follow that
  *   clock.
@@ -75,6 +75,8 @@ export class SimProcess implements EventOwner {
   alive = true;
   paused = false;
   throttled = false;
+  /** The CPU time of the process. Only a busy application uses any. */
+  cpuMs = 0;
   readonly #scheduler: Scheduler;
   readonly #clock: MachineClock;
   /** Events that became due while the process was paused. */
@@ -132,16 +134,20 @@ export class SimProcess implements EventOwner {
   /**
    * Lets the process run for only one part in `factor` of the time, as a CPU quota does. Returns a function
    * that ends this.
+   * @param isBusy Whether the rest of the time goes to an application in the process, and is CPU time.
    */
-  throttle(factor: number): () => void {
+  throttle(factor: number, sliceMs = SLICE_MS, isBusy = false): () => void {
     let next: ScheduledEvent | undefined;
+    let sinceMs = 0;
     const setThrottled = (throttled: boolean): void => {
+      if (isBusy && this.throttled) this.cpuMs += this.#scheduler.nowMs - sinceMs;
+      sinceMs = this.#scheduler.nowMs;
       this.throttled = throttled;
       if (!throttled) this.#runDeferred();
     };
     const turn = (): void => {
       setThrottled(!this.throttled);
-      if (this.alive) next = this.#scheduler.after(SLICE_MS * (this.throttled ? factor - 1 : 1), turn);
+      if (this.alive) next = this.#scheduler.after(sliceMs * (this.throttled ? factor - 1 : 1), turn);
     };
     turn();
     return () => {

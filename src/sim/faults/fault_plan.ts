@@ -217,3 +217,20 @@ function formatValue(value: unknown): string {
 export const SLOWDOWN_KINDS = ['disk', 'node', 'link', 'full', 'snapshot', 'allDisks', 'none'] as const;
 /** What is slow or full before the outage that ends a run, for the `slowdown` option of `runSeed`. */
 export type SlowdownKind = (typeof SLOWDOWN_KINDS)[number];
+
+export const IRRITATION_KINDS = [
+  'pause',
+  'hiccup',
+  'busy',
+  'blocked',
+  'throttled',
+  'quota',
+  'handover',
+  'restarts',
+] as const;
+/**
+ * What happens to a healthy cluster, for the `irritations` option of `runSeed`: a short pause of processes or
+ * disks, an application that computes or blocks, equal CPU limits that slow all nodes or only the one that
+ * leads, a handover, or a rolling restart.
+ */
+export type IrritationKind = (typeof IRRITATION_KINDS)[number];

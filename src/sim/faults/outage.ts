@@ -12,12 +12,14 @@
 
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { EVERY_CALL } from '../load/every_call.ts';
+import { OrderedWrites } from '../load/ordered_writes.ts';
 import type { Login } from '../load/permissions_load.ts';
 import type { SimNode } from '../machines/sim_node.ts';
 import type { World } from '../world.ts';
 import { Account, Caller } from './caller.ts';
-import type { SlowdownKind } from './fault_plan.ts';
+import type { IrritationKind, SlowdownKind } from './fault_plan.ts';
 import { type Hazards, partsOf, waitUntil } from './hazards.ts';
+import { Irritations } from './irritations.ts';
 import { Slowdown } from './slowdown.ts';
 
 /** Tight disks get 4 MiB of data first, so that the data outweighs a node's fixed working space. */
@@ -31,6 +33,7 @@ const LOG_TRUNCATION_MS = 10_000;
 /** What a node needs besides two copies: its reserve, its log, and the margin of an install. */
 const WORKING_BYTES = 1280 * 1024;
 const OPERATOR_POLL_MS = 5_000;
+const ORDERED_GAP_MS = 500;
 
 const FAILURES = {
   hung: (_world, { disk }) => disk.setStuck(true),
@@ -47,6 +50,9 @@ const FAILURE_DRAWS = ['hung', 'hung', 'hung', 'full', 'full', 'down', 'down', '
 export class Outage {
   /** The checked work of the slowdown, by kind. */
   readonly slowdowns: Record<string, number> = {};
+  /** The number of irritations, by kind. */
+  readonly irritations: Record<string, number> = {};
+  readonly #orderCounts: Record<string, number>;
   readonly #hazards: Hazards;
   readonly #world: World;
   readonly #random: SeededRandom;
@@ -54,8 +60,12 @@ export class Outage {
   readonly #account: Account;
   readonly #caller: Caller;
 
-  /** Ends the workload's clients. REQUIRES: `hazards.end` has resolved. */
-  constructor(hazards: Hazards, login: Login | undefined) {
+  /**
+   * Ends the workload's clients. REQUIRES: `hazards.end` has resolved.
+   * @param orderCounts Receives the number of puts whose order was checked, by channel.
+   */
+  constructor(hazards: Hazards, login: Login | undefined, orderCounts: Record<string, number>) {
+    this.#orderCounts = orderCounts;
     const { world } = hazards;
     this.#hazards = hazards;
     this.#world = world;
@@ -71,24 +81,29 @@ export class Outage {
    * Reports a 'liveness' violation that names the first call that does not succeed.
    * @param ops The number of calls in the run's workload.
    * @param slowdown What is slow before the outage, if the cluster can spare a voter (slowdown.ts).
+   * @param irritations What happens to the cluster before that (irritations.ts).
    */
-  async run(ops: number, slowdown: SlowdownKind): Promise<void> {
+  async run(ops: number, slowdown: SlowdownKind, irritations: readonly IrritationKind[]): Promise<void> {
     const [world, random] = [this.#world, this.#random];
     const { budget } = this.#hazards;
     // Undetected damage is a failed disk too, and may prevent a restart.
     const damaged = world.running().filter(({ id }) => budget.isDamaged(id));
     for (const node of damaged) this.#fail(node, 'down');
-    // Lowered limits refuse some calls by design.
-    const reconfigured = world.running().filter(({ config }) => config !== world.config);
-    for (const node of reconfigured) node.config = world.config;
-    await this.#restart(reconfigured);
+    await this.#restoreSettings();
     await this.#caller.expect('clearing alarms', async ({ store }) => {
       for (const type of ['nospace', 'corrupt'] as const)
         await store.maintenance.changeAlarm('clear', { type, member: 0 });
     });
 
     const ids = (await world.untilLeader()).configuration!.voters;
-    if (slowdown !== 'none' && ids.length >= 3 && ids.every((id) => world.nodes.get(id)?.isUp))
+    const canSpareVoter = ids.length >= 3 && ids.every((id) => world.nodes.get(id)?.isUp);
+    if (irritations.length > 0 && canSpareVoter) {
+      await new Irritations(this.#hazards, this.#login).run(irritations, this.irritations, this.#orderCounts);
+      await this.#restoreSettings();
+    }
+    const { report } = this.#hazards.checks;
+    void new OrderedWrites(world, 'ordered-late', this.#login, report, this.#orderCounts).run(ORDERED_GAP_MS);
+    if (slowdown !== 'none' && canSpareVoter)
       await new Slowdown(this.#hazards, this.#login, this.slowdowns).run(slowdown);
 
     const leader = await world.untilLeader();
@@ -107,6 +122,14 @@ export class Outage {
     for (const [kind, call] of random.shuffled(Object.entries(EVERY_CALL)))
       await this.#caller.expect(kind, call);
     if (minority.length > 0 && random.chance(0.2)) await this.#replace(minority[0]!);
+  }
+
+  /** Lowered limits refuse some calls by design, and a long election timeout delays all. */
+  #restoreSettings(): Promise<void> {
+    const world = this.#world;
+    const reconfigured = world.running().filter(({ config }) => config !== world.config);
+    for (const node of reconfigured) node.config = world.config;
+    return this.#restart(reconfigured);
   }
 
   #fail(node: SimNode, failure: keyof typeof FAILURES): void {

@@ -38,6 +38,11 @@ export class SimReplica {
     this.disk = new SimDisk({ lane, random: world.random.fork(`disk of ${lane}`), trace: world.trace });
   }
 
+  /** REQUIRES: `open` was called. */
+  get process(): SimClient['process'] {
+    return this.#client!.process;
+  }
+
   get isOpen(): boolean {
     return this.#open !== undefined;
   }

@@ -8,6 +8,7 @@
  */
 
 import { startTcpListener, type TcpListener } from '../../api/tcp/listener.ts';
+import type { Store } from '../../client/types/store_types.ts';
 import { asError, isError, type KvError } from '../../foundation/errors.ts';
 import type { LogFields, Logger } from '../../foundation/observability/logger.ts';
 import { VERSION } from '../../foundation/version.ts';
@@ -17,6 +18,7 @@ import { KvorumNode } from '../../node/node.ts';
 import type { Configuration, Member } from '../../raft/types.ts';
 import { ScryptPasswords } from '../../security/passwords.ts';
 import { startAutoPromotion } from '../../server/joining.ts';
+import { MemberStore } from '../../server/member_store.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import type { LossRule } from '../../storage/disk/memory_disk.ts';
 import type { Scheduler } from '../core/scheduler.ts';
@@ -81,6 +83,7 @@ export class SimNode {
   readonly #options: SimNodeOptions;
   #transport: NodeTransport | undefined;
   #listener: TcpListener | undefined;
+  #member: MemberStore | undefined;
   #promotion: { stop(): void } | undefined;
 
   /** `World` creates the nodes. The type of `options` is internal. */
@@ -140,6 +143,7 @@ export class SimNode {
         version: VERSION,
         pid: this.id,
         rssBytes: () => 0,
+        cpuMs: () => incarnation.cpuMs,
         passwords: PASSWORDS,
         ReclaimService,
         create: this.#options.create,
@@ -176,6 +180,22 @@ export class SimNode {
     }
   }
 
+  /**
+   * Returns the store of the application that runs this incarnation, as `server.store`.
+   * @internal
+   */
+  memberStore(): Store {
+    this.#member ??= new MemberStore({
+      service: this.node!.service,
+      config: this.config,
+      ports: this.process!.ports,
+      tracer: undefined,
+      strict: undefined,
+      ended: new Promise(() => undefined),
+    });
+    return this.#member.store;
+  }
+
   /** Simulates power loss or a process kill. See `World.crash`. */
   crash(rule: LossRule | 'process'): void {
     if (this.state === 'down') return;
@@ -189,6 +209,7 @@ export class SimNode {
     const { node } = this;
     this.#options.trace.add('crash', this.lane, 'stop', this.lives);
     this.#promotion?.stop();
+    await this.#member?.close();
     await this.#listener?.close();
     await node?.stop();
     if (this.process === incarnation) this.#killProcess('process', false);
@@ -224,6 +245,7 @@ export class SimNode {
     this.#transport?.end(powerLost);
     this.#transport = undefined;
     this.#listener = undefined;
+    this.#member = undefined;
     node?.halt();
     if (rule !== 'process') this.disk.crash(rule);
     // The machine lost power during shutdown, so the disk crashes too.

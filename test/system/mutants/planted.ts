@@ -12,7 +12,7 @@ import type { Scenario } from '../months/levels.ts';
 /** Options of a simulator run other than the seed. */
 export type RunSettings = Pick<
   RunOptions,
-  'kinds' | 'parts' | 'faults' | 'config' | 'nodes' | 'broker' | 'slowdown'
+  'kinds' | 'parts' | 'faults' | 'config' | 'nodes' | 'broker' | 'slowdown' | 'irritations'
 >;
 
 export interface PlantedBug {
@@ -1078,5 +1078,60 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       { find: 'this.#unansweredBytes > 0 ? 0 :', replace: '' },
       { find: 'if (nextOffset === this.offset && !this.#hasAsked) return false;', replace: '' },
     ],
+  },
+  {
+    name: 'irritation-writes-resent-singly',
+    what: 'After one timeout, each waiting write avoids the leader and goes alone through a follower: most time out.',
+    file: 'cluster_client.ts',
+    settings: { ...ONLY_THE_OUTAGE, irritations: ['hiccup', 'hiccup', 'hiccup'] },
+    ops: 20,
+    by: ['harm'],
+    edits: [
+      {
+        find: 'if (ticket !== undefined && !this.#writes.isRecovering) call.avoid = undefined;',
+        replace: '',
+      },
+    ],
+  },
+  {
+    name: 'irritation-busy-node-is-slow',
+    what: "A timer's lateness counts again in the next gap, which has no CPU time to explain it: a busy node reports SLOW.",
+    file: 'delays.ts',
+    settings: { ...ONLY_THE_OUTAGE, irritations: ['busy'] },
+    ops: 20,
+    by: ['health'],
+    edits: [
+      {
+        find: 'this.#timer = now;',
+        replace: 'this.#timer = { atMs: this.lastMs ?? now.atMs, cpuMs: now.cpuMs }; this.lastMs = now.atMs;',
+      },
+    ],
+  },
+  {
+    name: 'irritation-leadership-goes-round',
+    what: 'Each leader under a CPU limit takes its idle followers for quicker, and hands over to the next.',
+    file: 'assess.ts',
+    settings: { ...ONLY_THE_OUTAGE, irritations: ['quota'] },
+    ops: 20,
+    by: ['steady leader'],
+    edits: [{ find: 'facts.tenureMs >= takeover.staysMs &&', replace: '' }],
+  },
+  {
+    name: 'irritation-member-retries-out-of-order',
+    what: "A member's own store retries each write by itself, so a later one overtakes it when the leader changes.",
+    file: 'member_store.ts',
+    settings: { ...ONLY_THE_OUTAGE, irritations: ['restarts'] },
+    ops: 20,
+    by: ['order'],
+    edits: [{ find: 'while (line.isHeld(ticket))', replace: 'while (false)' }],
+  },
+  {
+    name: 'irritation-write-passes-a-refused-one',
+    what: 'A leader refuses a write during a handover and forwards the next, which overtakes the retry of the first.',
+    file: 'session_order.ts',
+    settings: { ...ONLY_THE_OUTAGE, irritations: ['handover', 'handover', 'handover'] },
+    ops: 20,
+    by: ['order'],
+    edits: [{ find: 'if (!isRetried(error)) return;', replace: 'return;' }],
   },
 ];

@@ -20,6 +20,8 @@ import type { ModelTxn, ModelTxnResult } from './reference_txn.ts';
 export const LOCK_QUEUE_PREFIX = 'c/';
 /** The key prefix for counters, which counter_check.ts checks. */
 export const COUNTER_PREFIX = 'i/';
+/** The key prefix for puts whose order load/ordered_writes.ts checks. */
+export const ORDER_PREFIX = 'o/';
 /** The key prefix for transactions, collections and queues, which application_check.ts checks. */
 export const APPLICATION_PREFIX = 'y/';
 /** The tuple `['queue']` below it. */
@@ -27,8 +29,8 @@ export const QUEUES_PREFIX = APPLICATION_PREFIX + stringParts(['queue']);
 
 /** Returns true if the key's values do not come from recorded puts. */
 export function hasOwnChecker(key: string): boolean {
-  return (
-    key.startsWith(LOCK_QUEUE_PREFIX) || key.startsWith(COUNTER_PREFIX) || key.startsWith(APPLICATION_PREFIX)
+  return [LOCK_QUEUE_PREFIX, COUNTER_PREFIX, ORDER_PREFIX, APPLICATION_PREFIX].some((one) =>
+    key.startsWith(one),
   );
 }
 
