@@ -1,7 +1,7 @@
 /** Encodes the refusal of a connection whose client may speak HTTP/2, HTTP/1.1 or Kvorum's own protocol. */
 import { type RefusalEncoder, refusalFrame } from '../admission/refusal.ts';
 import { ByteOutput } from '../http2/byte_output.ts';
-import { REASON, writeGoAway, writeSettings } from '../http2/frames.ts';
+import { REASON, writeGoAway } from '../http2/frames.ts';
 import { overloadedProblem, PROBLEM_TYPE } from './request_limits.ts';
 
 /** How a connection of HTTP/2 begins. */
@@ -12,12 +12,13 @@ const startOf = (head: Uint8Array): string =>
   Buffer.from(head.subarray(0, HTTP2_PREFIX.length)).toString('latin1');
 export const isHttp2 = (head: Uint8Array): boolean => startOf(head) === HTTP2_PREFIX;
 
-/** An error other than OVERLOADED means that the connection is not secure enough. */
+/** Over HTTP/2, an error other than OVERLOADED means that the connection is not secure enough. */
 export const encodeRefusal: RefusalEncoder = (error, head) => {
   const isOverloaded = error.code === 'OVERLOADED';
   if (isHttp2(head)) {
     const out = new ByteOutput();
-    writeSettings(out, []);
+    // No SETTINGS frame goes first, although RFC 9113 asks for one. gRPC takes it as proof that the server
+    // has accepted the connection, resets its backoff, and would reconnect at once.
     writeGoAway(out, 0, isOverloaded ? REASON.ENHANCE_YOUR_CALM : REASON.INADEQUATE_SECURITY, error.message);
     return out.view();
   }
