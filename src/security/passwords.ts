@@ -116,9 +116,7 @@ export class ScryptPasswords implements Passwords {
       beforeHash,
       () =>
         new Promise((resolve, reject) => {
-          scrypt(password, salt, KEY_BYTES, options, (error, key) =>
-            error === null ? resolve(key) : reject(error),
-          );
+          scrypt(password, salt, KEY_BYTES, options, (error, key) => (error ? reject(error) : resolve(key)));
         }),
     );
   }
