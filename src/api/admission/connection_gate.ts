@@ -20,11 +20,10 @@ import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { isSocket } from '../../foundation/streams/net_streams.ts';
 import { clientHeap } from '../../storage/process_memory.ts';
 import { type Descriptors, processDescriptors } from './descriptors.ts';
-import { type RefusalEncoder, sendRefusal } from './refusal.ts';
+import { REFUSED_TIMEOUT_MS, type RefusalEncoder, sendRefusal } from './refusal.ts';
 import type { ClientLimit, RejectionLog } from './rejection_log.ts';
 
 const SILENT_TIMEOUT_MS = 5_000;
-const REFUSED_TIMEOUT_MS = 1_000;
 const MAX_REFUSED = 256;
 const ASSURED_CONNECTIONS = 8;
 /** The heap of an idle connection, with the objects of one call. */

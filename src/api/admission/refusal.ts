@@ -10,6 +10,8 @@ import { encodeError } from '../../wire/error_codec.ts';
 
 /** A connection's protocol shows in this many bytes (port_multiplexer.ts). */
 export const HEAD_BYTES = 4;
+/** How long a client has to read its refusal. */
+export const REFUSED_TIMEOUT_MS = 1_000;
 
 /** Returns the bytes of a refusal. `head` is what the client has sent first. */
 export type RefusalEncoder = (error: KvError, head: Uint8Array) => Uint8Array;

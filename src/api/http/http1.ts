@@ -9,9 +9,11 @@ import {
 } from 'node:http';
 import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
+import { KvError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import type { AdmittedClient } from '../admission/admission.ts';
+import { REFUSED_TIMEOUT_MS, sendRefusal } from '../admission/refusal.ts';
 import { earnedMs } from '../admission/request_budget.ts';
 import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
@@ -26,6 +28,7 @@ import {
   STREAM_HEADERS,
   splitUrl,
 } from './exchange.ts';
+import { encodeRefusal } from './http_refusal.ts';
 import { PipelinedRequests } from './pipelined_requests.ts';
 import {
   BodyCollector,
@@ -42,6 +45,7 @@ const QUEUE_BYTES = 1024 * 1024;
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
 /** With a client certificate, a socket has more `close` listeners than Node.js expects by default. */
 const MAX_SOCKET_LISTENERS = 20;
+const NO_PARSER = 'the node cannot serve HTTP/1.1 under this runtime: use HTTP/2, or run it with Node.js';
 const CLOSE = { connection: 'close' };
 const NO_BODY = Buffer.alloc(0);
 /** The statuses of the parser's errors. Any other is 400. */
@@ -126,7 +130,15 @@ class Http1Server implements Http1 {
     stream.setMaxListeners(MAX_SOCKET_LISTENERS);
     this.#outputs.set(stream, new Http1Output(stream, client, this.#batcher));
     this.#server.emit('connection', stream);
-    this.#pipelines.set(stream, new PipelinedRequests(stream, client.heap, this.#options.ports));
+    const { ports } = this.#options;
+    if (stream.listenerCount('data') > 0) {
+      this.#pipelines.set(stream, new PipelinedRequests(stream, client.heap, ports));
+      return;
+    }
+    // Bun's server ignores a socket that it has not accepted itself, so no parser reads this one.
+    const timer = ports.timers.after(REFUSED_TIMEOUT_MS, () => stream.destroy());
+    stream.on('close', () => timer.cancel());
+    sendRefusal(stream, new KvError('UNSUPPORTED', NO_PARSER), encodeRefusal);
   }
 
   closeAfterResponse(stream: ByteStream): void {

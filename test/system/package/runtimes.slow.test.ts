@@ -38,6 +38,31 @@ const CLIENT_AND_SERVER = `
   await client.close();
   await server.stop();`;
 
+/** Prints the status of a small and a large request of HTTP/1.1, then what a user reads after a login. */
+const HTTP_AND_LOGIN = `
+  const { connect, startServer } = await import('kvorum');
+  const net = await import('node:net');
+  const listen = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' };
+  const server = await startServer({ path: 'node', config: { storage: { durability: 'os' }, server: listen } });
+  await server.whenLed(60_000);
+  for (const bytes of [5_000, 1]) {
+    const socket = net.connect(Number(server.clientAddress.split(':')[1]), '127.0.0.1');
+    const head = 'PUT /v1/kv/a HTTP/1.1\\r\\nhost: 127.0.0.1\\r\\ncontent-length: ' + bytes;
+    socket.write(head + '\\r\\n\\r\\n' + 'x'.repeat(bytes));
+    const response = String(await new Promise((resolve) => socket.once('data', resolve)));
+    console.log(response.split(' ')[1], response.includes('cannot serve HTTP/1.1'));
+    socket.destroy();
+  }
+  await server.store.put('b', Uint8Array.of(6));
+  await server.store.auth.addUser('root', 'secret');
+  await server.store.auth.grantRole('root', 'root');
+  await server.store.auth.enable();
+  const login = { user: 'root', password: 'secret' };
+  const client = await connect({ endpoints: [server.clientAddress], timeoutMs: 60_000, ...login });
+  console.log((await client.get('b'))[0]);
+  await client.close();
+  await server.stop();`;
+
 /** As Jest, Vitest and node:test do, this replaces the globals and the functions of both timer modules. */
 const FAKE_TIMERS = `
   // A test runner keeps the process alive.
@@ -77,18 +102,21 @@ test('a store opens, writes, scans and closes under fake timers', () => {
   assert.is(outputOf(`${FAKE_TIMERS}${EMBEDDED}${IN_MEMORY} runner.unref();`, process.execPath), '7\n5000\n');
 });
 
-for (const [name, readByThread, ...flags] of [
-  ['bun', 'UNSUPPORTED'],
-  ['deno', '9', 'run', '-A'],
+for (const [name, readByThread, http1, ...flags] of [
+  ['bun', 'UNSUPPORTED', '400 true'],
+  ['deno', '9', '200 false', 'run', '-A'],
 ] as const) {
   const found = requireBinaries([name]);
-  if (found !== undefined)
-    test(`a store closes after a flush, and serves a client, when run under ${name}`, () => {
-      assert.is(
-        outputOf(EMBEDDED + CLIENT_AND_SERVER + READERS, found[name], ...flags),
-        `7\n8\n${readByThread}\n`,
-      );
-    });
+  if (found === undefined) continue;
+  test(`a store closes after a flush, and serves a client, when run under ${name}`, () => {
+    assert.is(
+      outputOf(EMBEDDED + CLIENT_AND_SERVER + READERS, found[name], ...flags),
+      `7\n8\n${readByThread}\n`,
+    );
+  });
+  test(`a node answers HTTP/1.1, and checks a password, when run under ${name}`, () => {
+    assert.is(outputOf(HTTP_AND_LOGIN, found[name], ...flags), `${http1}\n${http1}\n6\n`);
+  });
 }
 
 test.run();
