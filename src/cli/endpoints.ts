@@ -84,7 +84,7 @@ export function tlsOf(options: GlobalOptions): TlsOptions | undefined {
   return { caFile: caFile ?? authorityFiles(folder).certFile, ...own };
 }
 
-function timeoutOf(options: GlobalOptions): number | undefined {
+export function timeoutOf(options: GlobalOptions): number | undefined {
   if (options.timeout === undefined) return undefined;
   return parseDurationMs('--timeout', options.timeout);
 }

@@ -158,7 +158,7 @@ export async function openListeners(
   }
 }
 
-/** Serves `kvorum --data` and `open({ shared: true })`, whose calls are authenticated like all others. */
+/** Serves `kvorum --data` and `open({ shared: true })`. All calls but `discardCopy` are authenticated. */
 async function listenInDirectory(
   protocol: DirectoryOptions,
   { path, logger }: ApiOptions,

@@ -279,6 +279,12 @@ export const CALLS = {
     optionsAt: 1,
     tcp: { opcode: OPCODE.MOVE_LEADER, changes: true, write: writeNumber, read: readNumber },
   },
+  // Only the data directory's socket serves it (api/tcp/requests.ts).
+  discardCopy: {
+    needs: 'members',
+    optionsAt: 1,
+    tcp: { opcode: OPCODE.DISCARD_COPY, ...SLOW, changes: true, write: writeNumber, read: () => undefined },
+  },
   'upgrade.status': {
     needs: 'nothing',
     optionsAt: 0,

@@ -405,6 +405,11 @@ export interface Service {
   memberRemove(member: number | ForcedRemoval, options?: CallOptions): Promise<MembersResponse>;
   /** Transfers leadership and returns the new leader's id. If `to` is 0, the leader picks the target. */
   moveLeader(to: number, options?: CallOptions): Promise<number>;
+  /**
+   * Lets this node, which must be member `id`, delete its copy of the data for a snapshot that does not fit
+   * beside it. Needs no quorum. Resolves only if the node has deleted the copy.
+   */
+  discardCopy(id: number, options?: CallOptions): Promise<void>;
   /** Discards history before a revision, which itself stays readable. Returns the store's revision. */
   compact(request: CompactRequest, options?: CallOptions): Promise<number>;
   /** Begins a reclaim: drops history and kept results from the replicated state, as the scope says. */

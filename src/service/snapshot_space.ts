@@ -5,7 +5,11 @@
  *     snapshot_missing_bytes    how much of that the node cannot free by itself
  *     snapshot_lacking_copies   how many more voters must have the node's data before it may delete its own;
  *                               absent unless that would make the space
+ *     snapshot_directory=PATH   1, beside the last one; it names the node's data directory for the command
+ *                               that deletes its copy, because a status has no field for such text
  */
+import { oneLine } from '../foundation/observability/text_lines.ts';
+import { shellQuote } from '../foundation/private_file.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
 
 export interface SnapshotShortage {
@@ -14,31 +18,49 @@ export interface SnapshotShortage {
   readonly lackingCopies?: number | undefined;
 }
 
+const DIRECTORY_METRIC = 'snapshot_directory=';
+
+export const DISCARD_RISK =
+  'until the transfer ends, the sender may have the only copy, so the data may be lost if its disk fails';
+
 const mib = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)} MiB`;
 
-export function describeShortage({ neededBytes, missingBytes, lackingCopies }: SnapshotShortage): string {
+/** @param directory Undefined for a node whose release cannot discard its copy. */
+export function describeShortage(
+  shortage: SnapshotShortage,
+  id: number,
+  directory: string | undefined,
+): string {
+  const { neededBytes, missingBytes, lackingCopies } = shortage;
   const voters = lackingCopies === 1 ? '1 more voter confirms' : `${lackingCopies} more voters confirm`;
   const remedy =
     lackingCopies === undefined
       ? 'free'
       : `the node keeps its data until ${voters} an intact copy: restore the other voters or free`;
-  return `no disk space for a snapshot: it needs ${mib(neededBytes)}; ${remedy} ${mib(missingBytes)} more, and the node catches up by itself`;
+  const problem = `no disk space for a snapshot: it needs ${mib(neededBytes)}; ${remedy} ${mib(missingBytes)} more, and the node catches up by itself`;
+  if (lackingCopies === undefined || directory === undefined) return problem;
+  const command = `kvorum member discard-copy ${id} --data ${oneLine(shellQuote(directory))}`;
+  return `${problem}. As a last resort, run \`${command}\` on its host to delete its data first; ${DISCARD_RISK}`;
 }
 
-export function shortageMetrics(shortage: SnapshotShortage | undefined): Record<string, number> {
+export function shortageMetrics(
+  shortage: SnapshotShortage | undefined,
+  directory: string,
+): Record<string, number> {
   if (shortage === undefined) return {};
   const { neededBytes, missingBytes, lackingCopies } = shortage;
   const metrics = { snapshot_needed_bytes: neededBytes, snapshot_missing_bytes: missingBytes };
-  return lackingCopies === undefined ? metrics : { ...metrics, snapshot_lacking_copies: lackingCopies };
+  if (lackingCopies === undefined) return metrics;
+  return { ...metrics, snapshot_lacking_copies: lackingCopies, [DIRECTORY_METRIC + directory]: 1 };
 }
 
 /** Returns a warning with its remedy for each node that lacks the space. */
 export function snapshotNotes(nodes: readonly NodeStatus[]): string[] {
   return nodes.flatMap(({ id, metrics }) => {
     const { snapshot_needed_bytes: neededBytes, snapshot_missing_bytes: missingBytes = 0 } = metrics;
-    const lackingCopies = metrics['snapshot_lacking_copies'];
-    return neededBytes === undefined
-      ? []
-      : `node ${id} has ${describeShortage({ neededBytes, missingBytes, lackingCopies })}`;
+    if (neededBytes === undefined) return [];
+    const shortage = { neededBytes, missingBytes, lackingCopies: metrics['snapshot_lacking_copies'] };
+    const named = Object.keys(metrics).find((name) => name.startsWith(DIRECTORY_METRIC));
+    return `node ${id} has ${describeShortage(shortage, id, named?.slice(DIRECTORY_METRIC.length))}`;
   });
 }

@@ -414,6 +414,10 @@ export class FakeService extends FakeMaintenance implements Service {
     return to === 0 ? 2 : to;
   }
 
+  async discardCopy(id: number): Promise<void> {
+    await this.recordCall(`discardCopy ${id}`);
+  }
+
   protected recordCall(name: string): Promise<void> | undefined {
     this.calls.push(name);
     return this.before(name) ?? undefined;

@@ -55,7 +55,7 @@ test('names the missing disk space when a start waits for a snapshot that does n
   life.opened(service);
   const reason = async (path: string): Promise<string> => (await probePage(life, path, QUERY))!.body;
   assert.match(await reason('/startupz'), 'log_replay failed: replaying the log');
-  const metrics = shortageMetrics({ neededBytes: 26 * 2 ** 20, missingBytes: 9 * 2 ** 20 });
+  const metrics = shortageMetrics({ neededBytes: 26 * 2 ** 20, missingBytes: 9 * 2 ** 20 }, '/data');
   const status = { ...service.status(), metrics };
   service.status = () => status;
   for (const path of ['/startupz', '/readyz/startup'])

@@ -37,6 +37,7 @@ const SAMPLES: Record<AdministrationCall, (service: Service, options: CallOption
   memberUpdate: (service, options) => service.memberUpdate(1, 'memory:1', options),
   memberRemove: (service, options) => service.memberRemove(UNKNOWN_MEMBER_ID, options),
   moveLeader: (service, options) => service.moveLeader(UNKNOWN_MEMBER_ID, options),
+  discardCopy: (service, options) => service.discardCopy(UNKNOWN_MEMBER_ID, options),
   snapshot: (service, options) => service.snapshot(options),
   archiveLog: (service, options) =>
     service.archiveLog({ from: 1, archived: 0, maxBytes: 1, waitMs: 0, reader: 'test' }, options),

@@ -1,11 +1,13 @@
 /**
  * Tests that a node deletes its tables for a snapshot only if a majority of the other voters has an intact
- * copy, and that it continues as soon as they have.
+ * copy, and that it continues as soon as they have. With `discardCopy`, the sender's copy is enough.
  */
 
 import { randomBytes } from 'node:crypto';
 import { buffer } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
+import { ResponseBudget } from '../../src/api/response_budget.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
 import { lackingCopies } from '../../src/node/replication/other_copies.ts';
 import { snapshotNotes } from '../../src/service/snapshot_space.ts';
 import { codeOf } from '../support/outcomes.ts';
@@ -288,6 +290,175 @@ test('a node installs no snapshot that lacks an entry that it has applied', asyn
   const fetch = async (offset: number): Promise<Uint8Array> => (await claim.read(offset, MIB))!;
   assert.is(await codeOf(partsOf(node).snapshots.installer.pull(key, leader.id, fetch)), 'CLOSED');
   assert.is((await node.store.get('later', { level: 'eventual' }))?.length, 1);
+});
+
+/** Leaves two living nodes of three, of which one needs a snapshot that does not fit beside its tables. */
+async function startStuck() {
+  const started = await start();
+  const { lab, id, other, leaveBehind } = started;
+  await leaveBehind(id);
+  await lab.stopNode(other);
+  tighten(lab, id);
+  const node = await lab.startNode(id);
+  await assertKeepsData(node);
+  return { ...started, node };
+}
+
+/** Keeps the leader's snapshot from the node until the returned function is called. */
+async function holdOffers(node: LabNode): Promise<() => void> {
+  const { installer } = partsOf(node).snapshots;
+  const receive = installer.receive.bind(installer);
+  const held: Parameters<typeof receive>[0][] = [];
+  installer.receive = (chunks) => void held.push(chunks);
+  await until(() => !installer.isActive, 'the last attempt to end', WAIT_MS);
+  return () => {
+    installer.receive = receive;
+    for (const chunks of held) receive(chunks);
+  };
+}
+
+const discardCopy = (node: LabNode, timeoutMs = 30_000): Promise<string> =>
+  node.node.service.discardCopy(node.id, { timeoutMs }).then(
+    () => 'deleted',
+    ({ code, message }: KvError) => `${code} ${message}`,
+  );
+
+test('two nodes of three write again when the lagging one discards its copy', async () => {
+  const { lab, leader, id, node, logged } = await startStuck();
+  const command = `\`kvorum member discard-copy ${id} --data node-${id}\` on its host .* may be lost`;
+  for (const text of [logged, snapshotNotes(await leader.node.service.clusterStatus())])
+    assert.match(text.join(), new RegExp(command));
+  assert.is(await discardCopy(node), 'deleted');
+  assert.ok(hasGivenUp(node));
+  await assertRecovers(lab, node);
+  await leader.store.put('again', '1');
+  assert.is(Buffer.from((await node.store.get('missed'))!).toString(), '2');
+});
+
+test('a node that has discarded its copy keeps its term, vote and log through a restart', async () => {
+  const { lab, leader, id, node } = await startStuck();
+  const stateOf = (one: LabNode): unknown[] => {
+    const { log } = partsOf(one);
+    return [log.hardState.term, log.hardState.vote, log.lastIndex()];
+  };
+  const before = stateOf(node);
+  const resume = stallTransfers(leader, 256 * KIB);
+  assert.is(await discardCopy(node), 'deleted');
+  await lab.stopNode(id);
+  const restarted = await lab.startNode(id);
+  assert.equal(stateOf(restarted), before);
+  resume();
+  await assertRecovers(lab, restarted);
+  await (await lab.leader()).store.put('again', '1');
+});
+
+test('a damaged node of two voters is repaired when it discards the tree that it has set aside', async () => {
+  const { lab, id, disk } = await start(2);
+  await lab.stopNode(id);
+  await damageTable(disk, id);
+  tighten(lab, id);
+  const node = await lab.startNode(id);
+  await assertKeepsData(node);
+  assert.is(await discardCopy(node), 'deleted');
+  assert.not(await disk.exists(`node-${id}/tree.damaged-1`));
+  await assertRecovers(lab, node);
+});
+
+test('a node that has discarded its copy keeps the next one', async () => {
+  const { lab, id } = await start(2);
+  const node = await startRepair(lab, id);
+  await assertKeepsData(node);
+  assert.is(await discardCopy(node), 'deleted');
+  await assertRecovers(lab, node);
+  await startRepair(lab, id);
+  await until(() => 'snapshot_lacking_copies' in metricsOf(node), 'the refusal', WAIT_MS);
+  assert.is(partsOf(node).snapshots.installedCount, 1);
+  assert.not(partsOf(node).engine.isDiscarded);
+});
+
+test('a node discards nothing when no snapshot is waiting, or when another node is meant', async () => {
+  for (const count of [1, 3]) {
+    const { lab, leader } = await start(count);
+    for (const node of lab.nodes.values())
+      assert.match(await discardCopy(node), /^INVALID_ARGUMENT .*no snapshot is waiting/);
+    await leader.store.put('still', '1');
+  }
+  const { node, leader } = await startStuck();
+  assert.is(await codeOf(node.node.service.discardCopy(leader.id)), 'INVALID_ARGUMENT');
+  await assertKeepsData(node);
+});
+
+test('a node discards nothing, then or later, when the sender cannot show an intact copy', async () => {
+  const { leader, node } = await startStuck();
+  const replicator = partsOf(leader);
+  const status = replicator.status.bind(replicator);
+  replicator.status = () => ({ ...status(), alarms: [{ type: 'corrupt', member: leader.id, byNode: true }] });
+  assert.match(await discardCopy(node), /^MEMBER_UNAVAILABLE .*it has a CORRUPT alarm/);
+  replicator.status = status;
+  await sleep(1_000);
+  await assertKeepsData(node);
+});
+
+test('a node discards nothing when the sender is gone', async () => {
+  const { lab, leader, node } = await startStuck();
+  await lab.stopNode(leader.id);
+  assert.match(await discardCopy(node, 5_000), /^MEMBER_UNAVAILABLE .*has not shown an intact copy/);
+  await lab.startNode(leader.id);
+  await sleep(1_000);
+  await assertKeepsData(node);
+});
+
+test("a node discards nothing when the sender's tables were damaged after it made its snapshot", async () => {
+  const { lab, leader, node } = await startStuck();
+  await flipBit(lab, leader.id);
+  assert.match(await discardCopy(node), /^MEMBER_UNAVAILABLE .*has not shown an intact copy.*CORRUPT/);
+  assert.not(hasGivenUp(node));
+});
+
+test('a node discards nothing, then or later, when no snapshot is offered in time', async () => {
+  const { lab, node } = await startStuck();
+  const resume = await holdOffers(node);
+  const [first, second] = (await Promise.all([discardCopy(node, 5_000), discardCopy(node, 5_000)])).sort();
+  assert.match(first!, /^INVALID_ARGUMENT .*another such command/);
+  assert.match(second!, /^MEMBER_UNAVAILABLE .*offered a snapshot in time/);
+  resume();
+  await sleep(1_000);
+  await assertKeepsData(node);
+  assert.is(await discardCopy(node), 'deleted');
+  await assertRecovers(lab, node);
+});
+
+test('a node discards nothing when its caller has left', async () => {
+  const { id, node } = await startStuck();
+  const responseMemory = new ResponseBudget({ ports: testPorts, limitBytes: MIB }).connect(
+    undefined,
+    () => undefined,
+  );
+  const call = codeOf(node.node.service.discardCopy(id, { timeoutMs: 10 * WAIT_MS, responseMemory }));
+  responseMemory.close();
+  assert.is(await call, 'MEMBER_UNAVAILABLE');
+  await sleep(1_000);
+  await assertKeepsData(node);
+});
+
+test('a node discards nothing when that would not free enough', async () => {
+  const { disk, node } = await startStuck();
+  // Space that something else takes after the node has named the command.
+  disk.capacityBytes -= 700 * KIB + RESERVE_BYTES;
+  for (let i = 0; i < 2; i++) assert.match(await discardCopy(node), /^NO_SPACE .*would not free enough/);
+  assert.not(hasGivenUp(node));
+  assert.not.match(snapshotNotes([node.node.service.status()]).join(), 'discard-copy');
+});
+
+test('a node discards nothing when space appears before the next attempt', async () => {
+  const { lab, disk, node } = await startStuck();
+  const resume = await holdOffers(node);
+  const call = discardCopy(node);
+  await sleep(200);
+  disk.makeSpace();
+  resume();
+  assert.match(await call, /^INVALID_ARGUMENT .*no snapshot is waiting/);
+  await assertRecovers(lab, node);
 });
 
 test('a joint configuration needs a majority of both voter lists', () => {

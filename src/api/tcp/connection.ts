@@ -72,6 +72,7 @@ export interface ConnectionContext {
   readonly traces?: boolean | undefined;
   readonly identity?: Identity | undefined;
   readonly batchesWrites?: boolean | undefined;
+  readonly isInDirectory?: boolean | undefined;
   closed(connection: ListenerConnection, reason: string): void;
 }
 

@@ -27,6 +27,8 @@ export interface TcpListenerOptions extends ApiOptions {
   readonly identity?: Identity | undefined;
   /** For an embedded node, which otherwise logs each write by itself (`CallOptions.moreFollow`). */
   readonly batchesWrites?: boolean | undefined;
+  /** True for a data directory's socket, which only the owner of the files can reach. */
+  readonly isInDirectory?: boolean | undefined;
 }
 
 export interface TcpListener {
@@ -75,6 +77,7 @@ class ClientListener implements TcpListener {
       traces: options.traces,
       identity: options.identity,
       batchesWrites: options.batchesWrites,
+      isInDirectory: options.isInDirectory,
       closed: (connection, reason) => this.closed(connection, reason),
     };
   }

@@ -10,7 +10,7 @@ import type { CommandResult } from '../../kv/model/command.ts';
 import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import { mayHaveWritten } from '../../kv/write_effects.ts';
 import type { Caller } from '../../service/caller.ts';
-import type { Identity } from '../../service/identity.ts';
+import { type Identity, INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { CallOptions, RequestContext, ResponseMemory, Service } from '../../service/service.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
@@ -111,6 +111,7 @@ interface ClientContext extends CallSource {
   readonly maxFrameBytes: number;
   readonly answers: ResponseMemory;
   readonly onLeaving?: CallOptions['onLeaving'];
+  readonly context?: { readonly isInDirectory?: boolean | undefined };
 }
 
 /**
@@ -332,6 +333,19 @@ const HANDLERS: Readonly<Record<number, Handler>> = {
     writeMembers,
   ),
   [OPCODE.MOVE_LEADER]: unary(readNumber, (service, call, to) => service.moveLeader(to, call), writeNumber),
+  // A login needs a quorum, which this call may have to restore. So access to the files stands for it.
+  [OPCODE.DISCARD_COPY]: unary(
+    readNumber,
+    (service, call, id, { context }) => {
+      if (context?.isInDirectory === true)
+        return service.discardCopy(id, { ...call, identity: INTERNAL_IDENTITY });
+      throw new KvError(
+        'PERMISSION_DENIED',
+        "a copy can be discarded only through the node's data directory",
+      );
+    },
+    nothing,
+  ),
   [OPCODE.UPGRADE]: unary(
     (reader) => reader.bool(),
     ({ upgrade }, call, finishes) => (finishes ? upgrade.finish(call) : upgrade.status(call)),

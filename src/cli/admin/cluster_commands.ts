@@ -12,6 +12,7 @@ import { clockStatusOf, offsetText } from '../../wire/messages/clock_status.ts';
 import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
 import { deleteAliases, note, print, printJson, table } from '../terminal/output.ts';
+import { addDiscardCopy } from './discard_copy_command.ts';
 
 /** Each answer is one node's view, and one behind a slow link may miss the leader that the others have. */
 async function statusesOf(admin: Pick<AdminClient, 'clusterStatus'>): Promise<NodeStatus[]> {
@@ -112,6 +113,7 @@ export function addClusterCommands(program: Command): void {
         showMembers(await admin.memberRemove(positiveInteger('id', id), { force }), globals()),
       ),
     );
+  addDiscardCopy(member, globals);
   member.addHelpText(
     'after',
     '\nExamples:\n  kvorum member list\n  kvorum member update 3 --peer-advertise 10.0.0.9:7401 --advertise 10.0.0.9:7400\n  kvorum member remove 3',

@@ -144,6 +144,14 @@ export class AdminClient implements AsyncDisposable {
     return this.#cluster.callByName('moveLeader', [checkedId(to)], options);
   }
 
+  /**
+   * Lets member `id` delete its copy for a snapshot. The client must be connected through its data directory.
+   * @internal
+   */
+  discardCopy(id: number): Promise<void> {
+    return this.#cluster.callByName('discardCopy', [id], {});
+  }
+
   /** Returns each member's release, and the conditions that still block new features. */
   upgradeStatus(options: ChannelOptions = {}): Promise<UpgradeStatus> {
     return this.#cluster.callByName('upgrade.status', [], options);

@@ -49,7 +49,7 @@ export async function serveDirectory(
     config,
     rejections: admission.rejections,
   });
-  const listener = await startTcpListener({ ...options, listen });
+  const listener = await startTcpListener({ ...options, listen, isInDirectory: true });
   return {
     close() {
       isClosed = true;

@@ -86,6 +86,8 @@ const MIN_ELECTION_MS = 3_000;
  * retry at once.
  */
 const WATCH_REFUSAL = { timeoutMs: 500 };
+/** `discardCopy` ends this long before its deadline, so that the caller learns the outcome. */
+const ANSWER_MS = 1_000;
 
 type Host = Uses<
   | 'applier'
@@ -96,6 +98,7 @@ type Host = Uses<
   | 'proposals'
   | 'raft'
   | 'readyLoop'
+  | 'snapshots'
   | 'stateMachine'
   | 'status'
   | 'storage'
@@ -324,6 +327,21 @@ export class KvService implements LocalService {
 
   moveLeader(to: number, options?: CallOptions): Promise<number> {
     return this.#members.moveLeader(to, options);
+  }
+
+  async discardCopy(id: number, options?: CallOptions): Promise<void> {
+    await this.#authorizeLocally(CALLS.discardCopy.needs, options);
+    const { raft, clock, snapshots, deadline } = this.#replicator;
+    if (id !== raft.id) throw new KvError('INVALID_ARGUMENT', `this is node ${raft.id}, not node ${id}`);
+    const endMs = deadline(options) - ANSWER_MS;
+    const isOver = (): boolean => clock.monotonicMs() >= endMs || options?.responseMemory?.closed === true;
+    const verify = async (peer: number): Promise<string> => {
+      const everything = { revision: 0, compactRevision: 0 };
+      return (
+        await this.#options.maintenance.hashOf(peer, everything, Math.max(1, endMs - clock.monotonicMs()))
+      ).problem;
+    };
+    await snapshots.installer.space.discardCopy(verify, isOver);
   }
 
   compact(...call: Parameters<MaintenanceService['compact']>): Promise<number> {

@@ -183,7 +183,7 @@ export class MaintenanceService {
     const callMs = options?.timeoutMs ?? HASH_TIMEOUT_MS;
     const timeoutMs = callMs - Math.min(ANSWER_MARGIN_MS, callMs / 4);
     const ids = raft.status().configuration.members.map(({ id }) => id);
-    const members = await Promise.all(ids.map((id) => this.#hashOf(id, request, timeoutMs)));
+    const members = await Promise.all(ids.map((id) => this.hashOf(id, request, timeoutMs)));
     const differing = findDiffering(members);
     for (const member of differing) {
       const alarm: Alarm = { type: 'corrupt', member, byNode: true };
@@ -224,7 +224,8 @@ export class MaintenanceService {
     );
   }
 
-  async #hashOf(id: number, request: HashRequest, timeoutMs: number): Promise<MemberHash> {
+  /** Returns a member's hash, or why it has given none. */
+  async hashOf(id: number, request: HashRequest, timeoutMs: number): Promise<MemberHash> {
     const { raft } = this.#replicator;
     const { rpc } = this.#options;
     try {

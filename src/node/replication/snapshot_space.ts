@@ -10,12 +10,12 @@
  * - A tree is deleted only if the snapshot does not fit beside it, and is expected to fit without it.
  * - The node's copy of the data is deleted only if other nodes that form a majority of the voters have one
  *   (other_copies.ts). During a repair, damaged trees and old snapshot files count as part of the node's
- *   copy.
+ *   copy. While a call of `discardCopy` waits, the copy of the snapshot's sender is enough.
  * - The applied state is backed up before a tree is deleted, so that the node can start without it.
  */
 
 import { backoffMs } from '../../foundation/backoff.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { type ErrorCode, KvError } from '../../foundation/errors.ts';
 import { weighty } from '../../foundation/observability/logger.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { isSoleVoter } from '../../raft/configuration.ts';
@@ -59,11 +59,32 @@ const COPIES_POLL_MS = 200;
  * status.
  */
 const SILENT_COPIES_POLLS = 25;
+const NOT_WAITING = 'no snapshot is waiting for disk space';
+
+const kept = (code: ErrorCode, reason: string): KvError =>
+  new KvError(code, `nothing was deleted: ${reason}`);
+const tooLittle = ({ message }: KvError): KvError =>
+  kept('NO_SPACE', `deleting the node's copy would not free enough; ${message}`);
+const unproven = (reason: string): KvError =>
+  kept('MEMBER_UNAVAILABLE', `the sender has not shown an intact copy (${reason})`);
+
+/** The operator's permission to delete this node's copy. It never outlives the call that gave it. */
+interface Consent {
+  readonly sender: NodeId;
+  hasDeleted: boolean;
+  /** Why the node has kept its copy, if it has. */
+  refusal: KvError;
+  /** The transfer that relies on the permission. */
+  incoming?: IncomingSnapshot;
+}
 
 export class SnapshotSpace {
   /** Why the last snapshot was refused. Cleared when a snapshot fits or none is needed any more. */
   shortage: SnapshotShortage | undefined;
   readonly #host: SnapshotHost;
+  #consent: Consent | undefined;
+  /** The node that offered the last snapshot. */
+  #sender: NodeId = 0;
   /** The estimated ratio of table bytes to snapshot bytes. 0 until an install has run out of space. */
   #learnedFactor = 0;
   #overflows = 0;
@@ -84,6 +105,30 @@ export class SnapshotSpace {
   }
 
   /**
+   * Lets the next install delete this node's copy although only the sender has another, and returns once it
+   * has done so. A failure leaves the copy, and no permission.
+   * @param verify Has a peer read all its data, and returns the problem or an empty string. The sender's
+   * snapshot proves too little, because it may have been verified hours ago.
+   * @param isOver Whether the caller has stopped waiting.
+   * @throws KvError INVALID_ARGUMENT, NO_SPACE, MEMBER_UNAVAILABLE
+   */
+  async discardCopy(verify: (peer: NodeId) => Promise<string>, isOver: () => boolean): Promise<void> {
+    this.#checkMayConsent();
+    const sender = this.#sender;
+    const problem = await verify(sender);
+    if (problem !== '') throw unproven(`node ${sender}: ${problem}`);
+    this.#checkMayConsent();
+    const consent: Consent = { sender, hasDeleted: false, refusal: kept('INVALID_ARGUMENT', NOT_WAITING) };
+    this.#consent = consent;
+    while (this.#consent === consent && !isOver()) await sleep(this.#host, COPIES_POLL_MS);
+    if (this.#consent === consent) {
+      this.#endConsent(kept('MEMBER_UNAVAILABLE', 'no other node has offered a snapshot in time'));
+      if (!consent.hasDeleted) consent.incoming?.abort('the permission to delete the old data has ended');
+    }
+    if (!consent.hasDeleted) throw consent.refusal;
+  }
+
+  /**
    * Checks that the snapshot fits on the disk, if need be after deleting old files or this node's tables, and
    * returns the bytes that it needs. REQUIRES: the applier is paused.
    * @param configuration The snapshot's configuration, if it is known already.
@@ -93,6 +138,7 @@ export class SnapshotSpace {
     const { options, listener, config, clock, engine } = this.#host;
     const { disk, path } = options;
     const { key } = incoming;
+    this.#sender = from;
     const withMargin = (bytes: number): number =>
       Math.ceil(Math.max(bytes * TABLE_FACTOR, key.sizeBytes * this.#learnedFactor)) +
       Math.min(key.sizeBytes, config.storage.preallocateBytes) +
@@ -144,14 +190,19 @@ export class SnapshotSpace {
     };
     const requireCopies = (): Promise<void> =>
       this.#requireCopies(incoming, configuration, { neededBytes, missingBytes });
+    const beforeDeletingSetAside = async (): Promise<void> => {
+      if (!listener.isRepairing()) return;
+      await requireCopies();
+      this.#noteDeletion();
+    };
     if ((await isShort()) && (await snapshotFileBytes(disk, `${path}/snapshots`)) > 0) {
-      if (listener.isRepairing()) await requireCopies();
+      await beforeDeletingSetAside();
       await storage.backUpState();
       await removeSnapshotFiles(disk, `${path}/snapshots`);
     }
     for (const tree of await damagedTrees(disk, path)) {
       if (!(await isShort())) break;
-      if (listener.isRepairing()) await requireCopies();
+      await beforeDeletingSetAside();
       // Delete the damaged tree in two steps, around the backup of the applied state. Its tables go first, to
       // make space for the backup. Its manifest goes last, because it may hold the only copy of the applied
       // state.
@@ -172,6 +223,7 @@ export class SnapshotSpace {
           'deleting the old tables to make space for a snapshot; reads wait for it',
           weighty('KVORUM_DATA_AT_RISK', { neededBytes }),
         );
+        this.#noteDeletion();
         listener.treeDiscarded();
         unpinTables();
         await engine.discard(storage.emptyState());
@@ -183,6 +235,7 @@ export class SnapshotSpace {
       await sleep(this.#host, DELETION_POLL_MS);
     }
     this.shortage = undefined;
+    this.#consent = undefined;
   }
 
   /**
@@ -207,15 +260,39 @@ export class SnapshotSpace {
   /** Called when the node needs no snapshot any more. */
   reset(): void {
     this.shortage = undefined;
+    this.#consent = undefined;
     this.#learnedFactor = 0;
     this.#overflows = 0;
     this.#reportAtMs = Number.NEGATIVE_INFINITY;
   }
 
+  errorOf(shortage: SnapshotShortage): KvError {
+    const { neededBytes, missingBytes } = shortage;
+    const message = describeShortage(shortage, this.#host.raft.id, this.#host.options.path);
+    return new KvError('NO_SPACE', message, { details: { neededBytes, missingBytes } });
+  }
+
+  #checkMayConsent(): void {
+    if (this.#consent !== undefined) throw kept('INVALID_ARGUMENT', 'another such command is waiting');
+    if (this.shortage === undefined) throw kept('INVALID_ARGUMENT', NOT_WAITING);
+    if (!this.lacksCopies) throw tooLittle(this.errorOf(this.shortage));
+  }
+
+  #noteDeletion(): void {
+    if (this.#consent === undefined) return;
+    this.#consent.hasDeleted = true;
+    this.#host.logger.warn("discarding this node's copy of the data at the operator's request");
+  }
+
+  #endConsent(refusal: KvError): void {
+    if (this.#consent !== undefined) this.#consent.refusal = refusal;
+    this.#consent = undefined;
+  }
+
   /**
    * Returns once other nodes that form a majority of the voters have proved that they have every entry that
    * this node has applied. This node may then delete its tables. Unapplied entries need no proof, because
-   * they stay in its log.
+   * they stay in its log. With the operator's consent, only the sender must give that proof.
    * @throws KvError NO_SPACE, CLOSED
    */
   async #requireCopies(
@@ -229,8 +306,14 @@ export class SnapshotSpace {
       // A lagging node's configuration may list voters that were replaced long ago, so use the snapshot's.
       const lags = raft.commitIndex < index && log.term(index) !== term;
       const configuration = (lags ? ofSnapshot : undefined) ?? raft.status().configuration;
-      const copies = await listener.askForCopies(configuration, applier.appliedIndex);
+      const consent = this.#consent;
+      const asked = consent
+        ? { ...configuration, voters: [consent.sender], votersOutgoing: [] }
+        : configuration;
+      const copies = await listener.askForCopies(asked, applier.appliedIndex);
       incoming.throwIfAborted();
+      if (consent !== this.#consent) continue;
+      if (consent !== undefined) consent.incoming = incoming;
       const { lackingCopies, isPending, reasons } = copies;
       if (lackingCopies === 0) break;
       // Wait only if voters that are still verifying their data can complete the majority. A leader never
@@ -276,8 +359,9 @@ export class SnapshotSpace {
 
   #refuse(shortage: SnapshotShortage, reasons?: readonly string[]): KvError {
     this.#report(shortage, reasons);
-    const { neededBytes, missingBytes } = shortage;
-    return new KvError('NO_SPACE', describeShortage(shortage), { details: { neededBytes, missingBytes } });
+    const error = this.errorOf(shortage);
+    this.#endConsent(reasons === undefined ? tooLittle(error) : unproven(reasons.join('; ')));
+    return error;
   }
 
   #report(shortage: SnapshotShortage, reasons: readonly string[] | undefined): void {
@@ -285,6 +369,9 @@ export class SnapshotSpace {
     this.shortage = shortage;
     if (clock.monotonicMs() < this.#reportAtMs) return;
     this.#reportAtMs = clock.monotonicMs() + REPORT_MS;
-    logger.error(describeShortage(shortage), { ...shortage, ...(reasons && { voters: reasons.join('; ') }) });
+    logger.error(this.errorOf(shortage).message, {
+      ...shortage,
+      ...(reasons && { voters: reasons.join('; ') }),
+    });
   }
 }

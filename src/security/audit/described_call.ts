@@ -113,6 +113,7 @@ function requestFields(operation: string, request: unknown, argument: unknown, a
     case 'auth.role':
       return textField('name', request);
     case 'memberPromote':
+    case 'discardCopy':
       return numberField('member', request);
     case 'memberRemove':
       return typeof request === 'number'

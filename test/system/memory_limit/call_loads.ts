@@ -318,6 +318,7 @@ export const CALL_LOADS: Readonly<Record<Exclude<CallName, 'write'>, Row>> = {
   memberUpdate: MEMBERSHIP,
   memberRemove: MEMBERSHIP,
   moveLeader: MEMBERSHIP,
+  discardCopy: "left out: only the data directory's socket serves it, and one call at a time",
   'upgrade.status': plain('upgrade.status', []),
   'upgrade.finish': plain('upgrade.finish', []),
 

@@ -19,7 +19,6 @@
 import { KvError, messageOf } from '../../../foundation/errors.ts';
 import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
 import { throwIfFailed } from '../../../service/service.ts';
-import { describeShortage } from '../../../service/snapshot_space.ts';
 import { SYSTEM_ENTRY } from '../../../storage/disk/data_directory.ts';
 import { removeSnapshotFiles } from '../../../storage/snapshot/snapshot_files.ts';
 import {
@@ -216,8 +215,8 @@ export class ReclaimJob {
     const { index } = this.#request;
     const isReady = (): boolean => applier.appliedIndex >= index && this.#isIntact;
     if (await waitUpTo(this.#replicator, PATIENCE_MS, isReady, () => applier.appliedIndex)) return;
-    const { shortage } = snapshots.installer.space;
-    if (shortage !== undefined) throw new KvError('NO_SPACE', describeShortage(shortage));
+    const { space } = snapshots.installer;
+    if (space.shortage !== undefined) throw space.errorOf(space.shortage);
     this.#checkIntact();
     throw new KvError('TIMEOUT', `it lags behind: it has applied entry ${applier.appliedIndex} of ${index}`);
   }
