@@ -2,6 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import { Clearing, MAX_SWEPT_KEYS } from '../../src/client/transactions/clearing.ts';
+import { Line } from '../../src/client/transactions/line.ts';
+import { Ticket } from '../../src/client/transactions/ticket.ts';
 import { WriteOrder } from '../../src/client/transactions/write_order.ts';
 import { PLAIN } from '../../src/client/transactions/write_scope.ts';
 import { KvError } from '../../src/foundation/errors.ts';
@@ -25,7 +27,7 @@ function setUp() {
   let release = (): void => undefined;
   const gate = new Promise<void>((resolve) => (release = resolve));
   const update = (key: string, change: () => Promise<unknown>) =>
-    order.run({ keys: [key] }, {}, (_, turn) => order.functions.callOut(turn, change));
+    order.run({ keys: [key], awaits: 'function' }, {}, (_, turn) => order.functions.callOut(turn, change));
   return { order, time, timers, gate, release, update };
 }
 
@@ -38,7 +40,7 @@ test('holds up only its own keys, and keeps nothing when many calls give up', as
     codeOf(order.run(n % 2 ? A : { ranges: [{ start: 'a', end: 'b' }] }, { signal }, () => n)),
   );
   const last = order.run(A, {}, () => 'last');
-  assert.is(order.size, 2);
+  assert.is(order.size, 3);
   controller.abort();
   assert.equal([...new Set(await Promise.all(aborted))], ['CANCELLED']);
   await order.run({ keys: ['b'] }, {}, () => 'other');
@@ -57,6 +59,44 @@ test('pipelines plain writes, and starts the next call when all have ended', asy
   assert.ok(await pending(last));
   release();
   await last;
+});
+
+test('pipelines increments that may be retried, also behind a plain write that waits', async () => {
+  const { order, gate, release, update } = setUp();
+  const group = {};
+  const started: string[] = [];
+  const increment = (key: string) =>
+    order.run({ keys: [key], group, kind: 'retried' }, {}, () => {
+      started.push(key);
+      return gate;
+    });
+  const calls = [update('a', () => turns(1)), order.run({ ...A, group: PLAIN }, {}, () => started.push('a'))];
+  calls.push(increment('b'), increment('c'));
+  await turns(5);
+  calls.push(
+    increment('d'),
+    order.run({ keys: ['e'], group: PLAIN }, {}, () => started.push('e')),
+  );
+  await turns(5);
+  assert.equal(started, ['a', 'b', 'c', 'd']);
+  release();
+  await Promise.all(calls);
+  assert.equal([started.at(-1), order.size], ['e', 0]);
+});
+
+test('checks each call of a long line once', () => {
+  let checks = 0;
+  const line = new Line<Ticket>('key', () => ++checks < 0);
+  const tickets = Array.from({ length: 10_000 }, (_, at) => new Ticket(A, at, undefined));
+  for (const ticket of tickets) {
+    line.wait(ticket);
+    line.hold(ticket);
+  }
+  for (const [at, ticket] of tickets.entries()) {
+    assert.equal([ticket.blockers, tickets[at + 1]?.blockers ?? 1], [0, 1]);
+    ticket.releasePlaces();
+  }
+  assert.equal([checks, line.first], [9_999, undefined]);
 });
 
 test('needs no timer for functions that write their own or each other’s keys', async () => {
@@ -99,6 +139,15 @@ test('fails the calls that have waited a whole timeout when the store is unreach
   calls.push(write());
   release();
   assert.equal(await Promise.all(calls), ['UNAVAILABLE', 'UNAVAILABLE', 'UNAVAILABLE', 'fine']);
+});
+
+test('fails a line of updates together when the store is unreachable', async () => {
+  const { time, gate, release, update } = setUp();
+  const failing = () => gate.then(() => Promise.reject(new KvError('UNAVAILABLE', 'no node answers')));
+  const calls = [failing, async () => 1, async () => 2].map((change) => codeOf(update('a', change)));
+  time.nowMs = 5_000;
+  release();
+  assert.equal(await Promise.all(calls), ['UNAVAILABLE', 'UNAVAILABLE', 'UNAVAILABLE']);
 });
 
 test.run();

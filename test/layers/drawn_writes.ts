@@ -13,7 +13,14 @@ const IDS = ['a', 'b', 'c'];
 export const KEYS = IDS.map((id) => `key/${id}`);
 export const RECORDS = IDS.map((id) => `record/${id}`);
 const SLEEPS_MS = [5, 50, 400, 900, 2_500];
+const SCHEMA_SLEEPS_MS = [50, 1_500, 7_000];
 const CALLS = 24;
+
+/** One run of a call's function or schema. */
+export interface Run {
+  readonly startMs: number;
+  endMs: number;
+}
 
 export interface Call {
   /** Grows with the order of the calls. */
@@ -26,8 +33,9 @@ export interface Call {
   readonly calledAtMs: number;
   /** The call whose function has made it. */
   readonly parent: Call | undefined;
-  /** When each run of its function began. */
-  readonly runsAtMs: number[];
+  /** Calls without an `await` between them have the same number. */
+  readonly burst: number;
+  readonly runs: Run[];
   /** Its function has made a call. */
   nests: boolean;
   endedAtMs?: number;
@@ -52,14 +60,25 @@ export class DrawnWrites {
   readonly #sleeps: boolean;
   readonly #nests: boolean;
   readonly #clears: boolean;
+  /** Clears cannot end, so nothing may need their end or a listing, as a range and a new index do. */
+  readonly #isGated: boolean;
   readonly #ended: Promise<unknown>[] = [];
+  /** How long the schema sleeps when it first sees a call's value. */
+  readonly #schemaSleepsMs = new Map<Call, number>();
+  #burst = 0;
+  #isBurstEnding = false;
 
   constructor(clock: IdleClock, seed: number) {
     this.#clock = clock;
+    this.#isGated = clock.listingGate !== undefined;
     this.#random = new SeededRandom(seed);
     this.#store = clock.store.withPrefix([seed]);
     this.#keys = this.#store.withPrefix(['key']).withTupleKeys();
-    this.#records = collection<Value>(this.#store, 'docs');
+    const validate = (value: unknown) => this.#validate(value as Value);
+    this.#records = collection(this.#store, 'docs', {
+      schema: { '~standard': { version: 1, vendor: 'test', validate } },
+      indexes: this.#isGated ? undefined : { last: { by: (value: Value) => value.at(-1)! } },
+    });
     [this.#sleeps, this.#nests, this.#clears] = [seed % 2 === 0, seed % 3 !== 0, seed % 5 < 2];
   }
 
@@ -80,6 +99,22 @@ export class DrawnWrites {
     this.sleepers--;
   }
 
+  #validate(value: Value): { value: Value } | Promise<{ value: Value }> {
+    const call = this.calls[value.at(-1)!]!;
+    const sleepMs = this.#schemaSleepsMs.get(call);
+    if (sleepMs === undefined) return { value };
+    this.#schemaSleepsMs.delete(call);
+    call.runs.push({ startMs: this.#clock.nowMs, endMs: this.#clock.nowMs + sleepMs });
+    return this.#sleep(sleepMs).then(() => ({ value }));
+  }
+
+  #currentBurst(): number {
+    if (!this.#isBurstEnding)
+      queueMicrotask(() => ([this.#burst, this.#isBurstEnding] = [this.#burst + 1, false]));
+    this.#isBurstEnding = true;
+    return this.#burst;
+  }
+
   /** Returns a function that calls `finish` at once, or after it has waited or made a call. */
   #functionOf(call: Call, depth: number) {
     const random = this.#random;
@@ -96,8 +131,13 @@ export class DrawnWrites {
       await this.#call(depth + 1, call);
     };
     return <T>(finish: () => T): T | Promise<T> => {
-      const run = call.runsAtMs.push(this.#clock.nowMs);
-      return sleepMs + iterations > 0 || nests ? slowly(run).then(finish) : finish();
+      const run = { startMs: this.#clock.nowMs, endMs: this.#clock.nowMs };
+      const count = call.runs.push(run);
+      if (sleepMs + iterations === 0 && !nests) return finish();
+      return slowly(count).then(() => {
+        run.endMs = this.#clock.nowMs;
+        return finish();
+      });
     };
   }
 
@@ -123,14 +163,17 @@ export class DrawnWrites {
         (call, options) => keys.txn({ compare: [{ key: k2, exists: true }], then: [put(k, call)] }, options),
       ],
     ];
+    if (!this.#isGated)
+      plain.push(['deleteRange', KEYS.slice(at), (_, options) => keys.deleteRange({ start: k, ...options })]);
     const update = (call: Call) => {
       const change = this.#functionOf(call, depth);
       return (old: unknown) => change(() => appended(old, call));
     };
     const others: Row[] = [
-      ['update', [key], (call) => keys.update(k, update(call))],
-      ['update', [key], (call) => keys.update(k, update(call))],
-      ['record update', [record], (call) => records.update(idOf(record), update(call))],
+      ['update', [key], (call, options) => keys.update(k, update(call), options)],
+      ['update', [key], (call, options) => keys.update(k, update(call), options)],
+      ['update', [key], (call, options) => keys.update(k, update(call), options)],
+      ['record update', [record], (call, options) => records.update(idOf(record), update(call), options)],
       ['record put', [record], ({ number }, options) => records.put(idOf(record), [number], options)],
       [
         'record putMany',
@@ -172,8 +215,8 @@ export class DrawnWrites {
     ];
     const row = random.pick([...plain, ...others, ...(isNoClear ? [] : clears)]);
     const [name, own, make] = row;
-    const hasTimeout = !/update|transaction|clear/.test(name) && random.chance(0.2);
-    const timeoutMs = hasTimeout ? random.pick([40, 300]) : undefined;
+    const hasTimeout = !/transaction|clear/.test(name) && random.chance(0.2);
+    const timeoutMs = hasTimeout ? random.pick([40, 300, 3_000]) : undefined;
     const call: Call = {
       number: this.calls.length,
       name,
@@ -182,10 +225,13 @@ export class DrawnWrites {
       timeoutMs,
       calledAtMs: this.#clock.nowMs,
       parent,
-      runsAtMs: [],
+      burst: this.#currentBurst(),
+      runs: [],
       nests: false,
     };
     this.calls.push(call);
+    if (this.#sleeps && name.startsWith('record put') && random.chance(0.3))
+      this.#schemaSleepsMs.set(call, random.pick(SCHEMA_SLEEPS_MS));
     const ended = make(call, timeoutMs === undefined ? {} : { timeoutMs })
       .then(
         (result) => Object.assign(call, call.isPlain && { revision: (result as Call).revision }),

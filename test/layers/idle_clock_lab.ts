@@ -22,7 +22,8 @@ export class IdleClock {
   readonly #busy = new Set<Promise<unknown>>();
   readonly #timers = new Set<{ readonly atMs: number; readonly run: () => void }>();
 
-  constructor(real: JsonStore) {
+  /** @param timeoutMs The default timeout of the second store. */
+  constructor(real: JsonStore, timeoutMs?: number) {
     const { core } = internalsOf(real);
     const { timers, random } = realPorts();
     const ports: Ports = {
@@ -31,7 +32,7 @@ export class IdleClock {
       random: { ...random, next: () => 0 },
       timers: {
         after: (delayMs, run) => this.#after(delayMs, run),
-        every: timers.every,
+        every: (intervalMs, run) => this.#every(intervalMs, run),
         soon: timers.soon,
         afterIo: (run) => void this.iteration().then(run),
       },
@@ -48,9 +49,13 @@ export class IdleClock {
       },
       { needsSession: core.isRemote, close: async () => undefined },
     );
-    this.store = createStore({ channel, ports, limits: core.limits, maxSessionResults: 1_000 }).withCodec(
-      jsonCodec<unknown>(),
-    );
+    this.store = createStore({
+      channel,
+      ports,
+      limits: core.limits,
+      maxSessionResults: 1_000,
+      timeoutMs,
+    }).withCodec(jsonCodec<unknown>());
   }
 
   /** Waits for an iteration of the event loop, in which no time passes. */
@@ -88,6 +93,15 @@ export class IdleClock {
     const timer = { atMs: this.nowMs + delayMs, run };
     this.#timers.add(timer);
     return { cancel: () => void this.#timers.delete(timer) };
+  }
+
+  #every(intervalMs: number, run: () => void): TimerHandle {
+    const repeat = (): void => {
+      next = this.#after(intervalMs, repeat);
+      run();
+    };
+    let next = this.#after(intervalMs, repeat);
+    return { cancel: () => next.cancel() };
   }
 
   #track<T>(work: Promise<T>): Promise<T> {

@@ -155,19 +155,7 @@ for (const maxAttempts of [2, 64])
     },
   );
 
-everywhere('lets a put pass a slow schema after a second', async (real) => {
-  const clock = new IdleClock(real);
-  const validate = (value: unknown) => (value === 1 ? clock.sleep(4_000).then(() => ({ value })) : { value });
-  const docs = collection(clock.store, 'docs', {
-    schema: { '~standard': { version: 1, vendor: 'test', validate } },
-  });
-  const [, tookMs] = await clock.run(
-    Promise.all([docs.put('a', 1), docs.put('a', 2).then(() => clock.nowMs)]),
-  );
-  assert.ok(tookMs > 950 && tookMs <= 1_000, `${tookMs} ms`);
-});
-
-everywhere('finishes the updates that have given way when it closes', async (real) => {
+everywhere('finishes a line of slow updates when it closes', async (real) => {
   const clock = new IdleClock(real);
   const add = () => clock.store.update('n', (n = 0) => clock.sleep(400).then(() => Number(n) + 1));
   const sums = await clock.run(Promise.all([add(), add(), add(), add(), add(), clock.store.close()]));

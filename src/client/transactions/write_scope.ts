@@ -33,6 +33,12 @@ export interface Scope {
    *   keys, and not, like other calls, for all queued plain writes.
    */
   readonly kind?: 'retried' | 'new' | 'inner' | undefined;
+  /**
+   * Marks a call that may await code of the application, so that later calls may pass it. It has no ranges.
+   * - `function`: an update. A later call may also pass it while it is queued behind a slow call.
+   * - `schema`: a put of records. A later call may pass it only while it awaits its own schema.
+   */
+  readonly awaits?: 'function' | 'schema' | undefined;
 }
 
 /**
@@ -54,6 +60,15 @@ export const namesOf = ({ start, end }: StoredRange): NameRange => ({
   start: nameOf(start),
   end: nameOf(end),
 });
+
+/** Whether the scopes have a key in common. */
+export function intersect({ keys = [], ranges = [] }: Scope, other: Scope): boolean {
+  const own = new Set(keys);
+  const hasKey = (key: string): boolean => own.has(key) || ranges.some((range) => contains(range, key));
+  const meets = (range: NameRange): boolean =>
+    keys.some((key) => contains(range, key)) || ranges.some((one) => overlap(one, range));
+  return other.keys?.some(hasKey) === true || other.ranges?.some(meets) === true;
+}
 
 /** Returns the keys and ranges that the operations may compare, read or write, in any branch. */
 export function scopeOf(operations: readonly Operation[], group?: string): Scope {

@@ -64,6 +64,10 @@ export class Validator {
     this.#maxValueBytes = core.limits.maxValueBytes;
   }
 
+  get hasSchema(): boolean {
+    return this.#schema !== undefined;
+  }
+
   /** @throws KvError SCHEMA_VIOLATION, VALUE_TOO_LARGE */
   output(input: unknown): MaybePromise<Storable> {
     const result = this.#schema?.['~standard'].validate(input) ?? { value: input };
