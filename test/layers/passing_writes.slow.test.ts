@@ -226,4 +226,10 @@ scenario(
   },
 );
 
+scenario('finishes the writes behind a slow schema when it closes', async (scene, store) => {
+  const docs = scene.slowRecords();
+  const [first, second] = await scene.all(docs.put('a', 3_500), docs.put('a', 0), store.close());
+  assert.equal([first, second, scene.nowMs], [3_500, 0, 3_500]);
+});
+
 test.run();
