@@ -125,14 +125,15 @@ export async function handleBinaryCall(
   return { data: out.finish(), headers: BINARY_FORMAT.headers, maybeApplied };
 }
 
-/** Connection and stream control opcodes, which are not exposed as calls. */
-const CONTROL_OPCODES: ReadonlySet<number> = new Set([
+/** NATS has no call for an opcode that controls a connection or stream, or needs a directory's socket. */
+const HIDDEN_OPCODES: ReadonlySet<number> = new Set([
   OPCODE.HELLO,
   OPCODE.PING,
   OPCODE.PONG,
   OPCODE.TRACE,
   OPCODE.CANCEL,
   OPCODE.CREDIT,
+  OPCODE.DISCARD_COPY,
 ]);
 /** Opcodes from this value up are sent by the server. */
 const FIRST_SERVER_OPCODE = OPCODE.WELCOME;
@@ -140,7 +141,7 @@ const FIRST_SERVER_OPCODE = OPCODE.WELCOME;
 /** Maps NATS call names, such as `lease-keep-alive`, to client protocol opcodes. */
 export const OPCODE_BY_CALL: ReadonlyMap<string, number> = new Map(
   Object.entries(OPCODE)
-    .filter(([, opcode]) => opcode < FIRST_SERVER_OPCODE && !CONTROL_OPCODES.has(opcode))
+    .filter(([, opcode]) => opcode < FIRST_SERVER_OPCODE && !HIDDEN_OPCODES.has(opcode))
     .map(([name, opcode]) => [name.toLowerCase().replaceAll('_', '-'), opcode]),
 );
 
