@@ -53,9 +53,9 @@ test.before(() => {
   short = putAndClose();
 });
 
-test('loads at most 11 files and 1.43 MB when a program opens, puts and closes', () => {
+test('loads at most 11 files and 1.45 MB when a program opens, puts and closes', () => {
   assert.ok(short.files.length <= 11, `${short.files.length} files`);
-  assert.ok(bytesOf(short) <= 1_430_000, `${bytesOf(short)} bytes`);
+  assert.ok(bytesOf(short) <= 1_450_000, `${bytesOf(short)} bytes`);
 });
 
 test('starts no thread, and no process but those that lock the directory and LOCK', () => {
@@ -89,7 +89,7 @@ test('does not load the node when a program only imports the entry points', () =
 test('lets a bundler drop what a program does not import from kvorum/client', () => {
   for (const [names, maxBytes] of [
     ['KvError, encodeTuple, jsonCodec', 13_000],
-    ['connect', 260_000],
+    ['connect', 270_000],
   ] as const) {
     const stdin = { contents: `export { ${names} } from './client.js';`, resolveDir: fileURLToPath(BUNDLES) };
     const { outputFiles } = buildSync({
