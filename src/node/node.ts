@@ -281,7 +281,7 @@ export class KvorumNode {
     operation: PeerOperation,
     body: Uint8Array,
     timeoutMs: number,
-    order: TicketSource,
+    order: TicketSource | undefined,
   ): Promise<Uint8Array> {
     if (operation !== PEER_STATUS || body.length === 0)
       return answerPeer(

@@ -39,6 +39,7 @@ import { tcpCallOf } from '../service/calls.ts';
 import { INTERNAL_IDENTITY } from '../service/identity.ts';
 import { isRetried } from '../service/retried_errors.ts';
 import { LEFT_BEHIND, type Service } from '../service/service.ts';
+import { expectOrderedRetries } from '../service/session_order.ts';
 import type { ReadOptions, WatchBatch, WatchRequest } from '../wire/messages/messages.ts';
 
 const WATCH_POLL_MS = 100;
@@ -118,8 +119,10 @@ class MemberChannel implements Channel {
   constructor({ service, ports, config, ended }: MemberStoreOptions) {
     this.#service = service;
     // The caller tells this process's calls from the node's own, in logs and in the audit.
+    const caller = callerOf('process', {});
+    expectOrderedRetries(caller);
     this.#local = new ServiceChannel(service, {
-      caller: { identity: INTERNAL_IDENTITY, caller: callerOf('process', {}) },
+      caller: { identity: INTERNAL_IDENTITY, caller },
       timers: ports.timers,
     });
     this.#ports = ports;
@@ -142,7 +145,7 @@ class MemberChannel implements Channel {
       const deadlineMs = clock.monotonicMs() + timeoutMs;
       while (line.isHeld(ticket)) await this.#awaitLine(ticket, signal, deadlineMs);
       const call = { signal, timeoutMs: Math.min(limitMs, Math.max(1, deadlineMs - clock.monotonicMs())) };
-      let outcome: AttemptOutcome = 'answered';
+      let outcome: AttemptOutcome = 'settled';
       line.sent(ticket, this.#attempts);
       try {
         const result = await this.#attempts.track(this.#local.write(command, call));
@@ -151,8 +154,8 @@ class MemberChannel implements Channel {
         return result;
       } catch (error) {
         const hasTimedOut = error instanceof KvError && error.code === 'TIMEOUT';
-        if (signal?.aborted || (hasTimedOut && call.timeoutMs < limitMs)) outcome = 'givenUp';
-        else if (isRetried(error)) outcome = hasTimedOut ? 'timedOut' : 'failed';
+        const isOverdue = hasTimedOut && call.timeoutMs < limitMs;
+        if (isRetried(error) && !isOverdue) outcome = hasTimedOut ? 'timedOut' : 'failed';
         // The cluster may just be slow.
         if (hasTimedOut) limitMs *= 2;
         throw error;

@@ -13,17 +13,20 @@
  * - A write is sent on only after the earlier writes of its pipeline were sent on, or have failed for good.
  * - The writes in flight of a pipeline go to one leader, in the name of one login.
  * - No write is refused twice for the same earlier write. Its retry begins a new pipeline, and so does a
- *   write whose client no longer awaits the refused one.
+ *   write whose client no longer awaits the refused ones.
  */
 import { KvError } from '../foundation/errors.ts';
 import type { MaybePromise } from '../foundation/record.ts';
 import type { WriteId } from '../kv/model/command.ts';
+import type { SessionTable } from '../kv/sessions.ts';
 import { type Caller, NATS_CALLER } from './caller.ts';
 import { isRetried } from './retried_errors.ts';
 
 /** A client has one session at a time. The limit bounds what a connection with many can make a node keep. */
 const SESSIONS_OF_A_CLIENT = 4;
 const LOST = 'it was lost on its way to the leader';
+
+type Sessions = Pick<SessionTable, 'has' | 'answers'>;
 
 interface Pipeline {
   readonly session: number;
@@ -53,13 +56,25 @@ export function orderOf(caller: Caller | undefined): SessionOrder | undefined {
   return order;
 }
 
+/** Call it for a client that sends its writes through a `WriteLine`, before the first. */
+export function expectOrderedRetries(caller: Caller): void {
+  orders.set(caller, new SessionOrder(SESSIONS_OF_A_CLIENT, true));
+}
+
 export class SessionOrder {
   readonly #active = new Map<number, Pipeline>();
   /** The pipelines without a pending write, oldest first. */
   readonly #idle = new Map<number, Pipeline>();
   readonly #maxIdle: number;
+  readonly #retriesInOrder: boolean;
 
-  constructor(maxIdle: number) {
+  /**
+   * @param retriesInOrder Whether the client holds new writes back while a retry waits. A refusal then lasts
+   * until the last refused write has settled. Other clients may never pause, so for them it lasts only while
+   * they await the first.
+   */
+  constructor(maxIdle: number, retriesInOrder = false) {
+    this.#retriesInOrder = retriesInOrder;
     this.#maxIdle = maxIdle;
   }
 
@@ -69,24 +84,33 @@ export class SessionOrder {
    * @param distance Of a forwarded write, as its ticket on the peer has it. A link between nodes may lose any
    * frame, and a write must not overtake a lost one.
    */
-  begin(id: WriteId | undefined, distance = 0): WriteTicket | undefined {
+  begin(id: WriteId | undefined, sessions?: Sessions, distance?: number): WriteTicket | undefined {
     if (id === undefined || id.session === 0 || id.fingerprint !== undefined) return undefined;
-    const { session, sequence, acknowledgedBelow } = id;
-    let pipeline = this.#active.get(session) ?? this.#idle.get(session) ?? newPipeline(session);
-    if (pipeline.pending === 0) this.#idle.delete(session);
-    const { lastSequence, refused } = pipeline;
-    if (distance > 0 && sequence - distance !== lastSequence) {
+    const { session, sequence } = id;
+    let pipeline = this.#active.get(session) ?? this.#idle.get(session);
+    if (pipeline?.pending === 0) this.#idle.delete(session);
+    if (pipeline === undefined || !this.#continues(pipeline, id, sessions, distance)) {
       pipeline = newPipeline(session);
-      pipeline.refused = { sequence: sequence - 1, error: new KvError('UNAVAILABLE', LOST) };
-    } else if (
-      distance === 0 &&
-      (sequence <= lastSequence || acknowledgedBelow > (refused?.sequence ?? lastSequence))
-    )
-      pipeline = newPipeline(session);
+      if (distance) pipeline.refused = { sequence: sequence - 1, error: new KvError('UNAVAILABLE', LOST) };
+    }
     if (pipeline.pending++ === 0) this.#active.set(session, pipeline);
     pipeline.lastSequence = sequence;
     pipeline.last = new WriteTicket(this, pipeline, sequence);
     return pipeline.last;
+  }
+
+  #continues(
+    { lastSequence, refused }: Pipeline,
+    id: WriteId,
+    sessions: Sessions | undefined,
+    distance: number | undefined,
+  ): boolean {
+    if (distance !== undefined) return distance > 0 && id.sequence - distance === lastSequence;
+    if (id.sequence <= lastSequence || id.acknowledgedBelow > lastSequence) return false;
+    if (refused === undefined) return true;
+    if (!this.#retriesInOrder) return id.acknowledgedBelow <= refused.sequence;
+    // The client may have sent all refused writes again through another node.
+    return !(sessions?.has(id.session) && sessions.answers({ ...id, sequence: lastSequence }));
   }
 
   /** Records the failure of a write that has not reached the node's service. */
@@ -181,7 +205,7 @@ export class WriteTicket {
     return undefined;
   }
 
-  /** Call it once the write is on its way to the log, so that no later one can pass it. */
+  /** Call it once the write is on its way to the log, where no later one can pass it. Then `end` it. */
   sent(): void {
     this.#state = 'sent';
     this.#pipeline.inFlight++;
@@ -189,23 +213,22 @@ export class WriteTicket {
     this.#wakeNext?.();
   }
 
-  /** Records a failure at once, where a later write could go on before the promise of this one rejects. */
-  fail(error: unknown): void {
-    const pipeline = this.#pipeline;
-    if (!isRetried(error)) return;
-    if (pipeline.refused === undefined || pipeline.refused.sequence > this.#sequence)
-      pipeline.refused = { sequence: this.#sequence, error };
-  }
-
+  /** Ends the ticket when the write settles, unless the one who has sent it on will. That saves a promise. */
   endWith(result: MaybePromise<unknown>): void {
-    const end = (outcome: unknown): void => this.end(outcome);
-    if (result instanceof Promise) result.then(end, end);
-    else end(result);
+    if (this.#state !== 'waiting') return;
+    if (result instanceof Promise) result.then(this.end.bind(this), this.end.bind(this));
+    else this.end();
   }
 
-  /** Call it once, with the write's result or error. */
-  end(outcome: unknown): void {
-    this.fail(outcome);
+  /**
+   * Takes the write's error, if any. Call it at once where a later write could go on before the promise of
+   * this one rejects. A second call does nothing.
+   */
+  end(error?: unknown): void {
+    if (this.#state === 'ended') return;
+    const { refused } = this.#pipeline;
+    if (isRetried(error) && (refused === undefined || refused.sequence > this.#sequence))
+      this.#pipeline.refused = { sequence: this.#sequence, error };
     if (this.#state === 'sent') this.#pipeline.inFlight--;
     this.#state = 'ended';
     this.#wakeNext?.();

@@ -154,7 +154,7 @@ const RECOVERY_BUDGET_MS = 600_000;
 /** Maximum delay between an expiry time and the leader's next expiry check. */
 const EXPIRY_CHECK_MS = 500;
 /** Beside this many calls of the workload, one store makes a few puts whose order is checked. */
-const CALLS_PER_ORDERED_BURST = 12;
+const CALLS_PER_ORDERED_BURST = 20;
 
 /** Simulates one seed and returns the result. */
 export async function runSeed(options: RunOptions): Promise<RunResult> {
@@ -289,7 +289,7 @@ class Run {
       this.#orderCounts,
     );
     if (this.#hasReplicas) void ordered.addReplica();
-    void ordered.run(this.#orderedGapMs);
+    void ordered.run(this.#orderedGapMs, true);
     await Promise.all([this.#scheduling?.run(), workload.done.then(() => ordered.stop())]);
     if (this.#world.slowReads !== undefined) this.#world.slowReads.pauses = false;
     const endDisturbance = this.#disturbances.begin();

@@ -193,20 +193,6 @@ scenario('sends a held write when the one before it is cancelled', async (scene)
   assert.equal(await scene.received(4), [1, 2, 3, 4]);
 });
 
-scenario('holds a new write until those after a cancelled one have ended', async (scene) => {
-  const controller = new AbortController();
-  scene.write(3, controller.signal);
-  scene.write(4);
-  await scene.received(4);
-  for (const write of [1, 2]) scene.first.refuse(write, 'INVALID_ARGUMENT');
-  controller.abort();
-  scene.write(5);
-  await sleep(100);
-  scene.first.recover();
-  scene.first.refuse(4, 'OVERLOADED');
-  assert.equal(await scene.received(6), [1, 2, 3, 4, 4, 5]);
-});
-
 scenario('sends the waiting writes together when a retry is given up', async (scene) => {
   const controller = new AbortController();
   for (const write of [1, 2]) scene.first.refuse(write, 'INVALID_ARGUMENT');

@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import type { Command } from '../../src/kv/model/command.ts';
 import { MemberStore } from '../../src/server/member_store.ts';
 import { callerOf } from '../../src/service/caller.ts';
+import { expectOrderedRetries } from '../../src/service/session_order.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { FRAME_REQUEST } from '../../src/wire/peer_codec.ts';
 import { put, write } from '../kv/commands.ts';
@@ -28,8 +29,9 @@ interface WriteOptions {
 }
 
 /** Opens a session, and returns a function that sends a write on one connection and resolves to its code. */
-async function connectTo({ node }: LabNode) {
+async function connectTo({ node }: LabNode, retriesInOrder = false) {
   const caller = callerOf('kvorum', {});
+  if (retriesInOrder) expectOrderedRetries(caller);
   const send = async (command: Command, timeoutMs?: number) =>
     node.service.write(encodeCommand(command), { caller, timeoutMs });
   const opened = await send({ type: 'openSession' });
@@ -60,8 +62,8 @@ async function duringHandover<T>(lab: ClusterLab, leader: LabNode, work: () => P
   return result;
 }
 
-async function refuseFirst(lab: ClusterLab, leader: LabNode) {
-  const send = await connectTo(leader);
+async function refuseFirst(lab: ClusterLab, leader: LabNode, retriesInOrder = false) {
+  const send = await connectTo(leader, retriesInOrder);
   assert.is(await duringHandover(lab, leader, () => send(1)), 'NO_LEADER');
   return send;
 }
@@ -87,6 +89,16 @@ inCluster('takes the unchanged retry of a write when the refused one never comes
   assert.is(await send(2), 'fine');
   assert.is(await send(3), 'fine');
 });
+
+inCluster(
+  'lets no new write pass refused retries, when the first has succeeded elsewhere',
+  async (lab, leader) => {
+    const send = await refuseFirst(lab, leader, true);
+    // Write 2 was made while write 1 was pending, and write 3 after its success.
+    assert.equal(await Promise.all([send(2), send(3, { acknowledgedBelow: 2 })]), ['NO_LEADER', 'NO_LEADER']);
+    assert.is(await send(4, { acknowledgedBelow: 4 }), 'fine');
+  },
+);
 
 for (const where of ['leader', 'follower'] as const) {
   inCluster(

@@ -90,11 +90,12 @@ test('applies each write once when responses are lost and the leader changes', a
   const writes = Promise.all(Array.from({ length: 20 }, (_, i) => store.put(`once/${i}`, 'x', patient)));
   await until(() => leader.server.service.summary().revision === before + 20, 'the commits');
   await leader.server.service.moveLeader(members.followers.find((one) => one !== follower)!.server.nodeId);
-  await until(() => attempts >= 40, 'a second attempt of each write');
-  members.heal();
+  await until(() => attempts > 20, 'a second attempt of the first write');
+  follower!.peers.isPaused = false;
   const revisions = (await writes).map(({ revision }) => revision - before);
+  assert.ok(attempts >= 40, 'every write was sent again');
   assert.equal(
-    revisions.toSorted((a, b) => a - b),
+    revisions,
     Array.from({ length: 20 }, (_, i) => i + 1),
   );
   const { entries } = await store.range('once/', patient);

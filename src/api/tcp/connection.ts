@@ -18,7 +18,7 @@ import { type ApiName, type Caller, callerOf } from '../../service/caller.ts';
 import { certificateUser } from '../../service/certificate_user.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { RequestContext, Service } from '../../service/service.ts';
-import { orderOf } from '../../service/session_order.ts';
+import { expectOrderedRetries, orderOf } from '../../service/session_order.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   type Hello,
@@ -330,8 +330,14 @@ export class ListenerConnection implements StreamOutput {
   /** If the current frame is a write, keeps the later ones of its session from overtaking its retry. */
   private noteRefusal(opcode: number, error: KvError): void {
     if (opcode !== OPCODE.WRITE) return;
-    const id = peekWriteId(this.frames.payload(this.reader), (reader) => reader.varint());
-    orderOf(this.caller)?.refuse(id, error);
+    const reader = this.frames.payload(this.reader);
+    try {
+      reader.varint();
+      orderOf(this.caller)?.refuse(peekWriteId(reader), error);
+    } catch (cause) {
+      // A malformed write has no place in a session, and gets the refusal like any other request.
+      if (!(cause instanceof KvError)) throw cause;
+    }
   }
 
   /** An exception here closes the connection. Returns a promise if the request is still running. */
@@ -354,6 +360,8 @@ export class ListenerConnection implements StreamOutput {
     this.hasHello = true;
     this.incoming.renewsElsewhere = hello.renewsElsewhere === true;
     if (hello.history !== undefined) this.caller = { ...this.caller, history: hello.history };
+    // The clients that make this promise, those since 0.7.0, also keep their retries in order.
+    if (hello.renewsElsewhere === true) expectOrderedRetries(this.caller);
     this.lastMembers = this.context.service.knownMembers();
     this.isDiverted = this.context.service.summary().divertsClients === true;
     this.clientMaxFrameBytes = hello.maxFrameBytes;

@@ -17,7 +17,6 @@ import { sleep } from '../../foundation/sleep.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import type { CompactionRules } from '../../kv/compaction.ts';
 import { tcpCallOf } from '../../service/calls.ts';
-import { isRetried } from '../../service/retried_errors.ts';
 import { readMembers } from '../../wire/client/client_admin_codec.ts';
 import type { Welcome } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
@@ -281,7 +280,7 @@ export class ClusterClient implements CallOwner {
     const byDefault = this.shouldRetry(error, connection, call, kind);
     const shouldRetry = call.route?.retries(call, error, byDefault) ?? byDefault;
     if (this.#closed || !shouldRetry || (call.outcomeUnknown && !call.request.repeatable)) {
-      this.#endAttempt(call, isRetried(error) ? 'givenUp' : 'answered');
+      this.#endAttempt(call, 'settled');
       call.fail(error);
       return;
     }
@@ -289,7 +288,7 @@ export class ClusterClient implements CallOwner {
     const isCutShort = error.code === 'TIMEOUT' && nowMs >= call.deadlineMs - REPLY_MS;
     if (!isCutShort || call.lastError?.code !== 'OVERLOADED') call.lastError = error;
     if (nowMs >= call.deadlineMs) {
-      this.#endAttempt(call, 'givenUp');
+      this.#endAttempt(call, 'settled');
       call.fail(this.#deadlineError(call));
       return;
     }
@@ -341,12 +340,12 @@ export class ClusterClient implements CallOwner {
   }
 
   answered(call: PendingCall): void {
-    this.#endAttempt(call, 'answered');
+    this.#endAttempt(call, 'settled');
   }
 
   /** Called when the caller cancels a call that is in flight. */
   abandoned(call: PendingCall, connection: TcpConnection, requestId: number): void {
-    this.#endAttempt(call, 'givenUp');
+    this.#endAttempt(call, 'settled');
     connection.forget(requestId);
   }
 

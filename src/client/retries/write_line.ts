@@ -9,9 +9,8 @@
  * Invariants:
  * - All writes in flight share one connection, and were sent in the order of their calls.
  * - No write is sent while an earlier one waits.
- * - After an attempt without an answer, the writes in flight end first, because the node may refuse them too.
- * - Retries are sent one at a time until one settles. A node of release 0.7.0 or earlier could otherwise
- *   refuse one write and take the next.
+ * - After a failed attempt, one write at a time is sent until one settles. A node of release 0.7.0 or earlier
+ *   could otherwise refuse one write and take the next.
  */
 
 /** The writes on a former leader get this long to end, before they are sent to the new one. */
@@ -32,14 +31,11 @@ export interface LineTicket {
   wake: (() => void) | undefined;
 }
 
-/**
- * An attempt is `answered` by a result or a final error, and `givenUp` at its deadline or by its signal.
- * Another attempt follows one that has `failed` or `timedOut`.
- */
-export type AttemptOutcome = 'answered' | 'givenUp' | 'failed' | 'timedOut';
+/** Another attempt follows one that has `failed` or `timedOut`. */
+export type AttemptOutcome = 'settled' | 'failed' | 'timedOut';
 
 export class WriteLine<Connection extends WriteConnection> {
-  /** True from an attempt without an answer until the last write in flight has settled. */
+  /** True from a failed attempt until the last write in flight has settled. */
   isRecovering = false;
   #first: LineTicket | undefined;
   #last: LineTicket | undefined;
@@ -84,8 +80,8 @@ export class WriteLine<Connection extends WriteConnection> {
   ended(ticket: LineTicket, outcome: AttemptOutcome): void {
     ticket.isInFlight = false;
     this.#inFlight--;
-    if (outcome !== 'answered') this.isRecovering = true;
-    if (this.#inFlight === 0 && (outcome === 'answered' || outcome === 'givenUp')) this.isRecovering = false;
+    if (outcome !== 'settled') this.isRecovering = true;
+    else if (this.#inFlight === 0) this.isRecovering = false;
     // The retry waits for the later writes, which a node that hangs would hold for their whole timeout.
     if (outcome === 'timedOut') this.connection?.abandonWrites('has not answered an earlier write');
     if (this.#inFlight === 0) this.#first?.wake?.();

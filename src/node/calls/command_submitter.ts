@@ -371,7 +371,7 @@ export class CommandSubmitter {
   submitForwarded(
     bytes: Uint8Array,
     call: CallOptions,
-    order: TicketSource,
+    order: TicketSource | undefined,
     notLeader: () => KvError,
   ): Promise<CommandResult> {
     const { raft, config, stateMachine } = this.#replicator;
@@ -401,7 +401,7 @@ export class CommandSubmitter {
       deadlineMs: undefined,
       costBytes: 0,
       place: undefined,
-      ticket: order?.begin(writeIdOf(command)),
+      ticket: order?.begin(writeIdOf(command), this.#replicator.stateMachine.sessions),
     };
   }
 
@@ -542,9 +542,7 @@ export class CommandSubmitter {
       return this.#options.forwarding.write(bytes, this.#fixDeadline(submission), call, ticket);
     const earlier = ticket?.turn(raft);
     if (earlier !== undefined) return this.#sendAfter(earlier, submission);
-    const result = proposer.propose(bytes, deadlineMs, call, decoded, costBytes, ticket);
-    ticket?.sent();
-    return result;
+    return proposer.propose(bytes, deadlineMs, call, decoded, costBytes, ticket);
   }
 
   async #sendAfter(earlier: Promise<void>, submission: Submission): Promise<CommandResult> {

@@ -160,7 +160,7 @@ interface ForwardTarget extends Service {
   writeHere(
     command: Uint8Array,
     timeoutMs: number,
-    order: TicketSource,
+    order: TicketSource | undefined,
     trace?: TraceContext,
   ): Promise<CommandResult>;
   /** True if this node has a tracer, so peers may include trace context in forwarded writes. */
@@ -211,8 +211,10 @@ export class Forwarding {
       body = await this.#toLeader(PEER_WRITE, command, deadlineMs, call?.request?.span?.context, ticket);
     } catch (error) {
       this.failedWrites++;
+      ticket?.end(error);
       throw error;
     } finally {
+      ticket?.end();
       this.pendingWrites--;
       this.pendingBytes -= command.length;
     }
@@ -379,7 +381,7 @@ export async function answerPeer(
   operation: PeerOperation,
   body: Uint8Array,
   timeoutMs: number,
-  order: TicketSource,
+  order: TicketSource | undefined,
 ): Promise<Uint8Array> {
   const options = { timeoutMs };
   if (operation === PEER_STATUS)

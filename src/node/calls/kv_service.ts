@@ -197,7 +197,7 @@ export class KvService implements LocalService {
   writeHere(
     command: Uint8Array,
     timeoutMs: number,
-    order: TicketSource,
+    order: TicketSource | undefined,
     trace?: TraceContext,
   ): Promise<CommandResult> {
     const submit = (options: CallOptions): Promise<CommandResult> =>

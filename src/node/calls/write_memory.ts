@@ -183,7 +183,7 @@ export class WriteMemory<W extends CostedWrite> {
       if (isUnkept && this.#host.clock.monotonicMs() > halfTimeMs)
         throw overloaded(this.#host.config.node.maxPendingBytes);
     } catch (error) {
-      write.ticket?.fail(error);
+      write.ticket?.end(error);
       hold.release();
       leave();
       throw error;

@@ -21,9 +21,6 @@ import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Random } from '../../foundation/ports.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { SessionOrder, type TicketSource, type WriteTicket } from '../../service/session_order.ts';
-import { ByteReader } from '../../wire/bytes/varint.ts';
-import { readTrace } from '../../wire/client/client_codec.ts';
-import { peekWriteId } from '../../wire/commands/command_codec.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import {
   decodeJson,
@@ -37,8 +34,6 @@ import {
   PEER_SNAPSHOT,
   PEER_SNAPSHOT_READ,
   PEER_STATUS,
-  PEER_TRACED_WRITE,
-  PEER_WRITE,
   type PeerOperation,
 } from '../../wire/peer_codec.ts';
 
@@ -52,11 +47,12 @@ const MAX_IDLE_SESSIONS = 4_096;
  */
 const ID_BYTES = 6;
 /**
- * The id of a forwarded write also carries its `WriteTicket.distance`, in multiples of this unit. No counter
- * gets that far, and earlier releases only echo the id. A larger distance is cut, which costs one retry.
+ * The id of a forwarded write with a ticket also carries a mark, in multiples of this unit: one more than the
+ * ticket's `distance`. No counter gets that far, and earlier releases only echo the id. A mark that is cut to
+ * its maximum costs one retry.
  */
-const DISTANCE_UNIT = 2 ** 49;
-const MAX_DISTANCE = 15;
+const MARK_UNIT = 2 ** 49;
+const MAX_MARK = 15;
 
 const STATUS_TIMEOUT_MS = 1_000;
 const EMPTY_BODY = new Uint8Array(0);
@@ -84,7 +80,7 @@ type PeerRequestHandler = (
   operation: PeerOperation,
   body: Uint8Array,
   timeoutMs: number,
-  order: TicketSource,
+  order: TicketSource | undefined,
 ) => Promise<Uint8Array>;
 
 export class PeerRpc {
@@ -129,7 +125,7 @@ export class PeerRpc {
     if (!this.#breaker.allowsCall(peer))
       return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} is not responding; try again later`));
     const id = ++this.#lastId;
-    const sentId = id + DISTANCE_UNIT * Math.min(ticket?.distance ?? 0, MAX_DISTANCE);
+    const sentId = ticket === undefined ? id : id + MARK_UNIT * Math.min(ticket.distance + 1, MAX_MARK);
     const sent = this.#transport.send(
       peer,
       encodeRequest({ id: sentId, operation, timeoutMs: Math.ceil(timeoutMs), body }),
@@ -144,10 +140,6 @@ export class PeerRpc {
 
   onRequest(from: NodeId, payload: Uint8Array): void {
     const request = decodeRequest(payload);
-    const { operation, body } = request;
-    const distance = Math.floor(request.id / DISTANCE_UNIT);
-    const order = this.#orders.get(from) ?? new SessionOrder(MAX_IDLE_SESSIONS);
-    this.#orders.set(from, order);
     const answer = (parts: Uint8Array[]): void => {
       this.#incoming--;
       if (!this.#closed) this.#transport.send(from, parts);
@@ -155,14 +147,20 @@ export class PeerRpc {
     this.#incoming++;
     if (this.#incoming > MAX_INCOMING) {
       const error = new KvError('OVERLOADED', 'too many requests from other nodes');
-      if (operation === PEER_WRITE) order.refuse(peekWriteId(new ByteReader(body)), error);
-      if (operation === PEER_TRACED_WRITE) order.refuse(peekWriteId(new ByteReader(body), readTrace), error);
       return answer(encodeResponse({ id: request.id, ok: false, error }));
     }
-    this.#handle(operation, body, request.timeoutMs, { begin: (id) => order.begin(id, distance) }).then(
-      (result) => answer(encodeResponse({ id: request.id, ok: true, body: result })),
+    const tickets = this.#ticketsOf(from, Math.floor(request.id / MARK_UNIT));
+    this.#handle(request.operation, request.body, request.timeoutMs, tickets).then(
+      (body) => answer(encodeResponse({ id: request.id, ok: true, body })),
       (error) => answer(encodeResponse({ id: request.id, ok: false, error: asKvError(error) })),
     );
+  }
+
+  #ticketsOf(peer: NodeId, mark: number): TicketSource | undefined {
+    if (mark === 0) return undefined;
+    const order = this.#orders.get(peer) ?? new SessionOrder(MAX_IDLE_SESSIONS);
+    this.#orders.set(peer, order);
+    return { begin: (id) => order.begin(id, undefined, mark - 1) };
   }
 
   onResponse(from: NodeId, payload: Uint8Array): void {
@@ -170,7 +168,7 @@ export class PeerRpc {
     // Even a response to a timed-out call shows that the peer is responsive.
     this.#breaker.reset(from);
     this.#lastIdAtResponse.set(from, this.#lastId);
-    const id = answer.id % DISTANCE_UNIT;
+    const id = answer.id % MARK_UNIT;
     const pending = this.#pending.get(id);
     if (pending === undefined || pending.peer !== from) return;
     this.#pending.delete(id);

@@ -235,9 +235,10 @@ export class Proposals {
     const overload = this.overloadBy(command.length);
     if (overload !== undefined) {
       this.failed++;
-      ticket?.fail(overload);
+      ticket?.end(overload);
       return Promise.reject(overload);
     }
+    ticket?.sent();
     this.#queuedBytes += command.length;
     if (this.#turnMs === 0) this.#turnMs = this.#options.clock.monotonicMs();
     const queuedMs = this.#turnMs;
@@ -481,6 +482,7 @@ export class Proposals {
     for (let i = 0; i < waiters.length; i++) {
       const waiter = waiters[i]!;
       if (!waiter.overdue) this.#reportTimings(waiter, nowMs, nowMs, batch, index);
+      waiter.ticket?.end();
       if (i < count) waiter.resolve(results[i]!);
     }
     if (count < waiters.length) this.#holdHalf(waiters.slice(count), results.slice(count));
@@ -572,14 +574,14 @@ export class Proposals {
         // A caller that times out stays in `batch.waiters`, because the entry's results are matched to
         // callers by position. Resolving its rejected promise later has no effect.
         if (waiter.deadlineMs <= nowMs && !waiter.overdue) {
-          waiter.overdue = true;
-          this.failed++;
           this.#reportTimings(waiter, nowMs, 0, batch, index);
-          waiter.reject(
+          this.#rejectAll(
+            [waiter],
             new KvError('TIMEOUT', `the write was not committed in time${this.#lackOf(index)}`, {
               maybeApplied: true,
             }),
           );
+          waiter.overdue = true;
         }
       }
     }
@@ -629,7 +631,7 @@ export class Proposals {
   #rejectAll(waiters: readonly Waiter[], error: KvError): void {
     for (const waiter of waiters) {
       if (!waiter.overdue) this.failed++;
-      waiter.ticket?.fail(error);
+      waiter.ticket?.end(error);
       waiter.reject(error);
     }
   }

@@ -68,7 +68,9 @@ export class SingleNodeWriter {
     const { readyLoop } = this.#options;
     const mayWrite = call?.moreFollow !== true && this.#isIdle() && readyLoop.tryBeginCycle();
     const result = mayWrite ? this.#write(bytes, deadlineMs, call, decoded) : undefined;
-    return result ?? readyLoop.propose(bytes, deadlineMs, call, decoded, costBytes, ticket);
+    if (result === undefined) return readyLoop.propose(bytes, deadlineMs, call, decoded, costBytes, ticket);
+    ticket?.end();
+    return result;
   }
 
   #isIdle(): boolean {

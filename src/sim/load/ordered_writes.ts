@@ -17,6 +17,8 @@ import { SimReplica } from './replica_machine.ts';
 
 const BURST_PUTS = [2, 6] as const;
 const BURST_GAP_MS = 3;
+/** Some bursts outlast an election, so that new puts meet the retries of earlier ones. */
+const LONG_BURST = { chance: 0.1, puts: 60, gapMs: 10 };
 
 export interface Writer {
   readonly channel: 'client' | 'replica' | 'member';
@@ -84,10 +86,13 @@ export class OrderedWrites {
   }
 
   /** Makes a few puts in a row on one channel after another, about every `meanMs`, until `stop`. */
-  async run(meanMs: number): Promise<void> {
+  async run(meanMs: number, hasLongBursts = false): Promise<void> {
     const random = this.#random;
     while (!this.#isStopped) {
-      void this.write(random.pick(this.writers), random.int(...BURST_PUTS), BURST_GAP_MS);
+      const writer = random.pick(this.writers);
+      if (hasLongBursts && random.chance(LONG_BURST.chance))
+        void this.write(writer, LONG_BURST.puts, LONG_BURST.gapMs);
+      else void this.write(writer, random.int(...BURST_PUTS), BURST_GAP_MS);
       await this.#world.sleep(2 * meanMs * random.next());
     }
   }

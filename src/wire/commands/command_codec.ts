@@ -523,26 +523,12 @@ export function hasEmptyWriteId(command: Uint8Array): boolean {
 }
 
 /**
- * Reads the id of a command from its first bytes, as of a request that is refused before it has arrived.
- * Returns undefined if the command has none, or is malformed.
- * @param skip Reads what precedes the command in its request.
+ * Reads the id of a client's command from its first bytes, which is all that a refused upload leaves.
+ * @throws KvError PROTOCOL
  */
-export function peekWriteId(reader: ByteReader, skip?: (reader: ByteReader) => unknown): WriteId | undefined {
-  try {
-    skip?.(reader);
-    reader.skip(1);
-    let kind = reader.u8();
-    if (kind === KIND_AS_USER) {
-      reader.byteString();
-      reader.varint();
-      reader.skip(1);
-      kind = reader.u8();
-    }
-    return KINDS_WITH_ID.includes(kind) || kind === KIND_EMPTY_RANGES_TXN ? readWriteId(reader) : undefined;
-  } catch (error) {
-    if (error instanceof KvError) return undefined;
-    throw error;
-  }
+export function peekWriteId(reader: ByteReader): WriteId | undefined {
+  reader.skip(1);
+  return KINDS_WITH_ID.includes(reader.u8()) ? readWriteId(reader) : undefined;
 }
 
 /** Returns a copy with an id. REQUIRES: `hasEmptyWriteId(command)`, and the id has a session. */

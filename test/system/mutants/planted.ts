@@ -1132,6 +1132,15 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { ...ONLY_THE_OUTAGE, irritations: ['handover', 'handover', 'handover'] },
     ops: 20,
     by: ['order'],
-    edits: [{ find: 'if (!isRetried(error)) return;', replace: 'return;' }],
+    edits: [{ find: 'if (isRetried(error) &&', replace: 'if (false &&' }],
+  },
+  {
+    name: 'write-passes-refused-retries',
+    what: 'A refusal ends once its write has succeeded elsewhere: a new write overtakes the retries that were just refused for it.',
+    file: 'session_order.ts',
+    settings: { kinds: ['crash', 'moveLeader'], nodes: 3 },
+    ops: 2_000,
+    by: ['order'],
+    edits: [{ find: 'if (!this.#retriesInOrder)', replace: '' }],
   },
 ];
