@@ -130,6 +130,19 @@ test('resends the writes of an expired session in order, ahead of queued writes'
   );
 });
 
+test('resends in call order when the writes of an expired session fail late and in another order', async () => {
+  const lab = new Lab(3);
+  const puts = ['a', 'b', 'c', 'd'].map((key) => lab.put(key));
+  await settled();
+  const [a, b, c] = lab.sent.splice(0);
+  for (const write of [a, c, b]) {
+    write!.expire();
+    await settled();
+  }
+  await Promise.all([...puts, lab.answerAll()]);
+  assert.equal(lab.keys, ['a', 'b', 'c', 'd']);
+});
+
 test("keeps a write's original deadline when its session expires", async () => {
   const lab = new Lab(1);
   await Promise.all([lab.put('opens the session'), lab.answerAll()]);

@@ -9,7 +9,8 @@
  * - Writes are sent in the order of their calls.
  * - A write waits for the start revisions requested before it, which it could otherwise overtake.
  * - A session is opened on the first write, and reopened after it expires.
- * - After a session expires, only a write that certainly had no effect is sent again, ahead of the queue.
+ * - After a session expires, only a write that certainly had no effect is sent again, ahead of the queue. The
+ *   next session opens once all writes of that one have ended, so that none of them comes back too late.
  * - A write has one deadline for all its waits and sessions.
  * - Nothing refers to a write after it has settled.
  */
@@ -64,6 +65,8 @@ interface Write {
   readonly deadlineMs: number;
   /** How many sessions have expired under this write. */
   readonly expiries: number;
+  /** The write's place among the calls. */
+  readonly number: number;
   /** How many start revisions this write waits for. */
   readonly holds: number;
   readonly resolve: (result: Promise<CommandResult>) => void;
@@ -78,6 +81,8 @@ class SessionWriter {
   readonly #timeoutMs: number;
   readonly #session: WriteSession;
   readonly #queue = new WriteQueue();
+  #calls = 0;
+  #inFlight = 0;
   #opening = false;
   #draining = false;
   /** How many start revisions were requested, and how many of them have settled, counted in order. */
@@ -101,8 +106,9 @@ class SessionWriter {
     const deadlineMs = this.#ports.clock.monotonicMs() + (options.timeoutMs ?? this.#timeoutMs);
     const isNext = this.#queue.first === undefined && this.#holds === this.#releasedHolds;
     const id = isNext ? this.#session.tryBegin() : undefined;
-    if (id !== undefined) return this.#send(command, id, options, deadlineMs, 0);
-    const result = this.#enqueue(command, options.signal, deadlineMs, 0);
+    const number = ++this.#calls;
+    if (id !== undefined) return this.#send(command, id, options, deadlineMs, 0, number);
+    const result = this.#enqueue(command, options.signal, deadlineMs, 0, number);
     this.#drain();
     return result;
   }
@@ -141,7 +147,9 @@ class SessionWriter {
     options: ChannelOptions,
     deadlineMs: number,
     expiries: number,
+    number: number,
   ): Promise<CommandResult> {
+    this.#inFlight++;
     try {
       return await this.#channel.write(withWriteId(command, id), options);
     } catch (error) {
@@ -150,8 +158,9 @@ class SessionWriter {
       if (error.details['wroteNothing'] !== true) this.#session.expired(id.session);
       const isInDoubt = error.maybeApplied && !onlyReads(decodeCommand(command));
       if (isInDoubt || expiries + 1 >= MAX_SESSIONS_PER_CALL) throw error;
-      return this.#enqueue(command, options.signal, deadlineMs, expiries + 1);
+      return this.#enqueue(command, options.signal, deadlineMs, expiries + 1, number);
     } finally {
+      this.#inFlight--;
       this.#session.end(id);
       this.#drain();
     }
@@ -162,6 +171,7 @@ class SessionWriter {
     signal: AbortSignal | undefined,
     deadlineMs: number,
     expiries: number,
+    number: number,
   ): Promise<CommandResult> {
     return new Promise((resolve) => {
       if (signal?.aborted) throw cancelled(false);
@@ -170,6 +180,7 @@ class SessionWriter {
         signal,
         deadlineMs,
         expiries,
+        number,
         // A retry was sent before any start revision that is pending now was requested.
         holds: expiries === 0 ? this.#holds : 0,
         resolve,
@@ -201,15 +212,15 @@ class SessionWriter {
     if (this.#draining) return;
     this.#draining = true;
     for (let write = this.#queue.first; write && !this.#isHeld(write); write = this.#queue.first) {
-      if (this.#session.id === 0 && !this.#opening) this.#openSession();
+      if (this.#session.id === 0 && !this.#opening && this.#inFlight === 0) this.#openSession();
       if (!this.#session.hasSpace) break;
       const timeoutMs = write.deadlineMs - this.#ports.clock.monotonicMs();
       if (timeoutMs <= 0) this.#refuse(write, this.#timeoutOf(write));
       else {
         this.#dequeue(write);
-        const { command, signal, deadlineMs, expiries } = write;
+        const { command, signal, deadlineMs, expiries, number } = write;
         const options = { timeoutMs: Math.max(1, timeoutMs), signal };
-        write.resolve(this.#send(command, this.#session.tryBegin()!, options, deadlineMs, expiries));
+        write.resolve(this.#send(command, this.#session.tryBegin()!, options, deadlineMs, expiries, number));
       }
     }
     this.#draining = false;
@@ -277,11 +288,13 @@ class WriteQueue {
 
   add(write: Write): void {
     const isRetry = write.expiries > 0;
-    const previous = isRetry ? this.#lastRetry : this.#last;
+    let previous = isRetry ? this.#lastRetry : this.#last;
+    const isLastRetry = isRetry && (previous === undefined || previous.number < write.number);
+    while (previous !== undefined && previous.number > write.number) previous = previous.previous;
     const next = previous === undefined ? this.first : previous.next;
     this.#link(previous, write);
     this.#link(write, next);
-    if (isRetry) this.#lastRetry = write;
+    if (isLastRetry) this.#lastRetry = write;
   }
 
   remove(write: Write): void {
