@@ -31,6 +31,22 @@ function setUp() {
   return { order, time, timers, gate, release, update };
 }
 
+for (const count of [1, 64, 1_000])
+  test(`waits for an earlier plain write when the ${count} after it have failed`, async () => {
+    const { order, gate, release } = setUp();
+    order.notePlainWrite(gate);
+    for (let left = count; left > 0; left--) {
+      const refused = Promise.reject(new KvError('RATE_LIMITED', 'no'));
+      order.notePlainWrite(refused);
+      await codeOf(refused);
+    }
+    assert.not(await order.hasEnded(order.lastPlainWrite!));
+    const waiting = order.afterPlainWrites();
+    assert.ok(await pending(waiting));
+    release();
+    await waiting;
+  });
+
 test('holds up only its own keys, and keeps nothing when many calls give up', async () => {
   const { order, gate, release, timers, update } = setUp();
   const controller = new AbortController();

@@ -7,7 +7,7 @@ import { z } from 'zod';
 import { jsonCodec, open, type Store, startTestCluster } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { rejects } from '../support/outcomes.ts';
+import { codeOf, rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 
 const codec = jsonCodec<number>();
@@ -41,6 +41,17 @@ testBoth('takes null for no timeout and no signal', async (store) => {
 testBoth('runs an update that writes nothing once when the earlier puts have ended', async (store) => {
   await store.put('other', 1);
   await store.update('key', async () => void (await store.put('key', 2)), { maxAttempts: 1 });
+  assert.is(await store.get('key'), 2);
+});
+
+testBoth('lets an update see an earlier put when a write between them is cancelled', async (store) => {
+  const cancelled = (): Promise<unknown> => {
+    const controller = new AbortController();
+    const put = codeOf(store.put('other', 1, { signal: controller.signal }));
+    controller.abort();
+    return put;
+  };
+  await Promise.all([store.put('key', 1), cancelled(), store.update('key', (old) => old && old + 1)]);
   assert.is(await store.get('key'), 2);
 });
 

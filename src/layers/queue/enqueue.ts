@@ -111,7 +111,7 @@ export function addJobs(
   const areNew = !additions.some(({ hasOwnId }) => hasOwnId);
   if (isPlain && order.isIdle && areNew) {
     const adding = addUnread(queue, additions, options);
-    order.lastPlainWrite = adding;
+    order.notePlainWrite(adding);
     return adding;
   }
   const keys = additions.map(({ id }) => queue.orderKey(id));
