@@ -101,6 +101,7 @@ class Http1Server implements Http1 {
   readonly #outputs = new WeakMap<Socket, Http1Output>();
   /** The requests whose bodies have not ended. */
   readonly #uploads = new Map<IncomingMessage, { deadlineMs: number }>();
+  #isLeaving = false;
 
   constructor(options: Http1Options) {
     this.#options = options;
@@ -156,6 +157,7 @@ class Http1Server implements Http1 {
   }
 
   goAway(): void {
+    this.#isLeaving = true;
     this.#server.close();
     for (const run of [...this.#shutdownCallbacks.keys()]) run();
     this.#server.closeIdleConnections();
@@ -246,10 +248,13 @@ class Http1Server implements Http1 {
     const { timers } = this.#options.ports;
     const onAborted = (run: () => void): void =>
       output.isClosed ? timers.soon(run) : void response.on('close', run);
+    const isLeaving = (): boolean => this.#isLeaving;
     return {
       requestId,
       send(status, contentType, body, headers) {
         if (response.headersSent) return;
+        // A client that kept the connection would hold up the shutdown.
+        if (isLeaving()) response.setHeader('connection', 'close');
         const length = Buffer.byteLength(body);
         if (status === NO_CONTENT) response.writeHead(status, { [REQUEST_ID]: requestId, ...headers });
         else

@@ -2,6 +2,8 @@
  * Tests the etcd door over an in-memory service: the @grpc/grpc-js and etcd3 clients, gRPC protocol rules
  * over raw HTTP/2, the JSON gateway over HTTP/1.1 and HTTP/2, and shutdown.
  */
+
+import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
 import { type ClientHttp2Session, connect as connectHttp2, type IncomingHttpHeaders } from 'node:http2';
 import { connect as connectTcp } from 'node:net';
@@ -742,6 +744,23 @@ test('gRPC shutdown finishes running calls, notifies watches and refuses new con
   assert.is((await put).status, '0');
   await closing;
   await new Promise((resolve) => connectHttp2(`http://${address}`).on('error', resolve));
+});
+
+test('ends a keep-alive connection with the response that is running at the shutdown', async () => {
+  const { door, address, service } = await serve();
+  let release: (() => void) | undefined;
+  service.before = (name) => (name === 'write' ? new Promise((resolve) => (release = resolve)) : undefined);
+  const request = httpRequest(`http://${address}/v3/kv/put`, {
+    method: 'POST',
+    headers: { connection: 'keep-alive' },
+  });
+  request.end(JSON.stringify({ key: text('k').toString('base64') }));
+  while (release === undefined) await new Promise((done) => setImmediate(done));
+  const closing = door.close();
+  release();
+  const [response] = await once(request, 'response');
+  assert.equal([response.resume().statusCode, response.headers.connection], [200, 'close']);
+  await closing;
 });
 
 test('logs an internal error and fails only the gRPC call that caused it', async () => {
