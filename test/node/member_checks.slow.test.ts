@@ -156,7 +156,7 @@ test("relearns the cluster's history markers from the leader when its lineage fi
   // After a flush, the restart does not replay the entry with the mark.
   await node.service.compact({ revision: 2, physical: true });
   await lab.stopNode(id);
-  const file = await lab.disks.get(id)!.open(`node-${id}/lineage.json`, 'open');
+  const file = await lab.disks.get(id)!.open(`node-${id}/lineage.latest`, 'open');
   await file.write([bytes('damage')], 40);
   await file.close();
   const again = await lab.startNode(id);

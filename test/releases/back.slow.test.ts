@@ -2,6 +2,8 @@
  * Tests a downgrade. An earlier release opens this release's data at every feature level that it supports.
  */
 // waits: for nodes that start and stop
+
+import { renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
@@ -12,6 +14,8 @@ import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { connect, open, richCodec, type Store, startServer } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
+import { readIdentity } from '../../src/node/directory/identity.ts';
+import { readLineageFile } from '../../src/node/directory/lineage_record.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { readManifest } from '../../src/storage/tables/format/manifest.ts';
 import { freePorts } from '../support/free_ports.ts';
@@ -32,6 +36,12 @@ async function storedLevel(path: string): Promise<number> {
   const { level } = await node.features.status();
   await keepProcessAlive(() => node.stop());
   return level;
+}
+
+async function marksIn(path: string): Promise<string[]> {
+  const disk = new NodeDisk();
+  const { lineage } = await readLineageFile(disk, path, (await readIdentity(disk, path))!.clusterId);
+  return lineage.terms.map(({ mark }) => mark).filter((mark) => mark !== '');
 }
 
 /** Needs level 1 or 2. The release that created the store goes to its highest level up to 3 instead. */
@@ -59,6 +69,21 @@ async function rotateSecret({ auth }: Store): Promise<void> {
 
 /** The calls that raise a store to each level, from 1 to 4. Level 5 takes a server. */
 const RAISES = [grantAction, grantAction, claimAtQuota, rotateSecret];
+
+test('the marks of all terms survive an upgrade, a downgrade as the manual says, and an upgrade', async () => {
+  const path = temporaryDirectory();
+  const earlier = await importLibrary(unpackProgram('0.7.0').index);
+  for (const library of [earlier, { open }, earlier, { open }]) {
+    const store = await library.open({ path });
+    await store.put('a', 'b');
+    // The next start must not find the mark in the log.
+    await store.maintenance.compact((await store.put('a', 'c')).revision, { physical: true });
+    await store.close();
+    if (library !== earlier && (await marksIn(path)).length === 2)
+      renameSync(join(path, 'lineage.latest'), join(path, 'lineage.json'));
+  }
+  assert.is((await marksIn(path)).length, 4);
+});
 
 test('a store that uses no new feature opens in each earlier release, and again in this one', async () => {
   const path = temporaryDirectory();

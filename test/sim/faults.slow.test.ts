@@ -154,7 +154,7 @@ test('simulates process pauses, clock jumps and clock drift', () =>
 for (const [kind, file] of [
   ['writeError', 'the log'],
   ['syncError', 'the log'],
-  ['syncError', 'lineage.json'],
+  ['syncError', 'lineage.latest'],
 ] as const) {
   test(`a simulated node stops and restarts when a ${kind === 'writeError' ? 'write' : 'sync'} of ${file} fails`, () =>
     scene(3, async ({ world, begin, told }) => {

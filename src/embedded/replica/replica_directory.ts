@@ -94,7 +94,7 @@ export async function openReplicaDirectory(
       await disk.syncDirectory(path);
       await record(cluster.lineage);
       tree = await open();
-    }
+    } else newestTerm = known!.terms.at(-1)?.term ?? -1;
     return { tree, memory, snapshotFile: `${treePath}.snapshot`, record, release };
   } catch (error) {
     await release();

@@ -1,5 +1,5 @@
 /**
- * Stores this node's lineage in `lineage.json` (docs/internals/formats/lineage.md).
+ * Stores this node's lineage in `lineage.latest` (docs/internals/formats/lineage.md).
  *
  * A cluster that is bootstrapped again or rolled back reuses Raft's indexes and terms for different entries.
  * To tell such histories apart, the no-op entry that opens a term carries a random mark. The lineage lists
@@ -32,7 +32,10 @@ import {
 import { verifyChecksummed, writeChecksummedJson } from './checksummed_json.ts';
 
 const FORMAT_VERSION = 1;
+/** Written by a restore, by a recovery, and by releases before 0.8.0. */
 export const LINEAGE_FILE = 'lineage.json';
+/** Replaced at every open. Watchers such as nodemon restart a program when a `.json` file changes. */
+const LATEST_FILE = 'lineage.latest';
 
 const documentSchema = lazy(() =>
   z.object({
@@ -50,7 +53,7 @@ interface StoredLineage {
    * unknown.
    */
   readonly bootstrappedMs: number;
-  /** The error from reading `lineage.json`, if the file exists but is unreadable or damaged. */
+  /** Names the file and its error, if it exists but is unreadable or damaged. */
   readonly problem?: string;
 }
 const NOTHING_STORED: StoredLineage = { lineage: EMPTY_LINEAGE, bootstrappedMs: 0 };
@@ -62,20 +65,26 @@ interface AppliedPosition {
 }
 
 /**
- * Reads `lineage.json`: the terms of the cluster's history, each with its index range and a random mark. The
- * lineage is empty if the file is missing or unusable.
+ * Reads the terms of the cluster's history, each with its index range and a random mark, from the file that
+ * reaches further. The lineage is empty if both files are missing or unusable.
  */
 export async function readLineageFile(disk: Disk, path: string, clusterId: string): Promise<StoredLineage> {
-  const file = `${path}/${LINEAGE_FILE}`;
+  const first = await readFile(disk, `${path}/${LINEAGE_FILE}`, clusterId);
+  const latest = await readFile(disk, `${path}/${LATEST_FILE}`, clusterId);
+  const reachOf = ({ lineage }: StoredLineage): number =>
+    lineage === EMPTY_LINEAGE ? -1 : (lineage.terms.at(-1)?.term ?? 0);
+  return reachOf(latest) >= Math.max(0, reachOf(first)) ? latest : { ...latest, ...first };
+}
+
+async function readFile(disk: Disk, file: string, clusterId: string): Promise<StoredLineage> {
   if (!(await disk.exists(file))) return NOTHING_STORED;
   try {
     const text = new TextDecoder().decode(await disk.readFile(file));
     const stored = verifyChecksummed(JSON.parse(text), documentSchema());
-    // Ignore a `lineage.json` with another cluster's ID. In earlier releases, `kvorum recover` gives the
-    // directory a new cluster ID, but leaves the old cluster's file in place.
+    // Ignore a file with another cluster's ID, which `kvorum recover` leaves in place.
     return stored.clusterId === clusterId ? stored : NOTHING_STORED;
   } catch (error) {
-    return { ...NOTHING_STORED, problem: messageOf(error) };
+    return { ...NOTHING_STORED, problem: `${file}: ${messageOf(error)}` };
   }
 }
 
@@ -109,17 +118,19 @@ export function beginLineage(
   clusterId: string,
   parent: LineageParent,
 ): Promise<void> {
-  return writeLineageFile(disk, path, clusterId, { lineage: { parent, terms: [] }, bootstrappedMs: 0 });
+  const stored = { lineage: { parent, terms: [] }, bootstrappedMs: 0 };
+  return writeLineageFile(disk, path, LINEAGE_FILE, clusterId, stored);
 }
 
 function writeLineageFile(
   disk: Disk,
   path: string,
+  name: string,
   clusterId: string,
   { lineage, bootstrappedMs }: StoredLineage,
 ): Promise<void> {
   const document = { formatVersion: FORMAT_VERSION, clusterId, bootstrappedMs, lineage };
-  return writeChecksummedJson(disk, path, LINEAGE_FILE, document);
+  return writeChecksummedJson(disk, path, name, document);
 }
 
 /**
@@ -146,7 +157,7 @@ export class LineageRecord {
   #saving: Promise<void> = Promise.resolve();
   #isSaveQueued = false;
   #closed = false;
-  /** Called when writing `lineage.json` fails for any reason but a full disk. The node must then stop. */
+  /** Called when writing the file fails for any reason but a full disk. The node must then stop. */
   onFailure: (error: unknown) => void = () => undefined;
 
   private constructor(options: LineageRecordOptions, { lineage, bootstrappedMs }: StoredLineage) {
@@ -165,7 +176,7 @@ export class LineageRecord {
     const stored = await readLineageFile(disk, path, clusterId);
     if (stored.problem !== undefined)
       logger?.warn(
-        `${path}/${LINEAGE_FILE} is unreadable and will be rewritten`,
+        `the lineage in ${path} is unreadable and will be rewritten`,
         weighty('KVORUM_DATA_AT_RISK', {
           problem: stored.problem,
         }),
@@ -185,8 +196,8 @@ export class LineageRecord {
   }
 
   /**
-   * Records the start of a Raft term in `lineage.json`: the index of the leader's no-op entry, and the random
-   * bytes in that entry that identify this history.
+   * Records the start of a Raft term: the index of the leader's no-op entry, and the random bytes in that
+   * entry that identify this history.
    * @param before The position of the entry that precedes the no-op entry.
    */
   beginTerm(entry: Entry, before: AppliedPosition): void {
@@ -213,7 +224,7 @@ export class LineageRecord {
     this.#save();
   }
 
-  /** Stops updating `lineage.json`. Resolves when the writes that are already queued have finished. */
+  /** Stops updating the file. Resolves when the writes that are already queued have finished. */
   close(): Promise<void> {
     this.#closed = true;
     return this.#saving;
@@ -236,11 +247,11 @@ export class LineageRecord {
       .then(() => {
         this.#isSaveQueued = false;
         const stored = { lineage: this.#lineage, bootstrappedMs: this.#bootstrappedMs };
-        return writeLineageFile(disk, path, clusterId, stored);
+        return writeLineageFile(disk, path, LATEST_FILE, clusterId, stored);
       })
       .catch((error) => {
         if (!(error instanceof DiskError && error.code === 'NO_SPACE')) return this.onFailure(error);
-        logger?.warn(`no disk space to write ${LINEAGE_FILE}; retrying in the next Raft term`);
+        logger?.warn(`no disk space to write ${LATEST_FILE}; retrying in the next Raft term`);
       });
   }
 }

@@ -9,7 +9,7 @@
  *     LOCK             held while the node runs
  *     node.json        the node's identity (identity.ts)
  *     release.json     the newest release that has opened the directory (last_release.ts)
- *     lineage.json     the identity of the history (lineage_record.ts)
+ *     lineage.latest   the identity of the history (lineage_record.ts)
  *     log/             the Raft log (docs/internals/formats/log.md)
  *                      and the mark of the feature level (level_mark.ts)
  *     log.durable      the log's last known durable position (docs/internals/formats/log.md)

@@ -105,6 +105,16 @@ scenario('resumes without a download when reopened, and locks its directory', as
   assert.is(site.count('snapshot'), 1);
 });
 
+scenario('leaves replica.json alone when it is reopened in the same term', async (site) => {
+  await (await site.replica()).close();
+  const { ino, mtimeMs } = statSync(join(site.path, 'replica.json'));
+  const replica = await site.replica();
+  await replica.put('a', '1');
+  await replica.close();
+  const after = statSync(join(site.path, 'replica.json'));
+  assert.equal([after.ino, after.mtimeMs], [ino, mtimeMs]);
+});
+
 scenario('downloads again when any file of its copy is corrupt', async (site) => {
   await fill(site, 3);
   await (await site.replica()).close();
