@@ -50,13 +50,19 @@ const OPTIONS = {
   metafile: true,
 } as const satisfies BuildOptions;
 
+/** Jest hides these globals under jsdom, and the bundled libraries use them too. */
+const TEXT_CLASSES =
+  "const { TextDecoder, TextEncoder } = globalThis.TextDecoder && globalThis.TextEncoder ? globalThis : process.getBuiltinModule('node:util');";
+
 /** Node compiles a whole file at once, and minifying halves the time that takes. */
 const MINIFIED: BuildOptions = { minifyWhitespace: true, minifySyntax: true };
 const COMMON_JS: BuildOptions = {
   ...MINIFIED,
   format: 'cjs',
   // The banner precedes esbuild's own "use strict", which then has no effect.
-  banner: { js: "'use strict'; const moduleUrl = require('node:url').pathToFileURL(__filename).href;" },
+  banner: {
+    js: `'use strict'; const moduleUrl = require('node:url').pathToFileURL(__filename).href; ${TEXT_CLASSES}`,
+  },
   define: { 'import.meta.url': 'moduleUrl' },
 };
 
@@ -172,6 +178,7 @@ export const entryPoints: Step = {
         replaceModule('load_pino.js', "export { loadPino } from '#load_pino';"),
       ],
       outdir: 'build/esm',
+      banner: { js: TEXT_CLASSES },
       format: 'esm',
       splitting: true,
     });
@@ -253,7 +260,7 @@ export const command: Step = {
           splitting: true,
           // commander, ioredis and others are CommonJS, and require Node's modules.
           banner: {
-            js: "const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);",
+            js: `const require = process.getBuiltinModule('node:module').createRequire(import.meta.url); ${TEXT_CLASSES}`,
           },
         }),
       ),

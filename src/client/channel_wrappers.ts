@@ -3,7 +3,9 @@
  *
  * Invariant: a wrapper sees every read, because it does not offer the in-process shortcut past `get`.
  */
+
 import { KvError } from '../foundation/errors.ts';
+import { isBytes } from '../foundation/is_object.ts';
 import type { Attributes, Span, Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { MaybePromise } from '../foundation/record.ts';
 import type { Command } from '../kv/model/command.ts';
@@ -88,10 +90,9 @@ export function firstKeyOf(request: RequestOf<'get' | 'scan' | 'range'>): Uint8A
 export function tracedChannel(channel: Channel, tracer: Tracer | undefined): Channel {
   if (tracer === undefined) return channel;
   return interceptChannel(channel, (name, request: RequestOf<KeyCall>, options, call, decoded) => {
-    const { name: operation, key } =
-      request instanceof Uint8Array
-        ? describeCommand(decoded ?? decodeCommand(request))
-        : { name, key: firstKeyOf(request) };
+    const { name: operation, key } = isBytes(request)
+      ? describeCommand(decoded ?? decodeCommand(request))
+      : { name, key: firstKeyOf(request) };
     const attributes: Attributes = {
       'db.system.name': 'kvorum',
       'db.operation.name': operation,

@@ -5,7 +5,7 @@
  */
 
 import { isError, KvError, messageOf } from '../foundation/errors.ts';
-import { hasProperty, propertyOf } from '../foundation/is_object.ts';
+import { hasProperty, isBytes, propertyOf } from '../foundation/is_object.ts';
 import { Warnings } from '../foundation/warnings.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import type { EntryCodec } from './requests/operations.ts';
@@ -87,7 +87,7 @@ function encodeText(value: unknown, onAltered: OnAltered): Uint8Array {
       );
     return Buffer.from(value, 'utf8');
   }
-  if (value instanceof Uint8Array && isUtf8(value)) return value;
+  if (isBytes(value) && isUtf8(value)) return value;
   const type = typeName(value);
   const problem = `stringCodec takes a string, not ${type}: convert it, or use jsonCodec()`;
   const bytes = bytesOf(value);
@@ -98,8 +98,8 @@ function encodeText(value: unknown, onAltered: OnAltered): Uint8Array {
 
 /** Returns the bytes of an object that stands for a string or for bytes. */
 function bytesOf(value: unknown): Uint8Array | undefined {
-  if (value instanceof Uint8Array) return value;
-  if (value instanceof ArrayBuffer) return new Uint8Array(value);
+  if (isBytes(value)) return value;
+  if (typeName(value) === 'ArrayBuffer') return new Uint8Array(value as ArrayBuffer);
   if (Array.isArray(value))
     return value.every((one) => one === (Number(one) & 0xff)) ? Buffer.from(value) : undefined;
   // Its `valueOf` throws.
@@ -230,7 +230,7 @@ export function checkedCodec<V>(given: Codec<V>, strict?: boolean): Omit<EntryCo
     try {
       const encoded = codec.encode(value);
       // An encoder may reuse its buffer for the next value of a batch.
-      return encoded instanceof Uint8Array ? Buffer.from(encoded) : encoded;
+      return isBytes(encoded) ? Buffer.from(encoded) : encoded;
     } catch (cause) {
       throw cause instanceof KvError ? cause : invalid(`cannot encode the value: ${messageOf(cause)}`, cause);
     }

@@ -5,6 +5,11 @@ type Fields = Readonly<Record<string, unknown>>;
 export const isObject = (value: unknown): value is Fields =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 
+/** Under jsdom, Node's buffers are no instances of the global `Uint8Array`. */
+export const isBytes = (value: unknown): value is Uint8Array =>
+  value instanceof Uint8Array ||
+  (ArrayBuffer.isView(value) && propertyOf(value, Symbol.toStringTag) === 'Uint8Array');
+
 /** For parsed records. Anything but an object has no fields. */
 export const fieldsOf = (value: unknown): Fields => (isObject(value) ? value : {});
 

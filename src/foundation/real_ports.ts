@@ -1,6 +1,7 @@
 /** The production implementation of `Ports`: the system clock, Node.js timers and real randomness. */
 
 import { performance } from 'node:perf_hooks';
+import { setImmediate } from 'node:timers';
 import type { Ports, TimerHandle } from './ports.ts';
 import { MAX_TIMER_MS } from './ports.ts';
 
@@ -18,7 +19,8 @@ export function realPorts(): Ports {
  * Returns ports for background work. Their timers are unreferenced, so they do not keep the process alive.
  */
 export function unrefPorts(): Ports {
-  const ports = portsWith((timer) => timer.unref());
+  // A timer of jsdom is a number.
+  const ports = portsWith((timer) => timer.unref?.() ?? timer);
   // The fake timers of test frameworks stop `setImmediate` but not this, so an embedded store works in tests.
   const { scheduler } = process.getBuiltinModule('node:timers/promises');
   const afterIo = (run: () => void): void => void scheduler.yield().then(run);
@@ -69,7 +71,8 @@ function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): P
       },
       // A microtask without the bookkeeping of queueMicrotask.
       soon: (run) => void resolvedPromise.then(run),
-      afterIo: (run) => void setImmediate(run),
+      // Jest hides the global under jsdom.
+      afterIo: (run) => void (globalThis.setImmediate ?? setImmediate)(run),
     },
     random: { next: () => Math.random(), bytes: randomBytes },
   };

@@ -20,6 +20,7 @@
  * - It runs in the web console too, so it needs nothing of Node.js.
  */
 
+import { isBytes } from './is_object.ts';
 import type { KeyPart, Tuple } from './key_types.ts';
 import { STRING_TAG } from './tuple_layout.ts';
 
@@ -145,6 +146,6 @@ export const tupleText = (tuple: Tuple): string => `[${tuple.map(partText).join(
 
 export function partText(part: KeyPart): string {
   if (typeof part === 'string') return JSON.stringify(part);
-  if (part instanceof Uint8Array) return `0x${hexOf(part)}`;
+  if (isBytes(part)) return `0x${hexOf(part)}`;
   return typeof part === 'bigint' ? `${part}n` : Object.is(part, -0) ? '-0' : String(part);
 }

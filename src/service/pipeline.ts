@@ -13,6 +13,7 @@
  */
 
 import { asError, KvError } from '../foundation/errors.ts';
+import { isBytes } from '../foundation/is_object.ts';
 import type { Span } from '../foundation/observability/tracing/tracer.ts';
 import type { Clock } from '../foundation/ports.ts';
 import { emitWarning } from '../foundation/warnings.ts';
@@ -222,7 +223,7 @@ class Pipeline {
 
 /** Returns undefined for malformed bytes: the service rejects those with the reason. */
 function tryDecodeCommand(request: unknown, maxItems = maxCommandItems()): Command | undefined {
-  if (!(request instanceof Uint8Array)) return undefined;
+  if (!isBytes(request)) return undefined;
   try {
     return decodeCommand(request, 0, request.length, maxItems);
   } catch (error) {

@@ -78,8 +78,18 @@ const CONDA_PACKAGES = {
 const UNPACKED_PACKAGES = { etcd35: 'etcd-server', 'node-arm64': 'nodejs:arm64' } as const;
 const UNPACKED_SUITE = 'trixie';
 
-/** Maps libraries that fail on some Nodes, and so cannot be development dependencies, to npm packages. */
-const NPM_PACKAGES = { keyv6: 'keyv@6', 'level-rocksdb': 'level-rocksdb@5' } as const;
+/**
+ * Maps libraries and tools to npm packages. They are no development dependencies, because they fail on some
+ * Nodes, or would slow every installation from git.
+ */
+const NPM_PACKAGES = {
+  keyv6: 'keyv@6',
+  'level-rocksdb': 'level-rocksdb@5',
+  'jsdom-runners': 'jest@30 jest-environment-jsdom@30 vitest@4 jsdom@26',
+  next: 'next@16 react@19 react-dom@19',
+  nodemon: 'nodemon@3',
+  pm2: 'pm2@7',
+} as const;
 
 const programFolder = (packageName: string): string =>
   join(homedir(), '.cache', 'kvorum-tests', 'programs', packageName.replace(/[=@ :-]+/g, '-'));
@@ -92,6 +102,10 @@ const FIXED_PATHS: Readonly<Record<string, string>> = {
   etcd35: join(programFolder(UNPACKED_PACKAGES.etcd35), 'usr', 'bin', 'etcd'),
   keyv6: join(programFolder(NPM_PACKAGES.keyv6), 'node_modules', 'keyv', 'dist', 'index.mjs'),
   'level-rocksdb': join(ROCKSDB_MODULES, 'level-rocksdb', 'package.json'),
+  'jsdom-runners': join(programFolder(NPM_PACKAGES['jsdom-runners']), 'node_modules', '.bin'),
+  next: join(programFolder(NPM_PACKAGES.next), 'node_modules', '.bin', 'next'),
+  nodemon: join(programFolder(NPM_PACKAGES.nodemon), 'node_modules', '.bin', 'nodemon'),
+  pm2: join(programFolder(NPM_PACKAGES.pm2), 'node_modules', '.bin', 'pm2-runtime'),
   node20: join(programFolder(CONDA_PACKAGES.node20), 'bin', 'node'),
   node24: join(programFolder(CONDA_PACKAGES.node24), 'bin', 'node'),
   node26: join(programFolder(CONDA_PACKAGES.node26), 'bin', 'node'),
@@ -131,7 +145,7 @@ const npmArguments = (spec: string): string[] => [
   '--ignore-scripts',
   '--prefix',
   programFolder(spec),
-  spec,
+  ...spec.split(' '),
 ];
 
 /** Returns a PATH under which a shell finds the same programs as `findBinary`. */

@@ -125,6 +125,7 @@ export interface CommandOptions {
   readonly main?: string | undefined;
   /** Flags of `node` itself. */
   readonly nodeFlags?: readonly string[];
+  readonly cwd?: string;
 }
 
 /**
@@ -169,7 +170,7 @@ export class Command {
     const { launcher = [], nodeFlags = [] } = options;
     const main = options.main ?? (isMeasured ? MAIN : UNMEASURED_MAIN);
     const [program, ...words] = [...launcher, process.execPath, ...nodeFlags, main, ...args] as [string];
-    this.child = spawn(program, words, { stdio: ['pipe', 'pipe', 'pipe'], env });
+    this.child = spawn(program, words, { stdio: ['pipe', 'pipe', 'pipe'], env, cwd: options.cwd });
     running.add(this.child);
     this.child.stdout!.on('data', (chunk: Buffer) => this.#stdout.push(chunk));
     this.child.stderr!.on('data', (chunk: Buffer) => this.#stderr.push(chunk));

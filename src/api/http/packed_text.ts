@@ -7,7 +7,9 @@
  * - The byte 0xff occurs nowhere in UTF-8, so it needs no escape itself.
  * - The pieces add up to exactly the text of `JSON.stringify`.
  */
+
 import { viewOf } from '../../foundation/byte_views.ts';
+import { isBytes } from '../../foundation/is_object.ts';
 import { ByteOutput } from '../http2/byte_output.ts';
 
 /** Smaller values go through `JSON.stringify` whole. */
@@ -33,7 +35,7 @@ for (let byte = 0; byte < 256; byte++) {
 
 /** Estimates the size of a value's JSON without escapes. Stops counting above `limit`. */
 function weightOf(value: unknown, limit: number): number {
-  if (typeof value === 'string' || value instanceof Uint8Array) return value.length + 3;
+  if (typeof value === 'string' || isBytes(value)) return value.length + 3;
   if (typeof value !== 'object' || value === null) return SCALAR_WEIGHT;
   let weight = 2;
   if (Array.isArray(value)) {

@@ -7,6 +7,7 @@
  * `previousTerm` is the term of the entry before `first`, or 0 if unknown. Readers use it to check that
  * adjacent segments belong to the same history.
  */
+import { isError } from '../../foundation/errors.ts';
 import { ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry, type EntryKind } from '../../raft/types.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { damagedObject, type LogSegment, segmentName } from './archive_format.ts';
@@ -53,7 +54,7 @@ export function decodeSegment(segment: LogSegment, content: Uint8Array): Segment
     }
     reader.expectEnd();
   } catch (cause) {
-    if (cause instanceof Error && 'code' in cause && cause.code === 'CORRUPT') throw cause;
+    if (isError(cause) && 'code' in cause && cause.code === 'CORRUPT') throw cause;
     throw damagedObject(name, 'its content is malformed');
   }
   return { previousTerm, entries };

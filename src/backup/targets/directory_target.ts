@@ -10,7 +10,7 @@
  */
 import { type FileHandle, link, mkdir, open, readdir, rename, rm, rmdir, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { type ErrorCode, KvError, messageOf } from '../../foundation/errors.ts';
+import { type ErrorCode, isError, KvError, messageOf } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { retryWhileHeld } from '../../storage/disk/node_retries.ts';
 import { damagedObject, LEASES, PARTS } from '../archive/archive_format.ts';
@@ -211,7 +211,7 @@ function removeFile(path: string): Promise<void> {
 }
 
 function codeOf(error: unknown): string {
-  return error instanceof Error && 'code' in error ? String(error.code) : '';
+  return isError(error) && 'code' in error ? String(error.code) : '';
 }
 
 function ignoreNotFound(error: unknown): undefined {

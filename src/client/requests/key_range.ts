@@ -6,7 +6,9 @@
  * - Results lie within the scope and its size limit. Invalid input throws a descriptive KvError.
  * - An empty range is `undefined`.
  */
+
 import { KvError } from '../../foundation/errors.ts';
+import { isBytes } from '../../foundation/is_object.ts';
 import { compareKeys, earlierKey, keyAfter, laterKey } from '../../foundation/record.ts';
 import { utf8Slice } from '../../foundation/stored_json.ts';
 import { AFTER_PARTS } from '../../foundation/tuple_layout.ts';
@@ -98,7 +100,7 @@ function checkBound(key: Key, maxKeyBytes: number): number {
     // All lone surrogates encode to the same UTF-8 bytes, so distinct keys would collide.
     if (!key.isWellFormed())
       throw new KvError('INVALID_ARGUMENT', 'the key contains a lone surrogate, such as half of an emoji');
-  } else if (key instanceof Uint8Array) {
+  } else if (isBytes(key)) {
     if (key.length > maxKeyBytes) throw keyTooLarge(key.length, maxKeyBytes);
   } else {
     throw new KvError(

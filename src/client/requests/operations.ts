@@ -6,7 +6,9 @@
  * - All input is validated before encoding, and a KvError describes any problem.
  * - Keys in a command are in stored form.
  */
+
 import { KvError } from '../../foundation/errors.ts';
+import { isBytes } from '../../foundation/is_object.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import type { CommandResult, DeleteOp, IncrementOp, PutOp, TouchOp } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
@@ -57,7 +59,7 @@ export function checkValue(value: unknown, maxValueBytes: number): asserts value
   if (typeof value === 'string') {
     if (value.length * 3 <= maxValueBytes) return;
     sizeBytes = Buffer.byteLength(value);
-  } else if (value instanceof Uint8Array) {
+  } else if (isBytes(value)) {
     sizeBytes = value.length;
   } else {
     throw new KvError('INVALID_ARGUMENT', `a value must be a string or a Uint8Array, not ${typeof value}`);

@@ -5,6 +5,7 @@
  */
 
 import { invalidArgument } from '../../foundation/errors.ts';
+import { isBytes } from '../../foundation/is_object.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type { RangeSelection, SortOrder, SortTarget } from '../../kv/model/command.ts';
 import { USER_SPACE_START } from '../../kv/model/keyspace.ts';
@@ -39,7 +40,7 @@ export function readArguments<O extends KeySelection>(
 ): O {
   const none = {} as O;
   // `{ ...options, more }` gives each object a hidden class of its own, which makes every field slow to read.
-  if (typeof first !== 'string' && !(first instanceof Uint8Array) && !isTuple(first))
+  if (typeof first !== 'string' && !isBytes(first) && !isTuple(first))
     return Object.assign({}, known.check(first === undefined ? none : first, strict, second));
   const options = known.check(second === undefined ? none : second, strict, third);
   if (options.prefix !== undefined && options.prefix !== first)

@@ -5,6 +5,7 @@
  */
 
 import { invalidArgument } from '../../foundation/errors.ts';
+import { isBytes } from '../../foundation/is_object.ts';
 import type { KeyPart, Tuple } from '../../foundation/key_types.ts';
 import {
   BYTES,
@@ -91,7 +92,7 @@ function writePart(part: KeyPart, index: number, at: number): number {
       out[at] = part ? TRUE : FALSE;
       return at + 1;
   }
-  if (part instanceof Uint8Array) return writeEscaped(BYTES, part, at);
+  if (isBytes(part)) return writeEscaped(BYTES, part, at);
   const found = part === null ? 'null' : isTuple(part) ? 'an array' : `of type ${typeof part}`;
   throw invalidArgument(
     `part ${index} of the key is ${found}, allowed: string, number, bigint, boolean, Uint8Array`,

@@ -3,7 +3,7 @@
  *
  * Structured clone drops a KvError's class and fields, so it is sent as a plain object.
  */
-import { type ErrorCode, KvError } from '../../foundation/errors.ts';
+import { type ErrorCode, isError, KvError } from '../../foundation/errors.ts';
 import type { ReaderHandle } from './mailbox.ts';
 
 /** Passed to the worker as `workerData`. */
@@ -29,7 +29,7 @@ export type RunReply = RunOutcome & { readonly isReaderClosed: boolean };
 
 /** Returns an error's name and its primitive fields, such as `code`, which structured clone drops. */
 export function fieldsOf(error: unknown): object | undefined {
-  if (!(error instanceof Error)) return undefined;
+  if (!isError(error)) return undefined;
   const plain = Object.entries(error).filter(([, value]) => /^(string|number|boolean)$/.test(typeof value));
   // A DOMException's name cannot be assigned.
   return error instanceof DOMException

@@ -6,6 +6,7 @@
  * - Run time is linear in the length of the text.
  * - Text that is not a secret is left unchanged.
  */
+import { isBytes } from '../is_object.ts';
 import { HIDDEN } from '../settings/hidden_credentials.ts';
 
 /** Matches field names whose entire value is redacted. */
@@ -47,7 +48,7 @@ export function redactText(text: string): string {
 export function redactValue(value: unknown, depth = 0): unknown {
   if (typeof value === 'string') return redactText(value);
   if (typeof value !== 'object' || value === null || value instanceof Date) return value;
-  if (value instanceof Uint8Array) return `${value.length} bytes`;
+  if (isBytes(value)) return `${value.length} bytes`;
   if (depth === MAX_DEPTH) return '...';
   if (Array.isArray(value)) return value.slice(0, MAX_ITEMS).map((item) => redactValue(item, depth + 1));
   const out: Record<string, unknown> = {};

@@ -23,6 +23,7 @@ import { NO_OPTIONS } from '../../client/store_core.ts';
 import { nextPageRequest, PAGE_BYTES, PAGE_RECORDS } from '../../client/store_streams.ts';
 import type { BatchOperation, KeyBounds, Store, Tuple } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
+import { isBytes } from '../../foundation/is_object.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { utf8Slice } from '../../foundation/stored_json.ts';
 import type { ScanPageRequest } from '../../wire/messages/messages.ts';
@@ -265,6 +266,6 @@ function levelKeyOf(stored: Uint8Array, from: number, format: unknown): Data {
   while (at < end && stored[at] !== 0) at++;
   if (at === end && stored[from] === 0x01) return slice(stored, from + 1, end, format);
   const [part] = decodeTupleFrom(stored, from) ?? [];
-  if (part instanceof Uint8Array) return slice(part, 0, part.length, format);
+  if (isBytes(part)) return slice(part, 0, part.length, format);
   throw invalidArgument("a key below ['level'] was not written by Level");
 }

@@ -7,7 +7,7 @@
  * - Operation names come from a fixed list.
  * - At most `MAX_LISTED` keys and ranges are listed, and the jobs that fit a line. `more` counts the rest.
  */
-import { propertyOf } from '../../foundation/is_object.ts';
+import { isBytes, propertyOf } from '../../foundation/is_object.ts';
 import type { Command, TxnBody } from '../../kv/model/command.ts';
 import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
 import type { Caller } from '../../service/caller.ts';
@@ -282,11 +282,11 @@ function describeAuthChange(change: AuthRequest): CallDescription {
 
 function rangeFields(operation: string, request: unknown): string {
   const key = propertyOf(request, 'key') ?? propertyOf(request, 'start');
-  if (!(key instanceof Uint8Array)) return '';
+  if (!isBytes(key)) return '';
   const end = propertyOf(request, 'end');
   const keys = new AffectedKeys();
   // A scan without an end goes to the last key.
-  keys.add(key, end instanceof Uint8Array ? end : operation === 'scan' ? USER_SPACE_END : undefined);
+  keys.add(key, isBytes(end) ? end : operation === 'scan' ? USER_SPACE_END : undefined);
   return keys.fields();
 }
 
@@ -305,7 +305,7 @@ const alarmFields = (action: unknown, alarm: unknown): string =>
   numberField('member', propertyOf(alarm, 'member'));
 
 function quotaFields(prefix: unknown, limits: unknown): string {
-  if (!(prefix instanceof Uint8Array)) return '';
+  if (!isBytes(prefix)) return '';
   const fields = ['maxBytes', 'maxKeys', 'maxRequestsPerSecond'].map((name) =>
     numberField(name, propertyOf(limits, name)),
   );

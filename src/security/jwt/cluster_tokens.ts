@@ -10,8 +10,10 @@
  *   during a rotation.
  * - The private and public keys are reloaded together.
  */
+
 import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto';
 import { type JWTPayload, jwtVerify, SignJWT } from 'jose';
+import { isBytes } from '../../foundation/is_object.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { isHmacMethod, type JwtSettings } from '../../foundation/settings/token_setting.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
@@ -72,7 +74,7 @@ export class ClusterTokens {
       .setProtectedHeader({ alg: method, typ: 'JWT' })
       .setExpirationTime(exp)
       .sign(signing);
-    const verifying = signing instanceof Uint8Array ? signing : createPublicKey(signing);
+    const verifying = isBytes(signing) ? signing : createPublicKey(signing);
     return { token, expiresAtMs: exp * 1_000, isKeyWithdrawn: this.#accepted.withdrawalCheck(verifying) };
   }
 

@@ -6,6 +6,7 @@
 import { createHash, type KeyObject } from 'node:crypto';
 import { errors } from 'jose';
 import { KvError } from '../../foundation/errors.ts';
+import { isBytes } from '../../foundation/is_object.ts';
 
 /** The tolerated clock skew between the issuing and the verifying machine. */
 export const CLOCK_TOLERANCE_SECONDS = 5;
@@ -59,6 +60,6 @@ export class AcceptedKeys {
 
 function fingerprintOf(key: Key): string {
   // A JWK has one form for a key. DER has two for a point on a curve.
-  const bytes = key instanceof Uint8Array ? key : JSON.stringify(key.export({ format: 'jwk' }));
+  const bytes = isBytes(key) ? key : JSON.stringify(key.export({ format: 'jwk' }));
   return createHash('sha256').update(bytes).digest('base64');
 }

@@ -15,7 +15,7 @@
  */
 
 import { KvError } from '../../foundation/errors.ts';
-import { isObject } from '../../foundation/is_object.ts';
+import { isBytes, isObject } from '../../foundation/is_object.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import { TokenBucket } from '../../foundation/token_bucket.ts';
@@ -151,7 +151,7 @@ function requestKeysOf(request: unknown): RequestKeys {
   if (typeof request !== 'object' || request === null) return {};
   const part = (name: string): Uint8Array | undefined => {
     const value: unknown = Reflect.get(request, name);
-    return value instanceof Uint8Array ? value : undefined;
+    return isBytes(value) ? value : undefined;
   };
   return { key: part('key'), start: part('start'), end: part('end') };
 }

@@ -1,6 +1,8 @@
 /** Wraps a Store's channel so that the client's recorder sees details that the Store does not expose. */
+
 import { type Interceptor, interceptChannel, type KeyCall } from '../../client/channel_wrappers.ts';
 import type { Channel } from '../../client/types/channel.ts';
+import { isBytes } from '../../foundation/is_object.ts';
 import type { AnswerOf } from '../../service/calls.ts';
 import type { WatchBatch } from '../../wire/messages/messages.ts';
 import type { OperationRecord, StepResult, WatcherRecord } from '../history/events/observations.ts';
@@ -20,7 +22,7 @@ export interface ChannelObserver {
 /** Forwards every call and reports the traffic to the recorder. */
 export function recordingChannel(channel: Channel, client: ChannelObserver): Channel {
   const record: Interceptor = async (name, request, options, proceed) => {
-    const operation = request instanceof Uint8Array ? client.sent(request) : client.reading();
+    const operation = isBytes(request) ? client.sent(request) : client.reading();
     const answer = await proceed(options);
     const seen: AnswerOf<KeyCall> = answer;
     if (operation !== undefined) operation.revision = seen.revision;

@@ -2,6 +2,7 @@
  * Wraps a store's channel and records every call and its outcome in the trace. Requests and responses pass
  * through unchanged.
  */
+
 import {
   firstKeyOf,
   type Interceptor,
@@ -11,6 +12,7 @@ import {
 } from '../../client/channel_wrappers.ts';
 import type { Channel } from '../../client/types/channel.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { isBytes } from '../../foundation/is_object.ts';
 import type { AnswerOf } from '../../service/calls.ts';
 import type { Lane, Trace } from '../core/trace.ts';
 import {
@@ -34,7 +36,7 @@ const TEXTS: {
 };
 
 const sizeOf = (request: RequestOf<KeyCall>): number =>
-  (request instanceof Uint8Array ? request : firstKeyOf(request)).length;
+  (isBytes(request) ? request : firstKeyOf(request)).length;
 
 export function tracedChannel(channel: Channel, trace: Trace, lane: Lane): Channel {
   let calls = 0;

@@ -153,6 +153,7 @@ const RESERVED: readonly [pattern: RegExp, places: readonly string[], instead: s
     ['src/node/node.ts', 'src/node/maintenance_parts.ts'],
     'list the parts that are needed, with `Uses`',
   ],
+  [/\binstanceof Uint8Array\b/g, ['src/foundation/is_object.ts', 'src/console/'], 'use `isBytes`'],
 ];
 
 /** Keeps one account of a node's condition, and keeps the parts of a node from depending on all of it. */

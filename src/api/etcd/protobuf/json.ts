@@ -9,8 +9,10 @@
  *
  * Invariants: nesting is bounded. A value of the wrong type is rejected with a KvError that names the field.
  */
+
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
+import { isBytes } from '../../../foundation/is_object.ts';
 import { decodeBase64 } from '../../base64.ts';
 import type { ByteOutput } from '../../http2/byte_output.ts';
 import {
@@ -73,9 +75,9 @@ export function writeJson(out: ByteOutput, type: AnyMessageType, message: object
 function writeValue(out: ByteOutput, field: NamedField, value: unknown): void {
   if (field.message !== undefined && typeof value === 'object' && value !== null)
     writeJson(out, field.message(), value);
-  else if (value instanceof Uint8Array || isQuotedInteger(field, value)) {
+  else if (isBytes(value) || isQuotedInteger(field, value)) {
     out.ascii('"');
-    if (value instanceof Uint8Array) writeBase64(out, value);
+    if (isBytes(value)) writeBase64(out, value);
     else out.ascii(String(value));
     out.ascii('"');
   } else out.utf8(JSON.stringify(valueToJson(field, value)));
@@ -115,7 +117,7 @@ function valueToJson(field: NamedField, value: unknown): unknown {
   if (field.message !== undefined) {
     return typeof value === 'object' && value !== null ? toJson(field.message(), value) : {};
   }
-  if (value instanceof Uint8Array) return bufferOf(value).toString('base64');
+  if (isBytes(value)) return bufferOf(value).toString('base64');
   if (isQuotedInteger(field, value)) return String(value);
   if (field.enumType !== undefined) {
     const name = Object.entries(field.enumType.values).find(([, number]) => number === value)?.[0];

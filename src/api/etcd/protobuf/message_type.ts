@@ -13,6 +13,7 @@
  * - Unknown fields are skipped, and unknown enum values are kept as numbers.
  * - Nesting is bounded.
  */
+import { isBytes } from '../../../foundation/is_object.ts';
 import type { ByteOutput } from '../../http2/byte_output.ts';
 import {
   malformedMessage,
@@ -248,7 +249,7 @@ function isDefault(field: NamedField, value: unknown): boolean {
 
 /** Returns true if `value` is the proto3 default for its type. */
 export function isZero(value: unknown): boolean {
-  if (value instanceof Uint8Array) return value.length === 0;
+  if (isBytes(value)) return value.length === 0;
   return value === 0 || value === 0n || value === '' || value === false;
 }
 
@@ -323,8 +324,7 @@ function writeScalar(out: ByteOutput, field: NamedField, value: unknown): void {
       out.text(value);
       return;
     default:
-      if (!(value instanceof Uint8Array))
-        throw new TypeError(`field ${field.name} has a value of the wrong type`);
+      if (!isBytes(value)) throw new TypeError(`field ${field.name} has a value of the wrong type`);
       out.varint(value.length);
       out.bytes(value);
   }
