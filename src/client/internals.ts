@@ -50,8 +50,6 @@ export interface CommitGuard {
 }
 
 export interface TransactionInternals {
-  /** Set it to have the next attempt checked for calls that were not given the transaction. */
-  hasCollections: boolean;
   /** Precedes the keys on which its calls take tickets, so that they wait only for each other. */
   orderPrefix: string | undefined;
   /** @throws KvError CLOSED */

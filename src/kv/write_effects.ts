@@ -35,6 +35,15 @@ export function wroteNothing(result: CommandResult): boolean {
   }
 }
 
+/** Returns the keys that a command has changed, without those of a deleted range. */
+export function writtenKeys(sent: Command | Operation, result: CommandResult): Uint8Array[] {
+  if (result.type === 'failed' || wroteNothing(result)) return [];
+  if (sent.type === 'write') return writtenKeys(sent.operation, result);
+  if (sent.type !== 'txn' || result.type !== 'txn') return 'key' in sent ? [sent.key] : [];
+  const branch = result.succeeded ? sent.success : sent.failure;
+  return result.results.flatMap((one, at) => writtenKeys(branch[at]!, one));
+}
+
 export const mayHaveWritten = (result: CommandResult): boolean => !wroteNothing(result);
 
 /** Throws the error of a command that `onlyReads`, whose outcome is never in doubt. */

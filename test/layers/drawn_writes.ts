@@ -120,8 +120,9 @@ export class DrawnWrites {
     const random = this.#random;
     const sleepMs = this.#sleeps && random.chance(0.35) ? random.pick(SLEEPS_MS) : 0;
     const iterations = random.below(3);
-    // A second run may hold a lock. A collection refuses one that writes what it has read.
-    const nestingRun = call.name.startsWith('record') ? 1 : 1 + random.below(2);
+    // A second run may hold a lock. A transaction fails if it then writes what it has read.
+    const drawnRun = call.name.startsWith('record') ? 1 : 1 + random.below(2);
+    const nestingRun = call.name === 'transaction' && drawnRun === 2 ? 3 : drawnRun;
     const nests = this.#nests && depth < 2 && random.chance(0.4);
     const slowly = async (run: number): Promise<void> => {
       for (let left = iterations; left > 0; left--) await this.#clock.iteration();

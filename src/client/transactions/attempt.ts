@@ -81,12 +81,6 @@ export class Attempt implements ReadSource, TransactionInternals {
    * `#commitGuarded`, as one that acknowledges a queue's job does.
    */
   revision = 0;
-  /**
-   * True if the transaction's function uses a collection. It is then easy to call `users.put(...)` where
-   * `users.in(tx).put(...)` is meant. That write takes effect outside the transaction, and may make every
-   * attempt conflict. So after a conflict, attempts.ts checks the next attempt for such writes.
-   */
-  hasCollections = false;
   orderPrefix: string | undefined;
   /** Called just before the commit is sent. If it returns a promise, the commit waits for it. */
   beforeSend: ((writes: readonly Write[], options: ChannelOptions) => unknown) | undefined;
@@ -402,6 +396,12 @@ export class Attempt implements ReadSource, TransactionInternals {
     const byName = new Map<string, Compare>();
     for (const compare of this.#readKeys) byName.set(nameOf(compare.key), compare);
     return byName;
+  }
+
+  /** Whether the earlier attempt has read the key at another revision, or this one only in a range. */
+  mayHaveChanged(key: Uint8Array, earlier: Attempt): boolean {
+    const [now, before] = [this, earlier].map((one) => one.#distinctReads().get(nameOf(key))?.number);
+    return now === undefined || (before ?? now) !== now;
   }
 
   get footprint(): Footprint {

@@ -1,4 +1,6 @@
 /** Tests that the transactions of one store take turns after a conflict. */
+
+import { AsyncResource } from 'node:async_hooks';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
 import { internalsOf } from '../../../src/client/internals.ts';
@@ -67,11 +69,12 @@ test('needs two attempts each and no timer when a thousand updates meet on one k
 
 test('names the contested key or range when writes outside transactions win every time', async () => {
   await using store = await numbers();
+  const incrementOutside = AsyncResource.bind(() => store.increment(['hot', 7]));
   const lose = (read: (tx: Pick<Numbers, 'getMany' | 'count'>) => Promise<unknown>) =>
     store.transaction(
       async (tx) => {
         await read(tx);
-        await store.increment(['hot', 7]);
+        await incrementOutside();
         tx.put('out', 1);
       },
       { maxAttempts: 3 },

@@ -1,5 +1,6 @@
 /** Tests `store.transaction`: the classic anomalies, own writes, limits and wrong use. */
 // needs: nats-server
+import { AsyncResource } from 'node:async_hooks';
 import * as assert from 'uvu/assert';
 import { transactionInternalsOf } from '../../../src/client/internals.ts';
 import type { Transaction } from '../../../src/client/types/store_types.ts';
@@ -341,9 +342,10 @@ testEach(
 
 testEach('stops retrying when it reaches maxAttempts, its timeout or its signal', async (store) => {
   let attempts = 0;
+  const putOutside = AsyncResource.bind(() => store.put('busy', String(++attempts)));
   const hopeless = async (tx: Tx): Promise<void> => {
     tx.put('result', `${await tx.get('busy')}`);
-    await store.put('busy', String(++attempts));
+    await putOutside();
   };
   const { details } = await rejects(store.transaction(hopeless, { maxAttempts: 3 }), 'CONFLICT');
   assert.equal([attempts, details], [3, { attempts: 3, keys: '"busy"' }]);

@@ -1,0 +1,121 @@
+/** A transaction whose function writes through the store, to what it has read, is stopped early. */
+import { AsyncResource } from 'node:async_hooks';
+import * as assert from 'uvu/assert';
+import { open, type Store, startTestCluster, stringCodec, type Transaction } from '../../src/index.ts';
+import { codeOf, rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+
+type Texts = Store<string, string>;
+
+function testBoth(title: string, run: (store: Texts) => Promise<void>): void {
+  test(`${title}, embedded`, async () => {
+    await using store = await open({ memory: true, codec: stringCodec });
+    await run(store);
+  });
+  test(`${title}, in a cluster`, async () => {
+    await using cluster = await startTestCluster({ nodes: 1 });
+    await run((await cluster.connect()).withCodec(stringCodec));
+  });
+}
+
+const STRAY: Record<string, (store: Texts, attempt: number) => Promise<unknown>> = {
+  put: (store) => store.put('stock', '1'),
+  'put in a view': (store) => store.withTextKeys().put('stock', '1', { ttlMs: 60_000 }),
+  increment: (store) => store.increment('stock'),
+  touch: (store) => store.touch('stock', { ttlMs: 60_000 }),
+  batch: (store) => store.batch([{ type: 'put', key: 'stock', value: '1' }]),
+  txn: (store) =>
+    store.txn({
+      compare: [{ key: 'none', exists: true }],
+      then: [],
+      else: [{ type: 'put', key: 'stock', value: '1' }],
+    }),
+  update: (store) => store.update('stock', (old) => `${old}0`),
+  'delete in a range': (store, attempt) => store.delete(`lines/${attempt}`),
+  'put in a range': (store, attempt) => store.put(`lines/new ${attempt}`, ''),
+};
+
+testBoth('stops a stray write of any kind in the second attempt', async (store) => {
+  for (const [name, stray] of Object.entries(STRAY)) {
+    for (const key of ['stock', 'lines/1', 'lines/2', 'lines/3']) await store.put(key, '100');
+    let attempts = 0;
+    const transaction = store.transaction(async (tx) => {
+      await tx.get('stock');
+      await tx.range({ prefix: 'lines/' });
+      await stray(store, ++attempts);
+      tx.put('order', 'tea');
+    });
+    assert.match((await rejects(transaction, 'CONFLICT')).message, /its own function .* tx\.put/, name);
+    assert.is(attempts, 2, name);
+  }
+});
+
+testBoth('stops a stray write to a new key in each attempt', async (store) => {
+  let attempts = 0;
+  const transaction = store.transaction(async (tx) => {
+    await tx.get(`id ${++attempts}`);
+    await store.put(`id ${attempts}`, '');
+    tx.put('order', 'tea');
+  });
+  await rejects(transaction, 'CONFLICT');
+  assert.is(attempts, 3);
+});
+
+/** Runs a transaction, while another caller increments `page` in each of its first `rounds` attempts. */
+async function contended(store: Texts, rounds: number, work: (tx: Transaction<string, string>) => unknown) {
+  const turns = Array.from({ length: rounds }, () => {
+    let start!: () => void;
+    const done = new Promise<void>((resolve) => (start = resolve)).then(() => store.increment('page'));
+    return { start, done };
+  });
+  let attempts = 0;
+  await store.transaction(async (tx) => {
+    await tx.get('page');
+    const turn = turns[attempts++];
+    turn?.start();
+    await turn?.done;
+    await work(tx);
+    tx.put('order', 'tea');
+  });
+  return attempts;
+}
+
+testBoth(
+  'commits a function that creates a missing key once, after a conflict with others',
+  async (store) => {
+    await store.put('page', '0');
+    await store.put('pages/0', '');
+    const attempts = await contended(store, 1, async (tx) => {
+      const key = `pages/${await tx.get('page')}`;
+      if ((await tx.get(key)) === undefined) await store.put(key, '');
+    });
+    assert.is(attempts, 3);
+  },
+);
+
+testBoth("stops an update's stray write in the second attempt, but not its only one", async (store) => {
+  let runs = 0;
+  const stray = store.update('stock', async () => String((await store.put('stock', `${++runs}`)).revision));
+  await rejects(stray, 'CONFLICT');
+  assert.is(runs, 2);
+  const putOutside = AsyncResource.bind(() => store.put('stock', 'other', { timeoutMs: 500 }));
+  const once = await store.update('stock', async (old) => {
+    if (old === '2') await putOutside();
+    if (old === 'other') await store.put('stock', 'own');
+    return `${old}!`;
+  });
+  assert.is(once, 'own!');
+});
+
+testBoth('commits a function whose own writes change nothing that it has read', async (store) => {
+  await store.put('page', '0');
+  const attempts = await contended(store, 4, async (tx) => {
+    await tx.get('missing');
+    await store.put('log', 'tried');
+    await store.delete('missing');
+    await codeOf(store.put('page', '0', { ifAbsent: true }));
+  });
+  assert.is(attempts, 5);
+});
+
+test.run();
