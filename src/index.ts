@@ -42,11 +42,13 @@ export type {
 export type { ConfigInput } from './foundation/settings/config.ts';
 export type { PermissionKind } from './kv/model/auth_types.ts';
 export type { AlarmType } from './kv/model/command.ts';
-export { connect, open, startServer, startTestCluster } from './lazy_entries.ts';
+export { connect, open, restoreSnapshot, startServer, startTestCluster } from './lazy_entries.ts';
 export type { Member, NodeId } from './raft/types.ts';
 export { attachReader } from './readers.ts';
 export type { TlsOptions } from './security/tls/tls_options.ts';
 export type { Founders } from './server/founders.ts';
+export type { MemberStatus, RemovalOptions } from './server/own_membership.ts';
+export type { RestoreSnapshotOptions } from './server/restore_snapshot.ts';
 export type { Server, ServerOptions } from './server/start_server.ts';
 export type { TestCluster, TestClusterOptions, TestConnectOptions } from './server/testing/cluster_types.ts';
 export type { ApiName, Caller } from './service/caller.ts';

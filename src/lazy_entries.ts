@@ -3,12 +3,19 @@
  * loads only those that it calls.
  *
  * Invariant: a function's last overload takes its plain options type. `Parameters<typeof f>` reads that
- * overload, so a wider one there would break the programs that wrap the function.
+ * overload, so a wider one there would break the programs that wrap the function. The first overload of
+ * `startServer` returns a plain `Server`, because options of the type `any` select it.
  */
 import type { connect as connectToCluster } from './client/connect.ts';
+import type { Codec, Store, Tuple, Value } from './client/types/store_types.ts';
 import type { open as openEmbedded } from './embedded/open.ts';
+import type { RestoreSnapshotOptions } from './server/restore_snapshot.ts';
 import type { Server, ServerOptions } from './server/start_server.ts';
 import type { TestCluster, TestClusterOptions } from './server/testing/cluster_types.ts';
+
+type AnyServerOptions = ServerOptions<string | readonly string[], number | string>;
+/** The type of the keys that a store returns with the option `keys`. */
+type KeyType<Keys> = Keys extends 'utf8' ? string : Keys extends 'tuple' ? Tuple : Uint8Array;
 
 /** Connects to a cluster. It loads and calls the `connect` that `kvorum/client` exports. */
 export const connect = (async (...args: Parameters<typeof connectToCluster>) =>
@@ -23,18 +30,33 @@ export const open = (async (...args: Parameters<typeof openEmbedded>) =>
   (await import('./embedded/open.ts')).open(...args)) as typeof openEmbedded;
 
 /**
- * Starts a node in this process, which serves clients and can be a member of a cluster.
+ * Starts a node in this process, which serves clients and can be a member of a cluster. `keys` and `codec`
+ * apply to its `store`, as in `open`.
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address in use, cluster
  * unreachable)
  */
 export function startServer(
-  options: ServerOptions<string | readonly string[], number | string>,
+  options: AnyServerOptions & { readonly keys?: undefined; readonly codec?: undefined },
 ): Promise<Server>;
+export function startServer<V, Keys extends 'utf8' | 'tuple' | undefined = undefined>(
+  options: AnyServerOptions & { readonly keys?: Keys; readonly codec: Codec<V> },
+): Promise<Server<Store<V, V, KeyType<Keys>>>>;
+export function startServer<Keys extends 'utf8' | 'tuple'>(
+  options: AnyServerOptions & { readonly keys: Keys },
+): Promise<Server<Store<Value, Uint8Array, KeyType<Keys>>>>;
+export function startServer(options: AnyServerOptions): Promise<Server>;
 export function startServer(options: ServerOptions): Promise<Server>;
-export async function startServer(
-  ...args: [options: ServerOptions<string | readonly string[], number | string>]
-): Promise<Server> {
+export async function startServer(...args: [options: AnyServerOptions]): Promise<Server<unknown>> {
   return (await import('./server/start_server.ts')).startServer(...args);
+}
+
+/**
+ * Creates a data directory from a snapshot, for `open` or `startServer`. It holds a new cluster of one
+ * member, which others can join.
+ * @throws KvError INVALID_ARGUMENT (the directory is not empty), NOT_FOUND, CORRUPT, NO_SPACE
+ */
+export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<void> {
+  return (await import('./server/restore_snapshot.ts')).restoreSnapshot(options);
 }
 
 /**

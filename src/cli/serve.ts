@@ -167,7 +167,9 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   await server.stop();
   await tracing?.stop();
   if (failure !== undefined) {
-    note(`kvorum: the node failed: ${failure.message} [${failure.code}]`);
+    const flags =
+      failure.code === 'MEMBER_STATE_LOST' ? '. To join, use --join without --id and --cluster' : '';
+    note(`kvorum: the node failed: ${failure.message}${flags} [${failure.code}]`);
     process.exit(EXIT_FAILED);
   }
   note(

@@ -73,6 +73,7 @@ export interface NodeParts {
   readonly replication: Replicator;
   readonly watches: Watches;
   readonly forwarding: Forwarding;
+  readonly membership: Pick<Membership, 'members'>;
   readonly gauge: SpaceGauge;
   readonly checks: MemberChecks;
   readonly queues: Pick<QueueService, 'activities'>;
@@ -314,6 +315,7 @@ export class KvorumNode {
       replication: this.#replicator,
       watches: this.#watches,
       forwarding: this.#forwarding,
+      membership: this.#membership,
       gauge: this.#background.gauge,
       checks: this.#checks,
       queues: this.#queues,
@@ -580,7 +582,7 @@ export class KvorumNode {
 
   #removed(): void {
     if (this.#replicator.health.facts.isRemoved) return;
-    this.#replicator.health.note({ isRemoved: true });
+    this.#replicator.health.noteRemoval();
     this.#options.logger.info('this node was removed from the cluster');
     // Wait briefly before failing the pending calls. The request that removed this node may be among them,
     // and its caller should get the successful response.

@@ -22,6 +22,9 @@ export const STOPPING: StopReason = (maybeApplied) =>
     { maybeApplied },
   );
 
+export const REMOVED: StopReason = (maybeApplied) =>
+  new KvError('UNAVAILABLE', 'this node was removed from the cluster', { maybeApplied });
+
 /**
  * Returns the error factory for a permanently failed node. Its errors name the cause and, if known, the file.
  */

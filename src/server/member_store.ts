@@ -16,6 +16,7 @@ import { tracedChannel } from '../client/channel_wrappers.ts';
 import { ATTEMPT_TIMEOUT_MS, transferMs } from '../client/cluster/call.ts';
 import { refusalOfAttempt } from '../client/cluster/tcp_channel.ts';
 import { cancelled, onAbort } from '../client/requests/call_options.ts';
+import { type KeyForm, keyFormOf } from '../client/requests/key_range.ts';
 import { isRetryableElsewhere, outageHint, retryPauseMs } from '../client/retries/retry_policy.ts';
 import {
   type AttemptOutcome,
@@ -26,7 +27,7 @@ import {
 import { createStore } from '../client/store.ts';
 import type { CallByName, Channel, ChannelOptions } from '../client/types/channel.ts';
 import { SeenRevisions } from '../client/types/seen_revisions.ts';
-import type { Store } from '../client/types/store_types.ts';
+import type { Codec, Store } from '../client/types/store_types.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { Ports } from '../foundation/ports.ts';
@@ -44,7 +45,8 @@ import type { ReadOptions, WatchBatch, WatchRequest } from '../wire/messages/mes
 
 const WATCH_POLL_MS = 100;
 
-export interface MemberStoreOptions {
+export interface MemberStoreOptions extends KeyForm {
+  readonly codec?: Codec<unknown> | undefined;
   /** The service that the listeners use, with its middleware. */
   readonly service: Service;
   readonly config: Config;
@@ -66,14 +68,17 @@ export class MemberStore {
 
   get store(): Store {
     if (this.#store !== undefined) return this.#store;
-    const { config, ports, tracer, strict } = this.#options;
-    this.#store = createStore({
+    const { config, ports, tracer, strict, codec } = this.#options;
+    const bytes = createStore({
       channel: tracedChannel(new MemberChannel(this.#options), tracer),
       limits: { ...config.limits, strict },
       ports,
       maxSessionResults: config.limits.maxSessionResults,
       timeoutMs: config.node.requestTimeoutMs,
     });
+    const withKeys = keyFormOf(this.#options)(bytes);
+    // The overloads of `startServer` give the store its type.
+    this.#store = (codec === undefined ? withKeys : withKeys.withCodec(codec)) as Store;
     // A store without a session closes without a call, so this cannot fail.
     if (this.#closing !== undefined) void this.#store.close();
     return this.#store;
@@ -104,16 +109,17 @@ class Attempts implements WriteConnection {
   }
 }
 
-class MemberChannel implements Channel {
+export class MemberChannel implements Channel {
   readonly needsSession = true;
   readonly seen = new SeenRevisions();
   readonly #service: Service;
-  readonly #local: ServiceChannel;
+  /** Makes one attempt of a call. */
+  readonly local: ServiceChannel;
   readonly #ports: Ports;
   readonly #timeoutMs: number;
   readonly #writes = new WriteLine<Attempts>();
   readonly #attempts = new Attempts();
-  #isClosed = false;
+  isClosed = false;
   #hasEnded = false;
 
   constructor({ service, ports, config, ended }: MemberStoreOptions) {
@@ -121,7 +127,7 @@ class MemberChannel implements Channel {
     // The caller tells this process's calls from the node's own, in logs and in the audit.
     const caller = callerOf('process', {});
     expectOrderedRetries(caller);
-    this.#local = new ServiceChannel(service, {
+    this.local = new ServiceChannel(service, {
       caller: { identity: INTERNAL_IDENTITY, caller },
       timers: ports.timers,
     });
@@ -148,7 +154,7 @@ class MemberChannel implements Channel {
       let outcome: AttemptOutcome = 'settled';
       line.sent(ticket, this.#attempts);
       try {
-        const result = await this.#attempts.track(this.#local.write(command, call));
+        const result = await this.#attempts.track(this.local.write(command, call));
         const refusal = refusalOfAttempt(result);
         if (refusal !== undefined) throw refusal;
         return result;
@@ -164,7 +170,7 @@ class MemberChannel implements Channel {
       }
     };
     try {
-      const result = await this.#retried(attempt, options, true);
+      const result = await this.retried(attempt, options, true);
       this.seen.wrote(result.revision);
       return result;
     } finally {
@@ -186,23 +192,21 @@ class MemberChannel implements Channel {
     timer.cancel();
     ignoreSignal?.();
     if (signal?.aborted) throw cancelled(false);
-    if (this.#isClosed) throw new KvError('CLOSED', 'the store was closed');
+    if (this.isClosed) throw new KvError('CLOSED', 'the store was closed');
   }
 
   readonly get: Channel['get'] = (request, options) =>
-    this.#retried((call) => this.#local.get(this.#afterOwnWrites(request), call), options, true);
+    this.retried((call) => this.local.get(this.#afterOwnWrites(request), call), options, true);
 
   readonly scan: Channel['scan'] = (request, options) =>
-    this.#retried((call) => this.#local.scan(this.#afterOwnWrites(request), call), options, true);
+    this.retried((call) => this.local.scan(this.#afterOwnWrites(request), call), options, true);
 
   readonly range: Channel['range'] = async (request, options) =>
-    this.#retried((call) => this.#local.range(this.#afterOwnWrites(request), call), options, true);
+    this.retried((call) => this.local.range(this.#afterOwnWrites(request), call), options, true);
 
   readonly call: CallByName = (name, args, options) => {
     const isRepeatable = tcpCallOf(name).changes !== true;
-    return Promise.resolve(
-      this.#retried((call) => this.#local.call(name, args, call), options, isRepeatable),
-    );
+    return Promise.resolve(this.retried((call) => this.local.call(name, args, call), options, isRepeatable));
   };
 
   /** Outlasts a time in which the node applies nothing, because it has no other node to resume on. */
@@ -210,7 +214,7 @@ class MemberChannel implements Channel {
     let fromRevision = request.fromRevision || this.startRevision() + 1;
     for (;;) {
       try {
-        for await (const batch of this.#local.watch({ ...request, fromRevision }, options)) {
+        for await (const batch of this.local.watch({ ...request, fromRevision }, options)) {
           fromRevision = Math.max(fromRevision, batch.revision + 1);
           yield batch;
         }
@@ -226,22 +230,22 @@ class MemberChannel implements Channel {
     do {
       await sleep(this.#ports, WATCH_POLL_MS);
       if (signal?.aborted) throw cancelled(false);
-      if (this.#isClosed) throw new KvError('CLOSED', 'the store was closed');
+      if (this.isClosed) throw new KvError('CLOSED', 'the store was closed');
     } while (!this.#hasEnded && this.#service.summary().isLeftBehind);
   }
 
   readonly outageHint = (): string =>
     this.#service.knownMembers().length > 1 ? outageHint(this.#service.summary().leader !== 0) : '';
 
-  readonly snapshot: NonNullable<Channel['snapshot']> = (options) => this.#local.snapshot(options);
+  readonly snapshot: NonNullable<Channel['snapshot']> = (options) => this.local.snapshot(options);
 
   startRevision(): number {
-    return this.#local.startRevision();
+    return this.local.startRevision();
   }
 
   close(): Promise<void> {
-    this.#isClosed = true;
-    return this.#local.close();
+    this.isClosed = true;
+    return this.local.close();
   }
 
   /**
@@ -249,12 +253,12 @@ class MemberChannel implements Channel {
    * a node ignores the `minRevision` of an `eventual` read.
    */
   #afterOwnWrites<R extends ReadOptions>(request: R): R {
-    if (request.level !== 'eventual' || this.#local.startRevision() >= request.minRevision) return request;
+    if (request.level !== 'eventual' || this.local.startRevision() >= request.minRevision) return request;
     return { ...request, level: 'sequential' };
   }
 
   /** Returns a local read's response without a promise. */
-  #retried<T>(
+  retried<T>(
     attempt: (options: ChannelOptions) => MaybePromise<T>,
     options: ChannelOptions,
     isRepeatable: boolean,
@@ -274,7 +278,7 @@ class MemberChannel implements Channel {
         const pauseMs = retryPauseMs(error, attempts, () => random.next());
         await sleep(this.#ports, Math.max(0, Math.min(pauseMs, deadlineMs - clock.monotonicMs())), signal);
         if (signal.aborted) throw cancelled(maybeApplied);
-        if (this.#isClosed) throw new KvError('CLOSED', 'the store was closed', { maybeApplied });
+        if (this.isClosed) throw new KvError('CLOSED', 'the store was closed', { maybeApplied });
         const timeoutMs = deadlineMs - clock.monotonicMs();
         if (timeoutMs < 1) {
           const why = `request timed out; the last attempt failed with ${code}: ${message}`;

@@ -9,6 +9,7 @@
  * - The server listens on loopback by default.
  * - `stop` first reports the node as not ready, then transfers leadership, then closes the listeners, then
  *   everything else.
+ * - A member that is removed closes all but its store, whose calls keep saying why they fail.
  */
 
 import { resolve } from 'node:path';
@@ -16,15 +17,16 @@ import { DuplexConnector } from '../../transports/duplex_connector.ts';
 import type { PeerTransport } from '../../transports/peer_transport.ts';
 import { resolveHost, resolveListenAddresses } from '../../transports/server_addresses.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
+import type { DecodingOptions } from '../client/connect.ts';
 import type { ConnectOptions } from '../client/connect_with.ts';
 import { ANY, KnownOptions } from '../client/requests/known_options.ts';
-import { FLAG } from '../client/requests/option_names.ts';
-import type { Store } from '../client/types/store_types.ts';
+import { CODEC, FLAG, oneOf } from '../client/requests/option_names.ts';
+import type { CallOptions, Store } from '../client/types/store_types.ts';
 import { LOGGER, MIDDLEWARE } from '../embedded/hook_rules.ts';
 import { parseAddress, schemeOf } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
-import { BoundedWarnings, processWarnings } from '../foundation/observability/logger.ts';
+import { BoundedWarnings, processWarnings, weighty } from '../foundation/observability/logger.ts';
 import { withTimerBoundary } from '../foundation/observability/timer_boundary.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import { residentBytes } from '../foundation/process_usage.ts';
@@ -58,7 +60,9 @@ import { openListeners } from './listeners.ts';
 import type { Machine } from './machine.ts';
 import { MemberStore } from './member_store.ts';
 import { serverMetrics } from './metrics/server_metrics.ts';
+import { watchMissingMembers } from './missing_members.ts';
 import { NameGuard } from './nats_name/name_guard.ts';
+import { type MemberStatus, ownMembership, type RemovalOptions } from './own_membership.ts';
 import { PeerEventLogger } from './peer_event_logger.ts';
 import {
   awaitFirstAttempt,
@@ -82,7 +86,8 @@ import { configWithTransport, TRANSPORT } from './transport_option.ts';
 
 /**
  * `Join` is the type of `join`: `startServer` takes a string or a list. `Amount` is the type of sizes and
- * durations in `config`: it takes numbers, and strings with units.
+ * durations in `config`: it takes numbers, and strings with units. `startServer` also takes `keys` and
+ * `codec`.
  */
 export interface ServerOptions<Join = string, Amount = number> {
   /** The data directory, which is created if it is missing. */
@@ -124,9 +129,15 @@ export interface ServerOptions<Join = string, Amount = number> {
 }
 
 const DEFAULT_LEADER_WAIT_MS = 60_000;
+/** A removed member ends after this long even if it cannot close, as when its disk has stalled. */
+const CLOSE_WAIT_MS = 10_000;
 
-type GivenOptions = ServerOptions<string | readonly string[], number | string>;
-export type CheckedOptions = GivenOptions & { readonly logger: Logger };
+type GivenOptions = ServerOptions<string | readonly string[], number | string> & DecodingOptions<unknown>;
+/** `expectsOutages` turns off the warnings of missing members, for a test that breaks its cluster. */
+export type CheckedOptions = GivenOptions & { readonly logger: Logger; readonly expectsOutages?: boolean };
+
+/** Any other value only warns: earlier releases ignored the name, which a program's own settings may hold. */
+const ADDED_LATER = { repair: () => undefined, dropsNull: true, isLateAddition: true };
 
 const SERVER_OPTIONS = new KnownOptions<GivenOptions>(
   'startServer',
@@ -142,6 +153,8 @@ const SERVER_OPTIONS = new KnownOptions<GivenOptions>(
     etcdListenIfFree: ANY,
     middleware: MIDDLEWARE,
     tracer: ANY,
+    keys: { ...oneOf('utf8', 'tuple'), ...ADDED_LATER },
+    codec: { ...CODEC, ...ADDED_LATER },
     strict: FLAG,
   },
   ['place', 'settings', 'listen', 'membership', 'security', 'effect'],
@@ -172,7 +185,7 @@ function checkedOptions(given: GivenOptions, extra: unknown): CheckedOptions {
 }
 
 /** A node that runs in this process and serves clients, as `startServer` returns it. */
-export interface Server extends AsyncDisposable {
+export interface Server<S = Store> extends AsyncDisposable {
   readonly nodeId: number;
   readonly clusterId: string;
   readonly clientAddress: string;
@@ -185,20 +198,38 @@ export interface Server extends AsyncDisposable {
    * This member's store, without a connection and with root's permissions. Writes go to the leader, and reads
    * and watches use this member's data. `stop` closes it.
    */
-  readonly store: Store;
+  readonly store: S;
   /**
-   * Resolves when the server stops on its own: with the failure, or with undefined if it was removed from the
-   * cluster.
+   * Resolves with undefined when this member has left or was removed, and has freed its ports and directory.
+   * Resolves with the error if it fails; it then keeps both until `stop`. A plain `stop` does not resolve it.
    */
   readonly ended: Promise<KvError | undefined>;
   /**
    * Resolves once this member knows a leader.
    * @param timeoutMs Default: a minute.
-   * @throws KvError NO_LEADER
+   * @throws KvError NO_LEADER, which names the members that it waits for; UNAVAILABLE if it has ended
    */
   whenLed(timeoutMs?: number): Promise<void>;
-  /** Hands over the leadership, and closes the server. `await using` calls it. */
+  /** Lists the members with their health. Without a leader, the list is this member's own copy. */
+  members(options?: CallOptions): Promise<MemberStatus[]>;
+  /**
+   * Removes a member from the cluster for good.
+   * @throws KvError MEMBER_UNAVAILABLE if the remaining voters would have no working majority;
+   * MEMBER_NOT_FOUND, also for the last voter; TIMEOUT, after which the removal may still take effect
+   */
+  removeMember(id: number, options?: RemovalOptions): Promise<void>;
+  /**
+   * Removes this member from the cluster, and then stops. If the removal fails, the server keeps running.
+   * @throws KvError as `removeMember`; CLOSED after `stop`
+   */
+  leave(options?: RemovalOptions): Promise<void>;
+  /**
+   * Hands over the leadership, and closes the server, which stays a member. It first waits for a `leave` in
+   * progress. `await using` calls it.
+   */
   stop(): Promise<void>;
+  /** Another name for `stop`. */
+  close(): Promise<void>;
 }
 
 /**
@@ -383,13 +414,19 @@ async function startNodeAndListeners(
   probes.serve(listeners.pages);
   await claim.start();
   const promotion = startAutoPromotion(node, ports, options.logger);
-  const member = new MemberStore({ service, config, ports, tracer, strict: options.strict, ended });
-  const close = async (): Promise<void> => {
+  const missing = options.expectsOutages ? undefined : watchMissingMembers(node, ports.timers, logger);
+  const { strict, keys, codec } = options;
+  const storeOptions = { service, config, ports, tracer, strict, keys, codec, ended };
+  const member = new MemberStore(storeOptions);
+  const membership = ownMembership(node, storeOptions);
+  let released: Promise<void> | undefined;
+  const release = async (storeClosed?: Promise<void>): Promise<void> => {
+    missing?.cancel();
     promotion.stop();
     claim.stop();
     ownAddresses.stop();
     try {
-      await Promise.all([member.close(), listeners.close()]);
+      await Promise.all([storeClosed, membership.close(), listeners.close()]);
     } finally {
       await audit.close();
       metrics.close();
@@ -399,6 +436,23 @@ async function startNodeAndListeners(
       await bus?.close();
       await probes.close();
     }
+  };
+  const close = async (): Promise<void> => {
+    released ??= release(member.close());
+    await Promise.all([member.close(), released]);
+  };
+  const releaseRemoved = (resolve: (value: undefined) => void): void => {
+    const message = `node ${server.nodeId} was removed from the cluster and stops: to add it as a new member, start it with an empty directory in place of ${path}, and join`;
+    if (membership.leaving() === undefined) logger.warn(message, weighty('KVORUM_MEMBER_REMOVED'));
+    probes.lifecycle.stopping();
+    const limit = ports.timers.after(CLOSE_WAIT_MS, () => resolve(undefined));
+    released ??= release();
+    void released
+      .catch((error) => logger.error('failed to close a removed member', { error }))
+      .then(() => {
+        limit.cancel();
+        resolve(undefined);
+      });
   };
   const kill = (): Promise<void> => {
     probes.lifecycle.stopping();
@@ -415,12 +469,18 @@ async function startNodeAndListeners(
     get store() {
       return member.store;
     },
-    ended,
+    ended: ended.then((failure) => failure ?? new Promise<undefined>(releaseRemoved)),
     whenLed: (timeoutMs = DEFAULT_LEADER_WAIT_MS) => node.whenLed(timeoutMs),
+    members: membership.list,
+    removeMember: membership.remove,
+    leave: (removal) => membership.leave(removal).then(server.stop),
     async stop() {
-      await probes.drain(node);
+      if (released === undefined) await probes.drain(node);
+      // The caller of `leave` gets its error.
+      await Promise.allSettled([membership.leaving()]);
       await close();
     },
+    close: () => server.stop(),
     [Symbol.asyncDispose]: () => server.stop(),
   };
   return { server, node, kill };

@@ -45,7 +45,7 @@ async function assertStateLost(lab: ClusterLab, id: number): Promise<void> {
   const reason = await startAndAwaitFailure(lab, id);
   assert.is(reason?.code, 'MEMBER_STATE_LOST', reason?.message);
   assert.match(reason!.message, new RegExp(`kvorum member remove ${id}"`));
-  assert.match(reason!.message, /--join/);
+  assert.match(reason!.message, /join instead of founders/);
 }
 
 /** Returns a copy of the disk of a stopped or running node. */
@@ -92,7 +92,7 @@ test('does not bootstrap again when two initial members return empty while the t
   const [first, second] = await Promise.all([lab.startNode(1), lab.startNode(2)]);
   assert.match(
     (await failureOf(first.node.whenLed(1_500))).message,
-    /response yet from node 3 \(memory:3\).*--join/,
+    /response yet from node 3 \(memory:3\).*join later/,
   );
   assert.is(first.node.service.status().term, 0);
   const third = await lab.startNode(3);

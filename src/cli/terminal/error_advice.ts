@@ -267,7 +267,7 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
   MEMBER_UNAVAILABLE: {
     means:
       'A removal or a leadership transfer depends on a member that is down or lags. Nothing was changed.',
-    help: '`kvorum status` shows which members respond.',
+    help: '`kvorum status` shows which members respond. `kvorum member remove --force` skips the check.',
   },
   LEARNER_NOT_READY: {
     means: 'The learner has not caught up, so it cannot become a voter yet.',

@@ -171,7 +171,7 @@ export class AdminClient implements AsyncDisposable {
   }
 }
 
-function checkedId(id: number): number {
+export function checkedId(id: number): number {
   if (Number.isSafeInteger(id) && id >= 0) return id;
   throw new KvError('INVALID_ARGUMENT', `the member id is ${id}, allowed: whole numbers from 0`);
 }

@@ -298,7 +298,7 @@ export class Membership {
         throw new KvError('LEARNER_NOT_READY', `cannot promote node ${change.id}: ${problem}; try again`);
       throw new KvError(
         'MEMBER_UNAVAILABLE',
-        `cannot remove node ${change.id}: ${problem}. Bring back or remove what is down first, or use --force, which stops the cluster until a majority works`,
+        `cannot remove node ${change.id}: ${problem}. Bring back or remove what is down first, or set force: true, which stops the cluster until a majority works`,
       );
     }
   }

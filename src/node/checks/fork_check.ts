@@ -63,7 +63,7 @@ const querySchema = lazy(() => z.object({ lineage: claimSchema() }));
 type Claim = z.infer<ReturnType<typeof claimSchema>>;
 
 const replacement = (id: NodeId): string =>
-  `To replace the member, remove it through a running node ("kvorum member remove ${id}"), then start it with an empty data directory and --join HOST:PORT`;
+  `To replace the member, remove it through a running node (server.removeMember(${id}), or "kvorum member remove ${id}"), then start it with an empty data directory and join`;
 
 interface ForkCheckOptions {
   readonly record: LineageRecord;
@@ -156,7 +156,7 @@ export class ForkCheck {
       this.#isBootstrapping = false;
       return stop(
         `this directory is new, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory`,
-        `${replacement(to)}. To start a new store instead, stop the other cluster or choose another --peer-listen, and empty the directory`,
+        `${replacement(to)}. To start a new store instead, stop the other cluster or choose another server.peerListen, and empty the directory`,
       );
     }
     // A peer has dialed this address, but expects another cluster or node ID here. Act only if the previous
@@ -184,7 +184,7 @@ export class ForkCheck {
     if (this.#options.hasOtherFounders) return;
     stop(
       `this store was bootstrapped empty at ${new Date(record.bootstrappedMs).toISOString()}, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory. Writes that this store accepted are not in that cluster`,
-      `${replacement(to)}. To keep this store instead, stop the other cluster or choose another --peer-listen, and delete epochs.json`,
+      `${replacement(to)}. To keep this store instead, stop the other cluster or choose another server.peerListen, and delete epochs.json`,
     );
   }
 

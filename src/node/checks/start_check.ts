@@ -143,6 +143,11 @@ export class StartCheck {
     return this.#passed;
   }
 
+  /** True while this node is an initial member on its first start, and waits for the others. */
+  get isFounding(): boolean {
+    return this.#options.record.founding && !this.#isConfirmed && this.waitingFor !== '';
+  }
+
   /**
    * Starts asking the peers whether this node has lost state since its last run. Call before starting the
    * transport.
@@ -253,7 +258,7 @@ export class StartCheck {
       .map(({ id, peerAddress }) => `${id} (${peerAddress})`)
       .join(', ');
     return record.founding
-      ? `cluster bootstrap is waiting for the initial members, with no response yet from node ${missing}: start it, or bootstrap with the available nodes and add the others later (--join). If no initial member has ever run, membership.bootstrapWithMajority lets a majority of them bootstrap`
+      ? `cluster bootstrap is waiting for the initial members, with no response yet from node ${missing}: start it, or list only the available nodes as founders and let the others join later. If no initial member has ever run, membership.bootstrapWithMajority lets a majority of them bootstrap`
       : `this node needs a majority to rejoin the cluster, with no response yet from node ${missing}`;
   }
 
@@ -363,7 +368,7 @@ export class StartCheck {
   stopForGood(problem: string, remedy?: string): void {
     const { record, raft, path, logger, onFailure } = this.#options;
     if (this.#closed || record.lost !== '') return;
-    const replace = `This member must not serve or vote, or acknowledged writes could be lost. Remove it through a running node ("kvorum member remove ${raft.id}"), then start it with an empty data directory and --join HOST:PORT instead of --id and --cluster. If no majority is left, run "kvorum recover" on a member that has its data`;
+    const replace = `This member must not serve or vote, or acknowledged writes could be lost. Remove it through a running node (server.removeMember(${raft.id}), or "kvorum member remove ${raft.id}"), then start it with an empty data directory and join instead of founders. If no majority is left, run "kvorum recover" on a member that has its data`;
     const message = `${path}: ${problem}. ${remedy ?? replace}`;
     this.#epoch = undefined;
     this.#passed = false;

@@ -197,7 +197,7 @@ export async function hasPeers(
 export function memberAdvice({ nodeId }: Identity): string {
   return (
     'the node has lost data that it acknowledged to its cluster and cannot start. Restore the original file, or remove the node ' +
-    `(kvorum member remove ${nodeId}) and let it join again with an empty directory. If no other member is left, use kvorum recover`
+    `(server.removeMember(${nodeId}), or kvorum member remove ${nodeId}) and let it join again with an empty directory. If no other member is left, use kvorum recover`
   );
 }
 

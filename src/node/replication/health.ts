@@ -5,12 +5,12 @@
  * For example, a write that finds the disk full leads to `health.note({ hasRefusedWrite: true })`. That makes
  * `health.policy.expectsRoom` false, which turns off the synchronous fast path for writes.
  */
-import { KvError } from '../../foundation/errors.ts';
+import type { KvError } from '../../foundation/errors.ts';
 import type { Condition } from '../../service/condition.ts';
 import { type Assessment, assess, UNASSESSED } from '../condition/assess.ts';
 import type { Facts } from '../condition/facts.ts';
 import { type Policy, policyOf } from '../condition/policy.ts';
-import { failureReason, STOPPING, type StopReason } from '../stop_reason.ts';
+import { failureReason, REMOVED, STOPPING, type StopReason } from '../stop_reason.ts';
 
 export class Health {
   facts: Facts;
@@ -18,7 +18,7 @@ export class Health {
   policy: Policy = policyOf(UNASSESSED);
   /**
    * Builds the error for the calls that the node aborts when it ends. The error says that the node is
-   * stopping or, if the node has failed, names the failure.
+   * stopping or was removed or, if the node has failed, names the failure.
    */
   endReason: StopReason = STOPPING;
   /**
@@ -48,13 +48,15 @@ export class Health {
     this.note({ failureCode: error.code });
   }
 
+  noteRemoval(): void {
+    if (this.facts.failureCode === undefined) this.endReason = REMOVED;
+    this.note({ isRemoved: true });
+  }
+
   /** Throws if the node is stopping, has failed or was removed. */
   readonly checkOpen = (): void => {
     const { life } = this.assessment.condition;
     if (life === 'running') return;
-    if (this.facts.isStopping) throw STOPPING(false);
-    throw life === 'removed'
-      ? new KvError('UNAVAILABLE', 'this node was removed from the cluster')
-      : this.endReason(false);
+    throw this.facts.isStopping && life !== 'removed' ? STOPPING(false) : this.endReason(false);
   };
 }

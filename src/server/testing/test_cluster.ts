@@ -92,6 +92,7 @@ class Cluster implements TestCluster {
         logger: withNodeId(logger, id),
         founders: { id, members },
         transport: transports[at],
+        expectsOutages: true,
       });
       this.#members.set(id, node);
     }

@@ -13,6 +13,7 @@ const HEAD = [
   `import { type Collection, collection, type FindRangeOptions, type IndexOptions } from ${JSON.stringify(join(ROOT, 'build/src/layers/collections.js'))};`,
   `import { type Queue, queue } from ${JSON.stringify(join(ROOT, 'build/src/layers/queue.js'))};`,
   `import { z } from ${JSON.stringify(join(ROOT, 'node_modules/zod/index.js'))};`,
+  `import { type Server, type ServerOptions, startServer, stringCodec } from ${JSON.stringify(join(ROOT, 'build/src/index.js'))};`,
   'declare const store: Store;',
   'interface User { email: string; age: number; home?: { city: string }; lines: { n: number }[]; boss?: User }',
   "const schema = z.object({ email: z.string(), age: z.number(), role: z.enum(['a']), at: z.date(), tags: z.array(z.string()) });",
@@ -22,6 +23,10 @@ const HEAD = [
   "const own = { prefix: 'p/', requestId: 7 };",
 ];
 const ACCEPTED = [
+  "startServer(JSON.parse('')) satisfies Promise<Server>;",
+  '(options: ServerOptions & { keys: string[] }): Promise<Server> => startServer(options);',
+  "startServer({ path: 'p', codec: stringCodec }) satisfies Promise<Server<Store<string, string>>>;",
+  "(options = { path: 'p', keys: 'utf8', codec: stringCodec } as const): Promise<Server<Store<string, string, string>>> => startServer(options);",
   '(jobs: Queue<User>): Queue<User> => ({ ...jobs, enqueueMany: (...args) => jobs.enqueueMany(...args) });',
   "[[{ payload: 1 }]].map(queue(store, 'q').enqueueMany);",
   'async (ids: Parameters<typeof users.deleteMany>[0]) => { for await (const id of ids) users.delete(id); };',
@@ -55,6 +60,7 @@ const ACCEPTED = [
   "users.migrate((old: { mail: string }) => ({ email: old.mail, age: 0, role: 'a' as const, at: new Date(), tags: [] }));",
 ];
 const REFUSED = [
+  "startServer({ path: 'p', codec: stringCodec }).then((server) => server.store.put('a', 1));",
   "store.scan({ prefix: 'p/', offset: 1 });",
   "store.scan({ prefix: 'p/', limt: 1 });",
   "store.scan({ sortTarget: 'value' });",

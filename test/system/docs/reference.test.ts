@@ -49,6 +49,8 @@ const UNEXPORTED = {
     'layers/collections/types#IdArgument',
     'layers/collections/types#Indexed',
     'layers/collections/types#Many',
+    'lazy_entries#AnyServerOptions',
+    'lazy_entries#KeyType',
   ],
   // A program writes the whole `TxnCompare` or `TxnOperation`.
   partsOfUnions: ['Compared', 'Operator', 'Target', 'TxnPut'].map(

@@ -59,6 +59,7 @@ const WITHOUT_PORTS = [
   'src/otel.ts',
   'src/server/metrics/process_metrics.ts',
   'src/server/probes.ts',
+  'src/server/restore_snapshot.ts',
   'src/server/security/client_tls.ts',
   'src/server/start_server.ts',
   'src/server/testing/',
