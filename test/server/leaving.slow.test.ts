@@ -74,8 +74,10 @@ for (const leavers of [[1], [5], [4, 5], [1, 2], [2, 1], [1, 2, 3, 4]])
         const left = Promise.all(
           leavers.map((id, at) => sleep(at * gapMs).then(() => members.server(id).leave())),
         );
-        for (let count = 1; count <= 20; count++) assert.is(await store.increment('count'), count);
-        await left;
+        const write = async (): Promise<void> => {
+          for (let count = 1; count <= 20; count++) assert.is(await store.increment('count'), count);
+        };
+        await Promise.all([left, write()]);
         assert.equal(await members.listedBy(staying[0]!), staying);
         for (const id of leavers) {
           assert.is(await members.server(id).ended, undefined);
