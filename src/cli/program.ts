@@ -1,6 +1,8 @@
 /** Builds the `kvorum` program with its global options, runs it, and reports its errors. */
+
 import { Command } from 'commander';
 import { HIDDEN, withoutCredentials } from '../foundation/settings/hidden_credentials.ts';
+import { spellAsFlags } from '../foundation/spelling.ts';
 import { VERSION } from '../foundation/version.ts';
 import { hideSecrets } from './hidden_arguments.ts';
 import { handleRepeatedFlags } from './repeated_flags.ts';
@@ -79,6 +81,7 @@ Examples:
 }
 
 export async function runProgram(addCommands: AddCommands): Promise<void> {
+  spellAsFlags();
   const program = createProgram(addCommands);
   let isService = false;
   program.hook('preAction', (_program, command) => {

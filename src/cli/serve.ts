@@ -167,9 +167,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   await server.stop();
   await tracing?.stop();
   if (failure !== undefined) {
-    const flags =
-      failure.code === 'MEMBER_STATE_LOST' ? '. To join, use --join without --id and --cluster' : '';
-    note(`kvorum: the node failed: ${failure.message}${flags} [${failure.code}]`);
+    note(`kvorum: the node failed: ${failure.message} [${failure.code}]`);
     process.exit(EXIT_FAILED);
   }
   note(

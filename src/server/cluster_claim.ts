@@ -10,12 +10,14 @@
  * | has had peers, and is alone  | unless a named address answers for another cluster       |
  * | has never had a peer         | only if the options name no node but itself              |
  */
+
 import { ClusterClient } from '../client/cluster/cluster_client.ts';
 import { resolveTransport } from '../client/connect.ts';
 import { isSameAddress } from '../foundation/address.ts';
 import { backoffMs } from '../foundation/backoff.ts';
 import { type Logger, weighty } from '../foundation/observability/logger.ts';
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
+import { spelled } from '../foundation/spelling.ts';
 import type { KvorumNode } from '../node/node.ts';
 import { hasNoPeers } from '../raft/configuration.ts';
 import type { Configuration } from '../raft/types.ts';
@@ -103,8 +105,8 @@ export class ClusterClaim {
   get #cause(): string {
     const rule =
       this.#options.join === undefined
-        ? '--cluster (founders) only bootstraps new clusters'
-        : '--join requires an empty directory';
+        ? `${spelled('founders', '--cluster')} only bootstraps new clusters`
+        : `${spelled('join', '--join')} requires an empty directory`;
     return this.#otherCluster === undefined ? rule : `${rule}, and ${this.#otherCluster}`;
   }
 
@@ -116,8 +118,8 @@ export class ClusterClaim {
     this.#hasWarned = true;
     const correctWith =
       this.#options.join === undefined
-        ? 'start the other nodes with --join and empty directories, without --id and --cluster'
-        : 'start it with an empty directory to join, or without --join to keep this store';
+        ? `start the other nodes with ${spelled('join', '--join')} and empty directories, without ${spelled('founders', '--id and --cluster')}`
+        : `start it with an empty directory to join, or without ${spelled('join', '--join')} to keep this store`;
     const listed = this.#options.founders?.members.length;
     this.#options.logger.warn(message, weighty('KVORUM_SPLIT_CLUSTER', { listed, correctWith }));
   }

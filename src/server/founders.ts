@@ -10,6 +10,7 @@ import {
 import { KvError } from '../foundation/errors.ts';
 import { showValue } from '../foundation/schema_issues.ts';
 import { isAddress } from '../foundation/settings/config.ts';
+import { spelled } from '../foundation/spelling.ts';
 import type { Member } from '../raft/types.ts';
 
 const ADDRESS_FORMAT = 'HOST:PORT, an IPv6 host in brackets';
@@ -32,7 +33,7 @@ export function checkFounders(members: readonly Member[]): void {
       if (members.length > 1 && isWildcard(address))
         throw new KvError(
           'CONFIG_INVALID',
-          `node ${id} is listed at ${address}, which peers cannot connect to: list its machine's address, and listen on it with server.clientListen and server.peerListen (--listen and --peer-listen)`,
+          `node ${id} is listed at ${address}, which peers cannot connect to: list its machine's address, and listen on it with ${spelled('server.clientListen and server.peerListen', '--listen and --peer-listen')}`,
         );
     }
   }
@@ -68,7 +69,7 @@ export function requireOwnId({ id, members }: Founders): number {
   if (id === undefined) {
     throw new KvError(
       'CONFIG_INVALID',
-      "this node is not an initial member: --cluster needs --id, or a --peer-advertise address from the list (for startServer: founders.id, or the transport's address); use --join to join a running cluster",
+      `this node is not an initial member: ${spelled('founders needs founders.id, or a server.peerAdvertise or transport', '--cluster needs --id, or a --peer-advertise')} address from the list; use ${spelled('join', '--join')} to join a running cluster`,
     );
   }
   if (members.some((member) => member.id === id)) return id;

@@ -16,6 +16,7 @@ import { KvError, messageOf } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import type { Ports } from '../foundation/ports.ts';
 import { sleep } from '../foundation/sleep.ts';
+import { spelled } from '../foundation/spelling.ts';
 import type {
   MemberAddRequest,
   MemberAddResponse,
@@ -87,6 +88,8 @@ function probe(
   return probePeer({ clusterId, id, address, ports, connectors, timeoutMs: PROBE_TIMEOUT_MS });
 }
 
+const peerAdvertise = (): string => spelled('server.peerAdvertise', '--peer-advertise HOST:PORT');
+
 function leaderUnreachableError(leader: MemberInfo | undefined, cause: unknown): KvError {
   if (leader === undefined) return new KvError('UNAVAILABLE', 'the cluster to join has no leader');
   const { id, peerAddress } = leader;
@@ -94,8 +97,7 @@ function leaderUnreachableError(leader: MemberInfo | undefined, cause: unknown):
   return new KvError(
     'UNAVAILABLE',
     `cannot reach the leader, node ${id}, at its advertised peer address ${peerAddress} (${why}). If it ` +
-      `has another address, start it with --peer-advertise HOST:PORT, or run \`kvorum member update ${id} ` +
-      '--peer-advertise HOST:PORT`',
+      `has another address, start it with ${peerAdvertise()}, or run \`kvorum member update ${id} --peer-advertise HOST:PORT\``,
     { cause },
   );
 }
@@ -118,12 +120,12 @@ export function advertisedAddresses(
   if (remoteRoute !== undefined && isLoopback(peerAddress)) {
     throw new KvError(
       'CONFIG_INVALID',
-      `the cluster has members on other machines, which cannot connect to ${peerAddress}: start this node with --peer-listen HOST:PORT, an address of this machine (they see it as ${localHost}), or with --peer-advertise HOST:PORT`,
+      `the cluster has members on other machines, which cannot connect to ${peerAddress}: start this node with ${spelled('server.peerListen', '--peer-listen HOST:PORT')}, an address of this machine (they see it as ${localHost}), or with ${peerAdvertise()}`,
     );
   }
   if (remoteRoute !== undefined && isLoopback(clientAddress))
     logger.warn(
-      `the advertised client address ${clientAddress} is reachable only from this machine: set another with --listen or --advertise`,
+      `the advertised client address ${clientAddress} is reachable only from this machine: set another with ${spelled('server.clientListen or server.clientAdvertise', '--listen or --advertise')}`,
     );
   return { peerAddress, clientAddress };
 }

@@ -32,6 +32,7 @@ import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import { residentBytes } from '../foundation/process_usage.ts';
 import { realPorts } from '../foundation/real_ports.ts';
 import type { Config, ConfigInput } from '../foundation/settings/config.ts';
+import { spelled } from '../foundation/spelling.ts';
 import { type ChoosePort, holdingPorts } from '../foundation/streams/held_ports.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { KvService } from '../node/calls/kv_service.ts';
@@ -518,7 +519,10 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
     }
   }
   if (founders === undefined && learner === true)
-    throw new KvError('CONFIG_INVALID', 'a learner needs a cluster to join: set join (--join)');
+    throw new KvError(
+      'CONFIG_INVALID',
+      `a learner needs a cluster to join: set ${spelled('join', '--join')}`,
+    );
   // The wait for former peers (fork_check.ts) counts only while they can reach this node.
   if (bus !== undefined && (founders?.members.length ?? 1) === 1) await awaitFirstAttempt(bus, ports);
   if (founders === undefined) return singleNodeIdentity(ports.random, own, tree);

@@ -32,7 +32,7 @@ test('suggests TLS when the client dials a TLS port without it', async () => {
   const secure = await startTestServer({ tls: { certFile: own.certificate, keyFile: own.key } });
   try {
     const { message } = await rejects(connect({ endpoints: [secure.tcp] }), 'UNSUPPORTED');
-    assert.match(message, /over TLS only.*--cacert/);
+    assert.match(message, /over TLS only: connect with tls or https:/);
   } finally {
     await secure.stop();
     certificates.remove();

@@ -92,7 +92,7 @@ test('does not bootstrap again when two initial members return empty while the t
   const [first, second] = await Promise.all([lab.startNode(1), lab.startNode(2)]);
   assert.match(
     (await failureOf(first.node.whenLed(1_500))).message,
-    /response yet from node 3 \(memory:3\).*join later/,
+    /response yet from node 3 \(memory:3\).*later \(join\)/,
   );
   assert.is(first.node.service.status().term, 0);
   const third = await lab.startNode(3);

@@ -14,6 +14,7 @@
  * - The GCM tag also covers the header and the object name, so one object cannot be substituted for another.
  * - A key file's content never appears in messages.
  */
+
 import { createCipheriv, createDecipheriv, createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
@@ -21,6 +22,7 @@ import { gunzip, gzip } from 'node:zlib';
 import { KvError, messageOf, unreadableFile } from '../../foundation/errors.ts';
 import type { Random } from '../../foundation/ports.ts';
 import { checkPrivateFile } from '../../foundation/private_file.ts';
+import { spelled } from '../../foundation/spelling.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { damagedObject } from './archive_format.ts';
@@ -106,7 +108,7 @@ function decrypt(name: string, reader: ByteReader, key: EncryptionKey | undefine
   if (key === undefined)
     throw new KvError(
       'CONFIG_INVALID',
-      `${name} is encrypted: give the key that the backup was made with (--encrypt-key-file)`,
+      `${name} is encrypted: give the key that the backup was made with (${spelled('backup.encryptKeyFile', '--encrypt-key-file')})`,
     );
   const keyId = reader.view(KEY_ID_BYTES);
   if (Buffer.compare(keyId, key.id) !== 0)

@@ -115,6 +115,10 @@ const RULES: readonly Rule[] = [
     advice: 'The user needs a new certificate: `kvorum certs client NAME` issues one.',
   },
   {
+    when: ({ message }) => message.includes('over TLS only: connect'),
+    advice: 'Pass --certs-dir or --cacert.',
+  },
+  {
     reasons: ['certificate'],
     advice: 'Check --cacert, --cert and --key.',
   },

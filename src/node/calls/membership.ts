@@ -358,7 +358,7 @@ function checkPeerAddress(address: string): void {
 function wildcardAddressError(address: string, owner: string): KvError {
   return new KvError(
     'INVALID_ARGUMENT',
-    `${owner} advertises the wildcard address ${address}, which others cannot connect to: start that node with --peer-advertise HOST:PORT and --advertise HOST:PORT set to a reachable host`,
+    `${owner} advertises the wildcard address ${address}, which others cannot connect to: set that node's server.peerAdvertise and server.clientAdvertise to a reachable host`,
   );
 }
 

@@ -14,12 +14,14 @@
  * - The lineage is the first frame on every connection, so a fork is known before the peer's Raft messages.
  * - A peer of a release without lineages counts as having the same history.
  */
+
 import * as z from 'zod';
 import type { ForeignDial } from '../../../transports/transport.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Clock, Timers } from '../../foundation/ports.ts';
 import { sleep } from '../../foundation/sleep.ts';
+import { removalOf, spelled } from '../../foundation/spelling.ts';
 import { isSoleVoter, isVoter } from '../../raft/configuration.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import { lineageSchema } from '../../wire/lineage_schema.ts';
@@ -63,7 +65,7 @@ const querySchema = lazy(() => z.object({ lineage: claimSchema() }));
 type Claim = z.infer<ReturnType<typeof claimSchema>>;
 
 const replacement = (id: NodeId): string =>
-  `To replace the member, remove it through a running node (server.removeMember(${id}), or "kvorum member remove ${id}"), then start it with an empty data directory and join`;
+  `To replace the member, remove it through a running node (${removalOf(id)}), then start it with an empty data directory and ${spelled('join', '--join HOST:PORT')}`;
 
 interface ForkCheckOptions {
   readonly record: LineageRecord;
@@ -156,7 +158,7 @@ export class ForkCheck {
       this.#isBootstrapping = false;
       return stop(
         `this directory is new, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory`,
-        `${replacement(to)}. To start a new store instead, stop the other cluster or choose another server.peerListen, and empty the directory`,
+        `${replacement(to)}. To start a new store instead, stop the other cluster or choose another ${spelled('server.peerListen', '--peer-listen')}, and empty the directory`,
       );
     }
     // A peer has dialed this address, but expects another cluster or node ID here. Act only if the previous
@@ -184,7 +186,7 @@ export class ForkCheck {
     if (this.#options.hasOtherFounders) return;
     stop(
       `this store was bootstrapped empty at ${new Date(record.bootstrappedMs).toISOString()}, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory. Writes that this store accepted are not in that cluster`,
-      `${replacement(to)}. To keep this store instead, stop the other cluster or choose another server.peerListen, and delete epochs.json`,
+      `${replacement(to)}. To keep this store instead, stop the other cluster or choose another ${spelled('server.peerListen', '--peer-listen')}, and delete epochs.json`,
     );
   }
 

@@ -19,11 +19,13 @@
  *   request was sent. A late response therefore causes no false alarm.
  * - A sole voter skips the check.
  */
+
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { Random, TimerHandle, Timers } from '../../foundation/ports.ts';
+import { removalOf, spelled } from '../../foundation/spelling.ts';
 import { isVoter } from '../../raft/configuration.ts';
 import type { Configuration, NodeId, RaftCore } from '../../raft/types.ts';
 import {
@@ -258,7 +260,7 @@ export class StartCheck {
       .map(({ id, peerAddress }) => `${id} (${peerAddress})`)
       .join(', ');
     return record.founding
-      ? `cluster bootstrap is waiting for the initial members, with no response yet from node ${missing}: start it, or list only the available nodes as founders and let the others join later. If no initial member has ever run, membership.bootstrapWithMajority lets a majority of them bootstrap`
+      ? `cluster bootstrap is waiting for the initial members, with no response yet from node ${missing}: start it, or bootstrap with the available nodes and add the others later (${spelled('join', '--join')}). If no initial member has ever run, membership.bootstrapWithMajority lets a majority of them bootstrap`
       : `this node needs a majority to rejoin the cluster, with no response yet from node ${missing}`;
   }
 
@@ -368,7 +370,7 @@ export class StartCheck {
   stopForGood(problem: string, remedy?: string): void {
     const { record, raft, path, logger, onFailure } = this.#options;
     if (this.#closed || record.lost !== '') return;
-    const replace = `This member must not serve or vote, or acknowledged writes could be lost. Remove it through a running node (server.removeMember(${raft.id}), or "kvorum member remove ${raft.id}"), then start it with an empty data directory and join instead of founders. If no majority is left, run "kvorum recover" on a member that has its data`;
+    const replace = `This member must not serve or vote, or acknowledged writes could be lost. Remove it through a running node (${removalOf(raft.id)}), then start it with an empty data directory and ${spelled('join instead of founders', '--join HOST:PORT instead of --id and --cluster')}. If no majority is left, run "kvorum recover" on a member that has its data`;
     const message = `${path}: ${problem}. ${remedy ?? replace}`;
     this.#epoch = undefined;
     this.#passed = false;

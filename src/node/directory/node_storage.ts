@@ -32,6 +32,7 @@ import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { AppliedState } from '../../foundation/record.ts';
 import type { Config } from '../../foundation/settings/config.ts';
+import { spelled } from '../../foundation/spelling.ts';
 import { StateMachine } from '../../kv/state_machine.ts';
 import type { Configuration } from '../../raft/types.ts';
 import { makeDataDirectory } from '../../storage/disk/data_directory.ts';
@@ -170,7 +171,7 @@ async function openLocked(
   if (identity?.tree === 'rocksdb' && config.storage.tree !== 'rocksdb') {
     throw new KvError(
       'CONFIG_INVALID',
-      `storage.tree is "${config.storage.tree}", but ${path} was created with "${identity.tree}": set storage.tree (--tree) to "${identity.tree}", or use an empty directory`,
+      `storage.tree is "${config.storage.tree}", but ${path} was created with "${identity.tree}": set ${spelled('storage.tree', 'storage.tree (--tree)')} to "${identity.tree}", or use an empty directory`,
     );
   }
   const kind = await chooseTree(options, identity?.tree);

@@ -160,11 +160,9 @@ export function checkClientCertificate(
   if (certificate === undefined) {
     const refusal =
       policy === 'yes'
-        ? new KvError(
-            'AUTH_FAILED',
-            'the node requires a client certificate: set cert and key, or --cert and --key',
-            { details: { reason: 'certificate' } },
-          )
+        ? new KvError('AUTH_FAILED', 'the node requires a client certificate: set cert and key', {
+            details: { reason: 'certificate' },
+          })
         : undefined;
     return { name: undefined, refusal };
   }

@@ -11,6 +11,7 @@
  * - All connections share one context until a file changes.
  * - If the changed files are invalid, the old context stays in use, and later connection errors mention this.
  */
+
 import { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import {
@@ -23,6 +24,7 @@ import {
 } from 'node:tls';
 import { parseAddress } from '../../foundation/address.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { spelled } from '../../foundation/spelling.ts';
 import type { ByteStream, Dial } from '../../foundation/streams/byte_stream.ts';
 import { SOCKET_OPTIONS } from '../../foundation/streams/net_streams.ts';
 import { pemBlocks } from '../certificates/pem.ts';
@@ -253,15 +255,14 @@ function tlsFailure(cause: Error, isSecured: boolean): KvError {
   if (NOT_TRUSTED.test(code))
     return new KvError(
       'AUTH_FAILED',
-      `the node's certificate is not trusted (${code}): pass its CA certificate as ca, caFile or --cacert`,
+      `the node's certificate is not trusted (${code}): pass its CA certificate as ${spelled('ca or caFile', '--cacert')}`,
       { cause, details: { reason: 'certificate' } },
     );
   if (reason.includes('CERTIFICATE_REQUIRED'))
-    return new KvError(
-      'AUTH_FAILED',
-      'the node requires a client certificate: set cert and key, or --cert and --key',
-      { cause, details: { reason: 'certificate' } },
-    );
+    return new KvError('AUTH_FAILED', 'the node requires a client certificate: set cert and key', {
+      cause,
+      details: { reason: 'certificate' },
+    });
   if (reason.includes('ALERT_PROTOCOL_VERSION'))
     return new KvError('UNSUPPORTED', 'the server does not support TLS 1.3', { cause });
   const [alert] = /ALERT_[A-Z_]+/.exec(reason) ?? [];
@@ -273,7 +274,7 @@ function tlsFailure(cause: Error, isSecured: boolean): KvError {
   if (NO_TLS.test(reason))
     return new KvError(
       'UNSUPPORTED',
-      'the server does not use TLS: connect without tls, --cacert or https://',
+      `the server does not use TLS: connect without ${spelled('tls', '--cacert')} or https://`,
       { cause },
     );
   return isSecured ? closedAfterHandshake(cause) : new KvError('UNAVAILABLE', cause.message, { cause });

@@ -180,10 +180,7 @@ export function openClientTls(config: Config, ports: Ports, logger: Logger): Cli
 function checkPlaintext(mode: ClientTlsMode['mode']): CertificateCheck {
   const refusal =
     mode === 'require'
-      ? new KvError(
-          'UNSUPPORTED',
-          'the node accepts connections over TLS only: connect with tls or https://, on the command line with --certs-dir or --cacert',
-        )
+      ? new KvError('UNSUPPORTED', 'the node accepts connections over TLS only: connect with tls or https://')
       : undefined;
   return { name: undefined, refusal };
 }

@@ -16,6 +16,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import { shellQuote } from '../../foundation/private_file.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import { parseTokenSetting } from '../../foundation/settings/token_setting.ts';
+import { spelled } from '../../foundation/spelling.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
 import { TlsCredentials } from '../../security/tls/tls_credentials.ts';
@@ -175,7 +176,7 @@ export function warnOfInsecurePorts(config: Config, listen: ListenAddresses, log
   );
   if (exposed.length === 0) return;
   logger.warn(
-    `other machines can connect without TLS to ${exposed.join(', ')}: configure certificates (--cert-file, --peer-cert-file), or pass --insecure if the network is trusted`,
+    `other machines can connect without TLS to ${exposed.join(', ')}: configure certificates (${spelled('tls, peerTls', '--cert-file, --peer-cert-file')}), or ${spelled("set server.insecure: 'yes'", 'pass --insecure')} if the network is trusted`,
     weighty('KVORUM_INSECURE'),
   );
 }

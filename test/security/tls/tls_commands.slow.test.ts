@@ -38,7 +38,7 @@ test('CLI commands connect over TLS configured by flags or environment variables
   assert.is(put.status, 0, put.stderr);
   assert.match(status.stdout, 'leader');
   assert.is(refused.status, 1);
-  assert.match(refused.stderr, /over TLS only: .* --cacert/);
+  assert.match(refused.stderr, /over TLS only: .* --cacert/s);
 });
 
 test('a node joins a cluster that serves clients over TLS', async () => {

@@ -17,6 +17,7 @@ import {
   oneAccount,
   oneWayToWarn,
   opensWithComment,
+  optionsNotFlags,
   portsOnly,
   pureFolders,
   type Rule,
@@ -140,6 +141,17 @@ test("lint flags a second account of the node's condition, and a part that takes
     "import type { Uses } from '../replication/replicator.ts';",
   ]);
   assertAllows(oneAccount, 'src/storage/x.ts', ['await disk.spaceLeftBytes(path);']);
+});
+
+test("lint flags a flag in a library's message", () => {
+  const bad = ["throw invalid('set join (--join)');", "const rule = '--join needs an empty directory';"];
+  assertFlags(optionsNotFlags, 'src/server/x.ts', bad);
+  assertAllows(optionsNotFlags, 'src/cli/x.ts', bad);
+  assertAllows(optionsNotFlags, 'src/server/x.ts', [
+    "spelled('join', '--join')",
+    "'run kvorum check --salvage'",
+    'if (--left < 0) return;',
+  ]);
 });
 
 test('lint flags time and randomness that bypass the injected interfaces', () => {

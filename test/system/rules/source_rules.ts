@@ -165,6 +165,28 @@ export const oneAccount: Rule = (file) =>
       : [],
   );
 
+/** The folders whose messages only the command shows. */
+const OF_THE_COMMAND = ['src/cli/', 'src/sim/', 'src/console/', 'src/transfer/', 'src/node/offline/'];
+const ARCHIVE_READERS = ['archive_health', 'clock_record', 'archive/restore_plan'];
+/** A flag of a whole command, of `spelled`, or of Node and other programs. */
+const MAY_NAME_A_FLAG = /kvorum [a-z-]|spelled\(|\$\{command\}|Node with|aws configure|input-type/;
+
+/** A program that gets an error can set options, and no flags. */
+export const optionsNotFlags: Rule = ({ path, text }) => {
+  const exempt = [
+    ...OF_THE_COMMAND,
+    'src/kv/imports.ts',
+    ...ARCHIVE_READERS.map((one) => `src/backup/${one}.ts`),
+  ];
+  if (!isProduct(path) || isAmong(path, exempt)) return [];
+  return text.split('\n').flatMap((line, at) => {
+    const isText = !/^\s*(\*|\/[/*])/.test(line) && /['"`](.*[ (])?--(?!this)[a-z]{2}/.test(line);
+    return isText && !MAY_NAME_A_FLAG.test(line)
+      ? [`${path}:${at + 1}: a flag in a message: use \`spelled\``]
+      : [];
+  });
+};
+
 /** `Object(x)` has the type `any`, so nothing checks what is read from it. */
 export const noObjectCast: Rule = (file) =>
   isProduct(file.path)
@@ -292,6 +314,7 @@ export const SOURCE_RULES: readonly Rule[] = [
   portsOnly,
   oneWayToWarn,
   oneAccount,
+  optionsNotFlags,
   noAny,
   noObjectCast,
   noBarrel,
