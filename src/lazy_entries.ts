@@ -7,7 +7,7 @@
  * `startServer` returns a plain `Server`, because options of the type `any` select it.
  */
 import type { connect as connectToCluster } from './client/connect.ts';
-import type { Codec, Store, Tuple, Value } from './client/types/store_types.ts';
+import type { Bytes, Codec, Store, Tuple, Value } from './client/types/store_types.ts';
 import type { open as openEmbedded } from './embedded/open.ts';
 import type { RestoreSnapshotOptions } from './server/restore_snapshot.ts';
 import type { Server, ServerOptions } from './server/start_server.ts';
@@ -43,7 +43,7 @@ export function startServer<V, Keys extends 'utf8' | 'tuple' | undefined = undef
 ): Promise<Server<Store<V, V, KeyType<Keys>>>>;
 export function startServer<Keys extends 'utf8' | 'tuple'>(
   options: AnyServerOptions & { readonly keys: Keys },
-): Promise<Server<Store<Value, Uint8Array, KeyType<Keys>>>>;
+): Promise<Server<Store<Value, Bytes, KeyType<Keys>>>>;
 export function startServer(options: AnyServerOptions): Promise<Server>;
 export function startServer(options: ServerOptions): Promise<Server>;
 export async function startServer(...args: [options: AnyServerOptions]): Promise<Server<unknown>> {

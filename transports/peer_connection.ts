@@ -8,7 +8,7 @@
  *
  * Both sides send pings, so a side that is busy sending a large frame still receives traffic.
  */
-import { KvError } from '../src/foundation/errors.ts';
+import { KvError, messageOf } from '../src/foundation/errors.ts';
 import type { Ports, TimerHandle } from '../src/foundation/ports.ts';
 import { FrameDecoder, FrameWriter } from '../src/wire/bytes/frame.ts';
 import type { PeerSocket } from './connector.ts';
@@ -94,7 +94,7 @@ export class PeerConnection {
       });
     });
     socket.on('data', (chunk) => this.#receive(chunk));
-    socket.on('error', (error) => this.close(error.message));
+    socket.on('error', (error) => this.close(messageOf(error)));
     socket.on('end', () => {
       this.close(this.#decoder.atBoundary ? CLOSED_BY_PEER : 'connection closed mid-frame');
     });

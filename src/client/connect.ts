@@ -13,12 +13,12 @@ import { type ConnectOptions, connectWith, type NatsConnectOptions } from './con
 import { type KeyForm, keyFormOf } from './requests/key_range.ts';
 import { ANY, KnownOptions } from './requests/known_options.ts';
 import { CODEC, CONNECT_TIMEOUT, FLAG, oneOf } from './requests/option_names.ts';
-import type { AnyKey, Codec, Store, Tuple, Value } from './types/store_types.ts';
+import type { AnyKey, Bytes, Codec, Store, Tuple, Value } from './types/store_types.ts';
 
 /** Decoding options: a codec for values, and text keys. */
 export type DecodingOptions<V> = KeyForm & { readonly codec?: Codec<V> | undefined };
 type TextKeys = { readonly keys: 'utf8' };
-export type AnyStore<V> = Store<Value, Uint8Array, AnyKey> | Store<V, V, AnyKey>;
+export type AnyStore<V> = Store<Value, Bytes, AnyKey> | Store<V, V, AnyKey>;
 type TupleKeys = { readonly keys: 'tuple' };
 
 /** The rules for the options that do not say how to reach the cluster. */
@@ -86,8 +86,8 @@ export function connect<V>(
   options: ConnectOptions & TupleKeys & { codec: Codec<V> },
 ): Promise<Store<V, V, Tuple>>;
 export function connect<V>(options: ConnectOptions & { codec: Codec<V> }): Promise<Store<V, V>>;
-export function connect(options: ConnectOptions & TextKeys): Promise<Store<Value, Uint8Array, string>>;
-export function connect(options: ConnectOptions & TupleKeys): Promise<Store<Value, Uint8Array, Tuple>>;
+export function connect(options: ConnectOptions & TextKeys): Promise<Store<Value, Bytes, string>>;
+export function connect(options: ConnectOptions & TupleKeys): Promise<Store<Value, Bytes, Tuple>>;
 export function connect(options: ConnectOptions): Promise<Store>;
 export async function connect<V>(
   input: ConnectOptions & DecodingOptions<V> = {},

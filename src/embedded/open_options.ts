@@ -6,7 +6,7 @@
 
 import { resolve } from 'node:path';
 import { type KeyForm, keyFormOf } from '../client/requests/key_range.ts';
-import type { Codec, Store, Value } from '../client/types/store_types.ts';
+import type { Bytes, Codec, Store, Value } from '../client/types/store_types.ts';
 import { KvError } from '../foundation/errors.ts';
 import { type Logger, processWarnings } from '../foundation/observability/logger.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
@@ -62,7 +62,7 @@ export interface OpenOptions<Amount = number> extends KeyForm, ReplicaOptions {
 }
 
 /** An in-process store with optional reader threads. */
-export interface EmbeddedStore<K = Uint8Array, In = Value, Out = Uint8Array> extends Store<In, Out, K> {
+export interface EmbeddedStore<K = Uint8Array, In = Value, Out = Bytes> extends Store<In, Out, K> {
   /** `getMany` divides its keys among those that are running. Each starts on its first `run`. */
   readonly readers: readonly ReaderThread[];
   /**

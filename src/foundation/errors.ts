@@ -186,7 +186,10 @@ export function asError(thrown: unknown): Error {
 
 /** Returns the message of any thrown value. */
 export function messageOf(thrown: unknown): string {
-  return isError(thrown) ? thrown.message : String(thrown);
+  if (!isError(thrown)) return String(thrown);
+  // When every address of a host refuses a connection, Node gives the reasons only in `errors`.
+  const { message, errors }: Error & { errors?: unknown } = thrown;
+  return message === '' && Array.isArray(errors) ? errors.map(messageOf).join(', ') : message;
 }
 
 export const hasCode = (error: unknown, ...codes: readonly string[]): error is KvError =>

@@ -5,7 +5,7 @@
  * - A call settles once, at most one sweep after its deadline.
  * - `maybeApplied` is set if an attempt had an unknown outcome that no later attempt resolved.
  * - Non-idempotent calls are retried only if they were definitely rejected.
- * - Calls and bytes in flight are bounded. Further calls queue up to `MAX_WAITING`, then fail as OVERLOADED.
+ * - Calls and bytes in flight are bounded. Further calls queue up to `MAX_WAITING_BYTES`, and then fail.
  * - Queued calls are sent in call order. Only a read may be overtaken during its backoff (write_line.ts).
  */
 
@@ -45,7 +45,6 @@ const SWEEP_MS = 50;
 /** A watch's flow-control window: the bytes of events that may be in flight or buffered. */
 const WATCH_WINDOW_BYTES = 4 * 1024 * 1024;
 const MAX_IN_FLIGHT_BYTES = 64 * 1024 * 1024;
-const MAX_WAITING = 20_000;
 const MAX_WAITING_BYTES = 128 * 1024 * 1024;
 /**
  * The longest and shortest intervals between membership refreshes. A connection change or a node's
@@ -101,6 +100,8 @@ export class ClusterClient implements CallOwner {
   /** Calls waiting for a connection, for capacity or for their backoff. */
   #waiting: PendingCall[] = [];
   #waitingBytes = 0;
+  /** A failed attempt has queued its call behind those that were made meanwhile. */
+  #hasRetries = false;
   #inFlightBytes = 0;
   #lastSequence = 0;
   readonly #writes = new WriteLine<TcpConnection>();
@@ -301,6 +302,7 @@ export class ClusterClient implements CallOwner {
     const pauseMs = immediate ? 0 : retryPauseMs(error, call.attempts, random, resendMs);
     call.notBeforeMs = nowMs + pauseMs + (error.code === 'TIMEOUT' ? SURVEY_WAIT_MS : 0);
     if (redirected) call.avoid = undefined;
+    this.#hasRetries = true;
     this.#enqueue(call);
   }
 
@@ -361,7 +363,7 @@ export class ClusterClient implements CallOwner {
 
   #enqueue(call: PendingCall): void {
     const { sizeBytes } = call.request;
-    if (this.#waiting.length >= MAX_WAITING || this.#waitingBytes + sizeBytes > MAX_WAITING_BYTES) {
+    if (this.#waitingBytes + sizeBytes > MAX_WAITING_BYTES) {
       call.fail(
         new KvError(
           'OVERLOADED',
@@ -400,8 +402,11 @@ export class ClusterClient implements CallOwner {
     return true;
   }
 
-  /** Sends the queued calls that are ready and fails those past their deadline. */
-  #drain(): void {
+  /**
+   * Sends the queued calls that are ready and fails those past their deadline. Only a sweep looks beyond the
+   * first call that cannot be sent, or a long queue would be read again after every response.
+   */
+  #drain(isSweep = false): void {
     if (this.#streamWaiters.size > 0) this.#wakeStreams();
     if (this.#draining) return;
     if (this.#waiting.length === 0) {
@@ -412,12 +417,14 @@ export class ClusterClient implements CallOwner {
     const nowMs = this.ports.clock.monotonicMs();
     const waiting = this.#waiting;
     this.#waiting = [];
-    this.#waitingBytes = 0;
-    // A failed attempt has queued its call behind those that were made meanwhile.
-    waiting.sort((a, b) => a.sequence - b.sequence);
+    if (isSweep || this.#hasRetries) waiting.sort((a, b) => a.sequence - b.sequence);
+    this.#hasRetries = false;
     let blocked = false;
     const { isDifferentCluster } = this.endpoints;
-    for (const call of waiting) {
+    let at = 0;
+    while (at < waiting.length && (isSweep || !blocked)) {
+      const call = waiting[at++]!;
+      this.#waitingBytes -= call.request.sizeBytes;
       if (call.settled) continue;
       if (isDifferentCluster) call.fail(this.#unreachableError());
       else if (nowMs >= call.deadlineMs) call.fail(this.#deadlineError(call));
@@ -428,6 +435,7 @@ export class ClusterClient implements CallOwner {
         this.#enqueue(call);
       }
     }
+    if (at < waiting.length) this.#waiting = this.#waiting.concat(waiting.slice(at));
     this.#blocked = blocked;
     this.#draining = false;
   }
@@ -462,7 +470,7 @@ export class ClusterClient implements CallOwner {
     this.onSweep?.(nowMs);
     this.#writes.sweep(this.endpoints.leader, nowMs);
     this.#renewals.sweep(nowMs);
-    this.#drain();
+    this.#drain(true);
     this.#wakeStreams();
     const sinceMs = nowMs - this.#lastRefreshMs;
     const wanted = this.#refreshWanted || !this.endpoints.leaderKnown || sinceMs >= REFRESH_MS;

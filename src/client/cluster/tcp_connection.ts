@@ -10,7 +10,7 @@
  * - Attempt timeouts are suspended while a large frame is in transit in either direction.
  */
 
-import { KvError } from '../../foundation/errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Ports } from '../../foundation/ports.ts';
@@ -534,7 +534,7 @@ const USE_CLIENT_PORT = "connect to a node's client port (server.clientListen, 7
 
 /** Passes a KvError through, because some transports report a more specific error. */
 const connectionError = (cause: Error): KvError =>
-  cause instanceof KvError ? cause : new KvError('UNAVAILABLE', cause.message, { cause });
+  cause instanceof KvError ? cause : new KvError('UNAVAILABLE', messageOf(cause), { cause });
 
 /** A failure before the node's WELCOME often means a wrong port. */
 export function closedError(isGreeted: boolean): KvError {

@@ -79,6 +79,7 @@ export class KnownOptions<T extends object = object> {
   /** In the order of `names`. */
   readonly #ruleList: readonly ValueRule[];
   readonly #topics: readonly Topic[] | undefined;
+  readonly #note: string;
   /** Every operation of a batch may repeat a name, and the search for a similar one is slow. */
   #unknownNames: Map<string, UnknownName> | undefined;
 
@@ -87,9 +88,11 @@ export class KnownOptions<T extends object = object> {
    * @param rules A plain list of names leaves all values to the caller.
    * @param topics What the call cannot ignore without a wrong result. By default that is every topic, and
    * every misspelling.
+   * @param note Ends the advice on an unknown name.
    */
-  constructor(call: string, rules: Rules<T> | readonly string[], topics?: readonly Topic[]) {
+  constructor(call: string, rules: Rules<T> | readonly string[], topics?: readonly Topic[], note = '') {
     this.#call = call;
+    this.#note = note;
     const all = new Map<string, ValueRule>(
       Array.isArray(rules) ? rules.map((name) => [name, ANY]) : Object.entries(rules),
     );
@@ -128,13 +131,14 @@ export class KnownOptions<T extends object = object> {
     if (value === false && synonymsOf(shown) !== undefined && isDefault(shown, topic, value)) return;
     const isMisspelled = this.#topics === undefined && meant !== undefined;
     const rejects = strict || isMisspelled || this.#matters(shown, topic, value, siblings);
-    if (!rejects && warnings.isSilent(shown)) return;
+    const subject = shown + this.#note;
+    if (!rejects && warnings.isSilent(subject)) return;
     const problem = `${this.#call} has no option ${shown}`;
     const use = meant === undefined ? undefined : `use ${meant}${HINTS[meant] ?? ''}`;
-    if (rejects && use !== undefined) throw invalidArgument(`${problem}: ${use}`);
-    const advice = (use ?? remedy) === undefined ? '' : `; ${use ?? remedy}`;
+    if (rejects && use !== undefined) throw invalidArgument(`${problem}: ${use}${this.#note}`);
+    const advice = ((use ?? remedy) === undefined ? '' : `; ${use ?? remedy}`) + this.#note;
     if (rejects) throw invalidArgument(`${problem}, allowed: ${this.names.join(', ') || 'none'}${advice}`);
-    warnings.warnOnce(shown, `${problem} and ignores it${advice}; strict: true rejects unknown options`);
+    warnings.warnOnce(subject, `${problem} and ignores it${advice}; strict: true rejects unknown options`);
   }
 
   /** Whether the call would give a wrong result if it ignored this name and value. */

@@ -7,7 +7,7 @@
  * - Keys in a command are in stored form.
  */
 
-import { KvError } from '../../foundation/errors.ts';
+import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { isBytes } from '../../foundation/is_object.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import type { CommandResult, DeleteOp, IncrementOp, PutOp, TouchOp } from '../../kv/model/command.ts';
@@ -62,7 +62,8 @@ export function checkValue(value: unknown, maxValueBytes: number): asserts value
   } else if (isBytes(value)) {
     sizeBytes = value.length;
   } else {
-    throw new KvError('INVALID_ARGUMENT', `a value must be a string or a Uint8Array, not ${typeof value}`);
+    const remedy = value === undefined ? '' : ': to store it as JSON, give the store codec: jsonCodec()';
+    throw invalidArgument(`a value must be a string or a Uint8Array, not ${typeof value}${remedy}`);
   }
   if (sizeBytes > maxValueBytes) {
     throw new KvError('VALUE_TOO_LARGE', `value of ${sizeBytes} bytes, allowed: at most ${maxValueBytes}`, {

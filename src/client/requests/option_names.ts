@@ -59,7 +59,7 @@ export const FLAG: ValueRule = {
 };
 /** A store that only reads or only writes needs half of a codec. */
 export const CODEC = rule(
-  'an object with encode and decode',
+  'an object with encode and decode, such as the result of jsonCodec()',
   (value) => hasProperty(value, 'encode') || hasProperty(value, 'decode'),
 );
 /** Environment variables are strings. */

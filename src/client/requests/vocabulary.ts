@@ -49,6 +49,8 @@ const SETTINGS = 'settings belong in the config of open and startServer';
 
 type Row = readonly [topic: Topic | undefined, words: string, remedy?: string];
 
+const CODEC_REMEDY = 'use store.withCodec to convert values, as with jsonCodec()';
+
 const SYNONYMS: readonly Row[] = [
   [
     'expiry',
@@ -62,7 +64,7 @@ const SYNONYMS: readonly Row[] = [
   ['value', 'ignoreValue', 'a put in a txn takes ignoreValue'],
   ['effect', 'keepIndexes', 'write a record through its collection'],
   ['value', 'appendRevision append', 'put takes appendRevision'],
-  ['value', 'valueEncoding keyEncoding encoding', 'use store.withCodec to convert values'],
+  ['value', 'valueEncoding keyEncoding encoding', CODEC_REMEDY],
   ['amount', 'by amount delta step increment incr decrement'],
   [
     'condition',
@@ -140,7 +142,7 @@ const SYNONYMS: readonly Row[] = [
   [undefined, 'progressMs progress progressNotify', "a store's watchRevisions takes progressMs"],
   [undefined, 'persist', 'a put without ttlMs removes the expiry; use touch to change only the expiry'],
   [undefined, 'reads readPreference readFrom scaleReads', 'reads is an option of connect'],
-  [undefined, 'codec json serializer', 'use store.withCodec to convert values'],
+  [undefined, 'codec json serializer', CODEC_REMEDY],
   [undefined, 'strict', 'strict is an option of open, connect and startServer'],
 ];
 

@@ -16,6 +16,19 @@ export type { AnyKey, CallOptions, Key, KeyPart, Tuple };
 /** What a store without a codec takes as a value. A string is stored as UTF-8. */
 export type Value = string | Uint8Array;
 
+/**
+ * What a store without a codec returns: a `Uint8Array` that `Response`, `Blob` and Web Crypto take. Every
+ * `Uint8Array` has this type.
+ */
+export interface Bytes extends Uint8Array {
+  // biome-ignore lint/suspicious/noExplicitAny: the DOM needs ArrayBuffer, and programs assign ArrayBufferLike
+  readonly buffer: any;
+  subarray(begin?: number, end?: number): Bytes;
+}
+
+/** A store with `jsonCodec<V>()`, or with another codec of `V`. By default its keys may have any form. */
+export type JsonStore<V, K = AnyKey> = Store<V, V, K>;
+
 /** Turns values into bytes and back. */
 export interface Codec<V> {
   encode(value: V): Uint8Array;
@@ -150,7 +163,7 @@ type Showing<Options, KeysOnly> = Omit<Options, 'keysOnly'> & { readonly keysOnl
 /** Options that follow a prefix. */
 type AfterPrefix<Options> = Omit<Options, 'key' | 'prefix'>;
 /** The result of a range read, consistent at one revision. */
-export interface RangeAnswer<V = Uint8Array, K = Uint8Array> {
+export interface RangeAnswer<V = Bytes, K = Uint8Array> {
   /**
    * The store's revision. A read of the latest state reflects exactly this revision, so a watch from the next
    * one misses nothing.
@@ -189,7 +202,7 @@ export interface RevisionWatchOptions extends WatchOptions {
   readonly progressMs?: number | undefined;
 }
 /** What `store.watchRevisions` yields. */
-export type RevisionUpdate<V = Uint8Array, K = Uint8Array> =
+export type RevisionUpdate<V = Bytes, K = Uint8Array> =
   /** A page of the entries at `revision`. The last page, which may be empty, has `more: false`. */
   | {
       readonly type: 'state';
@@ -203,7 +216,7 @@ export type RevisionUpdate<V = Uint8Array, K = Uint8Array> =
   | { readonly type: 'progress'; readonly revision: number };
 
 /** A key with its value and metadata, as `getEntry` and the reads of ranges return it. */
-export interface KeyEntry<V = Uint8Array, K = Uint8Array> {
+export interface KeyEntry<V = Bytes, K = Uint8Array> {
   readonly key: K;
   readonly value: V;
   /** The revision that created the key. A delete ends the key, and a later put creates it again. */
@@ -218,7 +231,7 @@ export interface KeyEntry<V = Uint8Array, K = Uint8Array> {
   readonly lease: bigint | undefined;
 }
 /** A change of one key, as `store.watch` yields it. */
-export interface WatchEvent<V = Uint8Array, K = Uint8Array> {
+export interface WatchEvent<V = Bytes, K = Uint8Array> {
   readonly type: 'put' | 'delete';
   readonly key: K;
   /** undefined for a delete. */
@@ -329,7 +342,7 @@ export interface TxnRequest<V = Value, L = bigint> {
   readonly else?: readonly TxnOperation<V, L>[] | undefined;
 }
 /** The result of one `TxnOperation`. */
-export type TxnOperationResult<V = Uint8Array, K = Uint8Array> =
+export type TxnOperationResult<V = Bytes, K = Uint8Array> =
   /** `previous` is set if `prevKv` was requested and the key existed. */
   | { readonly type: 'put'; readonly previous?: KeyEntry<V, K> }
   /** `previous` is set if `prevKv` was requested. */
@@ -351,7 +364,7 @@ export type TxnOperationResult<V = Uint8Array, K = Uint8Array> =
       readonly results: readonly TxnOperationResult<V, K>[];
     };
 /** The result of `store.txn`. */
-export interface TxnResponse<V = Uint8Array, K = Uint8Array> {
+export interface TxnResponse<V = Bytes, K = Uint8Array> {
   /** True if all conditions held, so that `then` ran. */
   readonly succeeded: boolean;
   readonly revision: number;
@@ -375,7 +388,7 @@ export interface IncrementOptions extends CallOptions, IncrementFields {}
  * A key-value store. `In` is the value type for writes and `Out` for reads. By default writes accept strings
  * or bytes and reads return bytes. With a codec, both are the codec's type. `K` is the type of returned keys.
  */
-export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends AsyncDisposable {
+export interface Store<In = Value, Out = Bytes, K = Uint8Array> extends AsyncDisposable {
   /**
    * Returns the value, or undefined if the key does not exist.
    * @example
@@ -653,7 +666,7 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
  * revisions and version are 0. Writes are buffered until the function returns. `touch`, `increment` and
  * `update` also read, so they need `await`.
  */
-export interface Transaction<In = Value, Out = Uint8Array, K = Uint8Array>
+export interface Transaction<In = Value, Out = Bytes, K = Uint8Array>
   extends Pick<Store<In, Out, K>, 'get' | 'getEntry' | 'getMany' | 'scan' | 'range' | 'page' | 'count'> {
   put(
     key: AnyKey,

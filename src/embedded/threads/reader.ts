@@ -29,6 +29,7 @@ import { RENEW_MS, renewalOf } from '../../client/scan_holds.ts';
 import { createStore } from '../../client/store.ts';
 import type {
   AnyKey,
+  Bytes,
   KeyEntry,
   KeySelection,
   PutOptions,
@@ -69,7 +70,7 @@ export interface ReaderSnapshot {
    * @throws KvError COMPACTED if the revision has been compacted; CLOSED, TIMEOUT, CORRUPT, KEY_TOO_LARGE,
    * INVALID_ARGUMENT.
    */
-  get(key: AnyKey): Uint8Array | undefined;
+  get(key: AnyKey): Bytes | undefined;
   getEntry(key: AnyKey): KeyEntry | undefined;
   scan(...args: ReaderScanArguments): IterableIterator<KeyEntry>;
 }

@@ -86,15 +86,19 @@ export const wholeRulesOf = ({
     concurrency,
   });
 
+const JOB_AND_CALL = {
+  ...JOB,
+  signal: { ...CALL.signal, isLateAddition: true },
+  timeoutMs: { ...CALL.timeoutMs, isLateAddition: true },
+};
+const DATA_NOTE =
+  "; the first argument is the job's data, and nothing in the second is stored, unlike in BullMQ's add(name, data)";
+
 export const OPTIONS = {
   queue: new KnownOptions<QueueOptions>('queue', { ...RULES, codec: LAYER_CODEC }),
   setRules: new KnownOptions<QueueRules>('setRules', RULES),
-  enqueue: new KnownOptions<EnqueueOptions & CallOptions>('enqueue', {
-    ...JOB,
-    signal: { ...CALL.signal, isLateAddition: true },
-    timeoutMs: { ...CALL.timeoutMs, isLateAddition: true },
-  }),
-  enqueueInTransaction: new KnownOptions<EnqueueOptions>('enqueue', JOB),
+  enqueue: new KnownOptions<EnqueueOptions & CallOptions>('enqueue', JOB_AND_CALL, undefined, DATA_NOTE),
+  enqueueInTransaction: new KnownOptions<EnqueueOptions>('enqueue', JOB, undefined, DATA_NOTE),
   allJobs: new KnownOptions<CallOptions>('enqueueMany', CALL),
   enqueueMany: new KnownOptions<JobToEnqueue<unknown>>('a job of enqueueMany', { payload: ANY, ...JOB }),
   claim: new KnownOptions<ClaimOptions>('claim', { waitMs: duration(0, UNLIMITED), signal: SIGNAL }),

@@ -178,7 +178,7 @@ class TlsStream implements ByteStream {
   }
 
   #fail(error: Error): void {
-    const { code, message } = error instanceof KvError ? error : new KvError('UNAVAILABLE', error.message);
+    const { code, message } = error instanceof KvError ? error : new KvError('UNAVAILABLE', messageOf(error));
     const suffix =
       this.#reloadError === undefined ? '' : `; failed to reload the changed TLS files: ${this.#reloadError}`;
     const reported = new KvError(code, message + suffix, { cause: error });
@@ -277,7 +277,7 @@ function tlsFailure(cause: Error, isSecured: boolean): KvError {
       `the server does not use TLS: connect without ${spelled('tls', '--cacert')} or https://`,
       { cause },
     );
-  return isSecured ? closedAfterHandshake(cause) : new KvError('UNAVAILABLE', cause.message, { cause });
+  return isSecured ? closedAfterHandshake(cause) : new KvError('UNAVAILABLE', messageOf(cause), { cause });
 }
 
 /** The cause is ambiguous: the node may be shutting down, or may have rejected the client certificate. */

@@ -1,6 +1,6 @@
 /** The public types of the cluster for tests. */
 import type { ConnectOptions } from '../../client/connect_with.ts';
-import type { Codec, Store, Tuple, Value } from '../../client/types/store_types.ts';
+import type { Bytes, Codec, Store, Tuple, Value } from '../../client/types/store_types.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { ConfigInput } from '../../foundation/settings/config.ts';
 
@@ -28,8 +28,8 @@ export interface TestCluster extends AsyncDisposable {
   connect<V>(options: TestConnectOptions & { keys: 'utf8'; codec: Codec<V> }): Promise<Store<V, V, string>>;
   connect<V>(options: TestConnectOptions & { keys: 'tuple'; codec: Codec<V> }): Promise<Store<V, V, Tuple>>;
   connect<V>(options: TestConnectOptions & { codec: Codec<V> }): Promise<Store<V, V>>;
-  connect(options: TestConnectOptions & { keys: 'utf8' }): Promise<Store<Value, Uint8Array, string>>;
-  connect(options: TestConnectOptions & { keys: 'tuple' }): Promise<Store<Value, Uint8Array, Tuple>>;
+  connect(options: TestConnectOptions & { keys: 'utf8' }): Promise<Store<Value, Bytes, string>>;
+  connect(options: TestConnectOptions & { keys: 'tuple' }): Promise<Store<Value, Bytes, Tuple>>;
   connect(options?: TestConnectOptions): Promise<Store>;
   /**
    * Waits for a leader that a majority confirms, and returns its id.

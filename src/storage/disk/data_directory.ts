@@ -12,6 +12,7 @@
  * - No store needs the files, so they are not synced.
  * - Disks in memory see no additional operation.
  */
+import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import { type Disk, DiskError, makeDurableDirectory } from './disk.ts';
 import { NodeDisk } from './node_disk.ts';
 
@@ -23,8 +24,18 @@ const GITIGNORE = '# Kvorum created this file with its data directory.\n*\n';
 const NPMIGNORE =
   '# Kvorum created this file so that npm packs this directory. Add the line * to leave it out.\n';
 
+const MISTAKEN_PATHS = [
+  [/[/\\]:memory:$/, 'is a directory on disk: for a store in memory, use open({ memory: true })'],
+  [
+    /[/\\]\.next[/\\]/,
+    'lies in .next, which next build deletes: move the store, and give it an absolute path',
+  ],
+] as const;
+
 /** Creates the directory if it is missing. @throws DiskError */
-export async function makeDataDirectory(disk: Disk, path: string): Promise<void> {
+export async function makeDataDirectory(disk: Disk, path: string, logger?: Logger): Promise<void> {
+  for (const [pattern, problem] of MISTAKEN_PATHS)
+    if (pattern.test(path)) logger?.warn(`${path} ${problem}`, weighty('KVORUM_MISTAKEN_PATH'));
   await makeDurableDirectory(disk, path);
   await addGitignore(disk, path);
 }
