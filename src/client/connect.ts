@@ -34,9 +34,11 @@ export const CLIENT_RULES = {
   tracer: ANY,
   strict: FLAG,
 };
+/** Earlier releases ignored the name, so another value only warns. */
+const WAIT = { ...oneOf(true, false), repair: () => undefined, isLateAddition: true };
 const CONNECT_OPTIONS = new KnownOptions<ConnectOptions & DecodingOptions<unknown>>(
   'connect',
-  { endpoints: ANY, nats: ANY, tls: ANY, ...CLIENT_RULES },
+  { endpoints: ANY, nats: ANY, tls: ANY, wait: WAIT, ...CLIENT_RULES },
   ['address', 'security', 'effect'],
 );
 const NATS_OPTIONS = new KnownOptions<NatsConnectOptions>(
@@ -74,8 +76,8 @@ const TLS_OPTIONS = new KnownOptions<TlsOptions>(
 );
 
 /**
- * Connects to a cluster. Resolves once any node completes the handshake. An idle TCP store does not keep the
- * process alive and is closed on exit.
+ * Connects to a cluster. Resolves once any node completes the handshake, or with `wait: false` at once. An
+ * idle TCP store does not keep the process alive.
  * @throws KvError UNAVAILABLE (with each endpoint's reason), CLUSTER_MISMATCH, UNSUPPORTED_VERSION,
  * INVALID_ARGUMENT
  */

@@ -3,6 +3,7 @@ import type { NatsOptions } from '../foundation/nats/nats_options.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { TlsOptions } from '../security/tls/tls_options.ts';
+import type { Welcome } from '../wire/client/client_codec.ts';
 import { tracedChannel } from './channel_wrappers.ts';
 import { ClusterClient, type ClusterClientOptions } from './cluster/cluster_client.ts';
 import type { ReadRouting } from './cluster/read_router.ts';
@@ -30,6 +31,11 @@ export interface ConnectOptions {
   readonly tls?: boolean | TlsOptions | undefined;
   /** The timeout for connecting, and the default timeout for calls. Defaults to 5 seconds. */
   readonly timeoutMs?: number | undefined;
+  /**
+   * With `false`, `connect` resolves at once, and the store connects in the background as it reconnects. Until
+   * then, each call waits for up to its timeout.
+   */
+  readonly wait?: boolean | undefined;
   /**
    * Which nodes serve reads. With `leader`, the default, the leader serves the linearizable ones. `spread`
    * uses all healthy members, and `nearest` the one with the shortest round trip. No guarantee changes.
@@ -76,16 +82,30 @@ export async function connectWith(
   return storeOnCluster(cluster, options);
 }
 
+/** Until a node has told its limits, it checks the sizes itself. The layers size their batches by the default. */
+const UNKNOWN_LIMITS = {
+  maxKeyBytes: Number.POSITIVE_INFINITY,
+  maxValueBytes: Number.POSITIVE_INFINITY,
+  maxCommandBytes: Number.POSITIVE_INFINITY,
+  maxTxnOperations: 10_000,
+  maxSessionResults: 1,
+};
+
 /** Like `connectWith`, on a client that the caller has made. Closes it on failure, or with the store. */
 export async function storeOnCluster(cluster: ClusterClient, options: ConnectOptions = {}): Promise<Store> {
   const { ports, timeoutMs } = cluster;
   try {
-    const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + timeoutMs);
+    const limits = { ...UNKNOWN_LIMITS, strict: options.strict };
+    const learn = (welcome: Welcome): void => void Object.assign(limits, welcome.limits);
+    if (options.wait === false) cluster.onWelcome = learn;
+    else learn(await cluster.firstWelcome(ports.clock.monotonicMs() + timeoutMs));
     return createStore({
       channel: tracedChannel(new TcpChannel(cluster, options.reads ?? 'leader'), options.tracer),
-      limits: { ...limits, strict: options.strict },
+      limits,
       ports,
-      maxSessionResults: limits.maxSessionResults,
+      get maxSessionResults() {
+        return limits.maxSessionResults;
+      },
       timeoutMs,
     });
   } catch (error) {

@@ -95,6 +95,8 @@ export class ClusterClient implements CallOwner {
   readonly endpoints: Endpoints;
   /** Called with every sweep, after the connections have been checked. */
   onSweep: ((nowMs: number) => void) | undefined;
+  /** Called once, with the first node that completes the handshake. */
+  onWelcome: ((welcome: Welcome) => void) | undefined;
   readonly #credentials: ClientCredentials | undefined;
   readonly #sweeper: TimerHandle;
   /** Calls waiting for a connection, for capacity or for their backoff. */
@@ -143,7 +145,14 @@ export class ClusterClient implements CallOwner {
       connectTimeoutMs,
       name: options.name ?? 'kvorum-js',
       history: options.history,
-      changed: () => this.#drain(),
+      changed: () => {
+        const first = this.onWelcome && this.endpoints.usable[0];
+        if (first !== undefined) {
+          this.onWelcome!(first.welcome);
+          this.onWelcome = undefined;
+        }
+        this.#drain();
+      },
       onStaleMembers: () => this.#refreshSoon(),
     });
     this.#renewals = new RenewalLine(() => {

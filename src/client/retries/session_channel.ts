@@ -40,7 +40,7 @@ const MIN_SWEEP_MS = 25;
 
 export interface SessionOptions {
   readonly ports: Ports;
-  /** The most writes in flight: the nodes' `limits.maxSessionResults`. */
+  /** The most writes in flight: the nodes' `limits.maxSessionResults`. It is read when a session opens. */
   readonly maxSessionResults: number;
   readonly timeoutMs?: number | undefined;
 }
@@ -77,6 +77,7 @@ interface Write {
 
 class SessionWriter {
   readonly #channel: Channel;
+  readonly #options: SessionOptions;
   readonly #ports: Ports;
   readonly #timeoutMs: number;
   readonly #session: WriteSession;
@@ -84,6 +85,7 @@ class SessionWriter {
   #calls = 0;
   #inFlight = 0;
   #opening = false;
+  #openFailure: unknown;
   #draining = false;
   /** How many start revisions were requested, and how many of them have settled, counted in order. */
   #holds = 0;
@@ -91,14 +93,12 @@ class SessionWriter {
   #lastHold: Promise<void> | undefined;
   #sweep: { readonly atMs: number; readonly timer: TimerHandle } | undefined;
 
-  constructor(
-    channel: Channel,
-    { ports, maxSessionResults, timeoutMs = DEFAULT_TIMEOUT_MS }: SessionOptions,
-  ) {
+  constructor(channel: Channel, options: SessionOptions) {
     this.#channel = channel;
-    this.#ports = ports;
-    this.#timeoutMs = timeoutMs;
-    this.#session = new WriteSession(maxSessionResults);
+    this.#options = options;
+    this.#ports = options.ports;
+    this.#timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
+    this.#session = new WriteSession(options.maxSessionResults);
   }
 
   write(command: Uint8Array, options: ChannelOptions): MaybePromise<CommandResult> {
@@ -226,18 +226,29 @@ class SessionWriter {
     this.#draining = false;
   }
 
-  /** A failure is the failure of every write that waits only for the session. */
+  /**
+   * A failure is the failure of every write that waits only for the session. After a timeout, those that
+   * have time left wait for another attempt.
+   */
   #openSession(): void {
+    const { clock } = this.#ports;
+    const deadlineMs = clock.monotonicMs() + this.#timeoutMs;
     this.#opening = true;
     this.#requestSession().then(
       (session) => {
         this.#opening = false;
-        this.#session.opened(session);
+        this.#openFailure = undefined;
+        this.#session.opened(session, this.#options.maxSessionResults);
         this.#drain();
       },
       (error: unknown) => {
         this.#opening = false;
-        for (const write of this.#queue) if (!this.#isHeld(write)) this.#refuse(write, error);
+        const nowMs = clock.monotonicMs();
+        const lastMs = nowMs < deadlineMs ? Number.POSITIVE_INFINITY : nowMs + GRACE_MS;
+        this.#openFailure = error;
+        for (const write of this.#queue)
+          if (!this.#isHeld(write) && write.deadlineMs <= lastMs) this.#refuse(write, error);
+        this.#drain();
       },
     );
   }
@@ -271,7 +282,8 @@ class SessionWriter {
     if (this.#queue.first !== undefined) this.#sweepBy(Math.max(nextMs, nowMs + MIN_SWEEP_MS));
   }
 
-  #timeoutOf(write: Write): KvError {
+  #timeoutOf(write: Write): unknown {
+    if (this.#opening && this.#openFailure && !this.#isHeld(write)) return this.#openFailure;
     let message = "the call timed out in the client's write queue";
     if (this.#isHeld(write))
       message = 'the write was not sent: no node answered the watch that was opened before it';
@@ -333,7 +345,7 @@ class WriteQueue {
 export class WriteSession {
   /** The open session's id, or 0 if there is none. */
   id = 0;
-  readonly #window: number;
+  #window: number;
   #nextSequence = 1;
   /** All writes with a lower sequence number are complete. */
   #completedBelow = 1;
@@ -349,7 +361,8 @@ export class WriteSession {
     return this.id !== 0 && this.#nextSequence - this.#completedBelow < this.#window;
   }
 
-  opened(id: number): void {
+  opened(id: number, window = this.#window): void {
+    this.#window = Math.max(1, window);
     this.id = id;
     this.#nextSequence = 1;
     this.#completedBelow = 1;

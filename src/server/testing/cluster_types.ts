@@ -15,7 +15,7 @@ export interface TestClusterOptions<Amount = number> {
 }
 
 /** The options of `TestCluster.connect`. */
-export interface TestConnectOptions extends Omit<ConnectOptions, 'endpoints' | 'nats' | 'tls'> {
+export interface TestConnectOptions extends Omit<ConnectOptions, 'wait' | 'endpoints' | 'nats' | 'tls'> {
   /** The only node that the store reaches. By default it reaches all, on every side of a partition. */
   readonly node?: number | undefined;
 }

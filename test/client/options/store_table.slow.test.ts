@@ -12,6 +12,7 @@ import { PUBLIC_METHODS, PUBLIC_NAMES } from './words.ts';
 import { startWorld } from './world.ts';
 
 const WITHOUT_OPTIONS = [
+  'Bytes.subarray',
   'Codec.encode',
   'Codec.decode',
   'EmbeddedStore.advanceTime',

@@ -45,9 +45,9 @@ const matchesOf = (text: string, pattern: RegExp): string[] => [
   ...new Set([...text.matchAll(pattern)].map((match) => match[1]!)),
 ];
 
-/** Every property of a public option or result, except the parts of a store. */
+/** Every property of a public option or result, except the parts of a store and of bytes. */
 export const PUBLIC_NAMES = matchesOf(publicTypes, /readonly (\w+)\??:/g).filter(
-  (name) => name !== 'maintenance' && name !== 'upkeep',
+  (name) => !['maintenance', 'upkeep', 'buffer'].includes(name),
 );
 
 /** Returns the properties that an interface declares itself. */
