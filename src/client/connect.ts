@@ -1,7 +1,7 @@
 /** The public `connect`: opens a store on a cluster, using the real clock, timers and randomness. */
 
 import { isNatsName, parseEndpoints } from '../foundation/address.ts';
-import { closeOnExit } from '../foundation/close_on_exit.ts';
+import { settleOnExit } from '../foundation/close_on_exit.ts';
 import { KvError } from '../foundation/errors.ts';
 import { ANY_NODE, addressOfNode, natsDialer } from '../foundation/nats/client_dial.ts';
 import { isInboxPrefix } from '../foundation/nats/subjects.ts';
@@ -10,6 +10,7 @@ import type { Dial } from '../foundation/streams/byte_stream.ts';
 import { dialTcpUnref } from '../foundation/streams/net_streams.ts';
 import type { TlsOptions } from '../security/tls/tls_options.ts';
 import { type ConnectOptions, connectWith, type NatsConnectOptions } from './connect_with.ts';
+import { internalsOf } from './internals.ts';
 import { type KeyForm, keyFormOf } from './requests/key_range.ts';
 import { ANY, KnownOptions } from './requests/known_options.ts';
 import { CODEC, CONNECT_TIMEOUT, FLAG, oneOf } from './requests/option_names.ts';
@@ -148,7 +149,14 @@ async function connectOverTcp(options: ConnectOptions): Promise<Store> {
     dial: transport.dial,
     onClose: () => unregister?.(),
   });
-  unregister = closeOnExit({ isBusy: () => false, close: () => store.close() });
+  // A program that goes on after `beforeExit` keeps its next session.
+  let { endSession } = internalsOf(store).core.channel;
+  const settle = (): Promise<void> | undefined => {
+    const ended = endSession?.();
+    endSession = undefined;
+    return ended;
+  };
+  unregister = settleOnExit({ isBusy: () => false, settle });
   return store;
 }
 

@@ -22,6 +22,7 @@ import { ANY, KnownOptions, type ValueRule } from '../client/requests/known_opti
 import { FLAG, wholeFrom } from '../client/requests/option_names.ts';
 import { KvError } from '../foundation/errors.ts';
 import { type Logger, weighty } from '../foundation/observability/logger.ts';
+import type { TimerHandle } from '../foundation/ports.ts';
 import { unrefPorts } from '../foundation/real_ports.ts';
 import { sleep } from '../foundation/sleep.ts';
 import type { KvorumNode } from '../node/node.ts';
@@ -31,6 +32,8 @@ import type { BackupOptions, OpenSettings } from './open_options.ts';
 const NO_PROGRESS_MS = 30_000;
 const POLL_MS = 10;
 const PREPARE_RETRY_MS = 1_000;
+/** A program that is ending has ended by then. */
+const RESTART_MS = 1_000;
 const TRUSTED = { identity: INTERNAL_IDENTITY };
 
 const TEXT: ValueRule = { allowed: 'a string', accepts: (value) => typeof value === 'string' };
@@ -51,10 +54,51 @@ export interface EmbeddedBackup {
   start(node: KvorumNode): void;
   /** REQUIRES: the node still runs, and the caller keeps the process alive. */
   stop(): Promise<void>;
+  /** Like `stop`, and starts again if the program goes on. */
+  settle(): Promise<void>;
 }
 
+type BackupRun = Omit<EmbeddedBackup, 'settle'>;
+
 /** @throws KvError INVALID_ARGUMENT, CONFIG_INVALID */
-export async function prepareBackup(given: BackupOptions, settings: OpenSettings): Promise<EmbeddedBackup> {
+export async function restartableBackup(
+  given: BackupOptions,
+  settings: OpenSettings,
+): Promise<EmbeddedBackup> {
+  const first = await prepareBackup(given, settings);
+  let run: Promise<BackupRun | undefined> | undefined = Promise.resolve(first);
+  let node: KvorumNode | undefined;
+  let restart: TimerHandle | undefined;
+  const running = (): Promise<BackupRun | undefined> => {
+    run ??= prepareBackup(given, settings)
+      .then((next) => {
+        next.start(node!);
+        return next;
+      })
+      .catch((error: unknown) => void settings.logger.error('cannot start the backup again', { error }));
+    return run;
+  };
+  const stop = async (): Promise<void> => {
+    restart?.cancel();
+    const last = running();
+    run = undefined;
+    await (await last)?.stop();
+  };
+  return {
+    start(own) {
+      node = own;
+      first.start(own);
+    },
+    stop,
+    async settle() {
+      if (node === undefined) return;
+      await stop();
+      restart = unrefPorts().timers.after(RESTART_MS, running);
+    },
+  };
+}
+
+async function prepareBackup(given: BackupOptions, settings: OpenSettings): Promise<BackupRun> {
   const options = BACKUP_OPTIONS.check(given, settings.options.strict);
   const { to, encryptKeyFile, keepMs = ARCHIVER_DEFAULTS.keepMs } = options;
   // An unset variable must not turn the encryption off.

@@ -17,6 +17,7 @@ import { singleNodeIdentity } from '../node/directory/bootstrap.ts';
 import { KvorumNode, refuseMember } from '../node/node.ts';
 import { hasNoPeers } from '../raft/configuration.ts';
 import type { Disk } from '../storage/disk/disk.ts';
+import type { NodeDisk } from '../storage/disk/node_disk.ts';
 import type { MemtablePublisher } from '../storage/threads/memtable_publisher.ts';
 import type { EmbeddedBackup } from './embedded_backup.ts';
 import type { OpenSettings } from './open_options.ts';
@@ -84,7 +85,24 @@ export async function startEmbeddedNode(options: EmbeddedNodeOptions): Promise<K
 export async function backupOf(settings: OpenSettings): Promise<EmbeddedBackup | undefined> {
   const { backup } = settings.options;
   if (backup === undefined) return undefined;
-  return (await import('./embedded_backup.ts')).prepareBackup(backup, settings);
+  return (await import('./embedded_backup.ts')).restartableBackup(backup, settings);
+}
+
+/** Returns what a store that was never closed does at exit, while it has a node. */
+export function atExit(
+  own: () => { readonly node: KvorumNode; readonly disk: NodeDisk } | undefined,
+  backup: EmbeddedBackup | undefined,
+): { settle(): Promise<void>; leave(): void } {
+  return {
+    async settle() {
+      await backup?.settle();
+      await own()?.node.settle();
+    },
+    leave() {
+      own()?.node.parts.storage.log.drain();
+      own()?.disk.removeLockFiles();
+    },
+  };
 }
 
 /** Resolves when the node has replayed its log alone. The log may add members, so this checks throughout. */

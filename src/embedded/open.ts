@@ -47,7 +47,7 @@ const REPLICA_OPTIONS = new KnownOptions('open', OPEN_RULES, [...OPEN_TOPICS, 's
 
 /**
  * Opens a store in this process. It is fully durable unless `config.storage.durability` says otherwise. An
- * idle store does not keep the process alive and is closed on exit.
+ * idle store does not keep the process alive, and is synced before the process ends.
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, TREE_UNAVAILABLE
  */
 export function open<V>(

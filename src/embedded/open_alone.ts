@@ -10,7 +10,7 @@ import { KvError } from '../foundation/errors.ts';
 import { realPorts } from '../foundation/real_ports.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
 import { EmbeddedChannel } from './embedded_channel.ts';
-import { backupOf, startEmbeddedNode } from './embedded_node.ts';
+import { atExit, backupOf, startEmbeddedNode } from './embedded_node.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
 import { storeView } from './store_view.ts';
 import { publisherFor } from './threads/store_readers.ts';
@@ -36,6 +36,7 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   const store = storeView(settings, {
     channel,
     isBusy: () => node.pending || channel.busy || node.expiryBacklog !== undefined,
+    ...(disk instanceof NodeDisk && atExit(() => ({ node, disk }), backup)),
     forReaders: publisher && { publisher, service: node.service },
     clock: time?.clock,
   });

@@ -1,6 +1,6 @@
 /**
  * Builds the store that `open` returns over a channel, whichever way it was opened: tracing, key form, codec,
- * reader threads, and closing at exit.
+ * reader threads, and syncing at exit.
  *
  * Invariants:
  * - The reader threads end before the channel closes, because they read its memory and tables.
@@ -17,7 +17,7 @@ import { readOptionsOf } from '../client/requests/ranges.ts';
 import { createStore } from '../client/store.ts';
 import type { Channel } from '../client/types/channel.ts';
 import type { AnyKey, ReadCallOptions, Store } from '../client/types/store_types.ts';
-import { closeOnExit, keepProcessAlive } from '../foundation/close_on_exit.ts';
+import { keepProcessAlive, settleOnExit } from '../foundation/close_on_exit.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Clock } from '../foundation/ports.ts';
 import { realPorts, unrefPorts } from '../foundation/real_ports.ts';
@@ -42,6 +42,9 @@ export interface StoreParts {
   readonly channel: Channel;
   /** Returns true while a call, a watch or work of the store's own is pending. */
   isBusy(): boolean;
+  /** As in `OpenStore`. Only at the first call is the program likely to end. */
+  readonly settle?: ((isFirst: boolean) => Promise<void>) | undefined;
+  readonly leave?: () => void;
   /** What reader threads read from and call, if there are any. */
   readonly forReaders?: ReadersSource | undefined;
   readonly clock?: Clock | undefined;
@@ -64,12 +67,24 @@ export function storeView(settings: OpenSettings, parts: StoreParts): AnyStore {
     close: () => {
       unregister();
       return keepProcessAlive(async () => {
+        // A failure has been reported.
+        await Promise.allSettled([settling]);
         if (readers !== undefined) await readers.close();
         await channel.close();
       });
     },
   });
-  const unregister = closeOnExit({ isBusy, close: () => store.close() });
+  let settling: Promise<void> | undefined;
+  let settledRevision = -1;
+  const settle = (): Promise<void> | undefined => {
+    // Guests and expiring keys may write for ever, so only this store's own calls count.
+    const revision = internalsOf(store).core.seen.highest;
+    if (revision === settledRevision) return undefined;
+    settling = parts.settle?.(settledRevision < 0);
+    settledRevision = revision;
+    return settling;
+  };
+  const unregister = settleOnExit({ isBusy, settle, leave: () => parts.leave?.() });
   const withKeys = withKeyForm(store);
   const view: Store<unknown, unknown, unknown> = codec === undefined ? withKeys : withKeys.withCodec(codec);
   if (readers === undefined) return Object.assign(view, { readers: [], advanceTime: refuseAdvance });

@@ -1,5 +1,7 @@
 /**
- * Closes stores that a program left open, when it has nothing else to do.
+ * Looks after stores that a program has left open, when it has nothing else to do.
+ *
+ * They stay open, because a program can go on after `beforeExit`, as AWS Lambda does.
  *
  * Invariants: an idle store does not keep the process alive (`unrefPorts`); a pending call or watch does.
  */
@@ -11,7 +13,13 @@ import { emitWarning } from './warnings.ts';
 export interface OpenStore {
   /** Returns true while a call or a watch is pending. */
   isBusy(): boolean;
-  close(): Promise<void>;
+  /**
+   * Does what `close` would do for the data, and stays open.
+   * REQUIRES: it does nothing unless the store was used since the last call, or the process would never end.
+   */
+  settle(): Promise<void> | undefined;
+  /** Runs when the process or thread ends after `settle`. */
+  leave?(): void;
 }
 
 const POLL_MS = 20;
@@ -22,17 +30,18 @@ const ALL_STORES = Symbol.for('kvorum.openStores');
 const allStores: Set<OpenStore> = Reflect.get(process, ALL_STORES) ?? new Set();
 Reflect.set(process, ALL_STORES, allStores);
 let polling = false;
+let hasSettled = false;
 
 /** Returns the function to call when the program closes the store itself. */
-export function closeOnExit(store: OpenStore): () => void {
+export function settleOnExit(store: OpenStore): () => void {
   // One listener for all stores: Node warns of a leak after ten.
-  if (stores.size === 0) process.on('beforeExit', onEmptyEventLoop);
+  if (stores.size === 0) process.on('beforeExit', onEmptyEventLoop).on('exit', onExit);
   stores.add(store);
   allStores.add(store);
   return () => {
     stores.delete(store);
     allStores.delete(store);
-    if (stores.size === 0) process.off('beforeExit', onEmptyEventLoop);
+    if (stores.size === 0) process.off('beforeExit', onEmptyEventLoop).off('exit', onExit);
   };
 }
 
@@ -47,6 +56,7 @@ export async function keepProcessAlive<T>(work: () => Promise<T>): Promise<T> {
 }
 
 function onEmptyEventLoop(): void {
+  hasSettled = false;
   if (polling) return;
   if (isAnyBusy()) {
     polling = true;
@@ -58,10 +68,16 @@ function onEmptyEventLoop(): void {
     }, POLL_MS);
     return;
   }
-  for (const store of stores)
-    store.close().catch((error: unknown) => {
-      emitWarning(`closing a store at exit failed: ${messageOf(error)}`);
+  const work = [...stores].flatMap((store) => store.settle() ?? []);
+  hasSettled = work.length === 0;
+  for (const one of work)
+    keepProcessAlive(() => one).catch((error: unknown) => {
+      emitWarning(`syncing a store at exit failed: ${messageOf(error)}`);
     });
+}
+
+function onExit(): void {
+  if (hasSettled) for (const store of stores) store.leave?.();
 }
 
 const isAnyBusy = (): boolean => [...allStores].some((store) => store.isBusy());

@@ -665,12 +665,10 @@ export class KvorumNode {
    * never rejects.
    */
   async #checkpoint(): Promise<void> {
-    const { disk, path, logger } = this.#options;
-    const { waiters, logRoom, clock } = this.#replicator;
+    const { waiters, logRoom, clock, logger } = this.#replicator;
     let isDone = false;
     try {
-      // If node.json is gone, the application has deleted the data directory, and there is nothing to save.
-      if (!(await disk.exists(`${path}/node.json`))) return;
+      if (await this.#wasDeleted()) return;
       void this.#background.housekeeping.shrink().then(() => {
         isDone = true;
         waiters.check();
@@ -685,16 +683,34 @@ export class KvorumNode {
     }
   }
 
+  /** Whether the application has deleted the data directory, so that there is nothing to save. */
+  async #wasDeleted(): Promise<boolean> {
+    return !(await this.#options.disk.exists(`${this.#options.path}/node.json`));
+  }
+
+  /**
+   * Prepares the next start. An embedded store also compacts its history and runs overdue merges. A short-lived
+   * program may end before the background jobs run, every time, so that work would otherwise never happen.
+   */
+  async #catchUp(): Promise<void> {
+    const { embedded } = this.#options;
+    if (embedded && this.#mayFlush) await this.#compactHistory();
+    if (this.#mayFlush && this.#background.housekeeping.canShrink) await this.#checkpoint();
+    if (embedded && this.#mayFlush) await this.#storage.engine.space.finishOverdue(OVERDUE_MS);
+  }
+
+  /** Makes all writes durable and catches up as `stop` does, but keeps running. */
+  async settle(): Promise<void> {
+    if (this.#replicator.readyLoop.failed || (await this.#wasDeleted())) return;
+    await this.#catchUp();
+    // On a full disk, a sync would wait for space.
+    if (!this.#replicator.logRoom.isFull) await this.#storage.log.syncAndMark();
+  }
+
   async #stop(mayRestart: boolean): Promise<void> {
     const { readyLoop, applier } = this.#replicator;
     if (!readyLoop.failed) await this.#handOver();
-    // An embedded store compacts its history and runs overdue merges when it closes. A short-lived program
-    // may close its store before the background jobs run, every time, so that work would otherwise never
-    // happen.
-    const catchesUp = mayRestart && this.#options.embedded === true;
-    if (catchesUp && this.#mayFlush) await this.#compactHistory();
-    if (mayRestart && this.#mayFlush && this.#background.housekeeping.canShrink) await this.#checkpoint();
-    if (catchesUp && this.#mayFlush) await this.#storage.engine.space.finishOverdue(OVERDUE_MS);
+    if (mayRestart) await this.#catchUp();
     this.#replicator.health.note({ isStopping: true });
     this.#tasks?.stop();
     this.#replicator.snapshots.close();

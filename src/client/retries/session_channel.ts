@@ -54,6 +54,7 @@ export function withSessions(channel: Channel, options: SessionOptions): Channel
     needsSession: false,
     write: (command, call) => writer.write(command, call),
     startRevision: startRevision && ((...call) => writer.holdWritesFor(startRevision(...call))),
+    endSession: () => writer.endSession(),
     close: () => writer.close(),
   });
 }
@@ -123,17 +124,25 @@ class SessionWriter {
   }
 
   async close(): Promise<void> {
-    const session = this.#session.id;
-    if (session !== 0) {
-      try {
-        const command = encodeCommand({ type: 'closeSession', session });
-        await this.#channel.write(command, { timeoutMs: CLOSE_SESSION_TIMEOUT_MS });
-      } catch (error) {
-        // The nodes expire an idle session anyway.
-        if (!(error instanceof KvError)) throw error;
-      }
-    }
+    if (this.#session.id !== 0) await this.#closeSession(this.#session.id);
     await this.#channel.close();
+  }
+
+  async endSession(): Promise<void> {
+    const session = this.#session.id;
+    if (session === 0 || this.#inFlight > 0) return;
+    this.#session.expired(session);
+    await this.#closeSession(session);
+  }
+
+  async #closeSession(session: number): Promise<void> {
+    try {
+      const command = encodeCommand({ type: 'closeSession', session });
+      await this.#channel.write(command, { timeoutMs: CLOSE_SESSION_TIMEOUT_MS });
+    } catch (error) {
+      // The nodes expire an idle session anyway.
+      if (!(error instanceof KvError)) throw error;
+    }
   }
 
   #isHeld(write: Write): boolean {

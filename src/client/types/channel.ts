@@ -84,5 +84,7 @@ export interface Channel {
   snapshot?: ((options: ChannelOptions) => Promise<StoreSnapshot>) | undefined;
   /** Returns what is known about the leader, as a suffix for a timeout's message. */
   outageHint?: (() => string) | undefined;
+  /** Frees the session on the nodes, unless a write is in flight. The next write opens another. */
+  readonly endSession?: (() => Promise<void>) | undefined;
   close(): Promise<void>;
 }

@@ -15,7 +15,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { weighty } from '../../foundation/observability/logger.ts';
 import { realPorts, unrefPorts } from '../../foundation/real_ports.ts';
 import { EmbeddedChannel } from '../embedded_channel.ts';
-import { backupOf, OPEN_NO_PROGRESS_MS } from '../embedded_node.ts';
+import { atExit, backupOf, OPEN_NO_PROGRESS_MS } from '../embedded_node.ts';
 import type { AnyStore, OpenSettings } from '../open_options.ts';
 import { storeView } from '../store_view.ts';
 import { lastHeartbeatMs } from './directory_socket.ts';
@@ -65,7 +65,12 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
   }
   const isBusy = (): boolean =>
     channel.busy || direct?.busy === true || participant.owner?.node.expiryBacklog !== undefined;
-  return storeView(settings, { channel, isBusy });
+  const { settle: settleOwner, leave } = atExit(() => participant.owner, backup);
+  const settle = async (isFirst: boolean): Promise<void> => {
+    if (isFirst) await guest?.channel.endSession?.();
+    await settleOwner();
+  };
+  return storeView(settings, { channel, isBusy, settle, leave });
 }
 
 /** @throws KvError UNAVAILABLE if the owner does not answer */

@@ -31,6 +31,7 @@ export type OwnerOptions = Pick<EmbeddedNodeOptions, 'path' | 'config' | 'logger
 
 export interface Owner {
   readonly node: KvorumNode;
+  readonly disk: NodeDisk;
   /** Sends the guests away. They wait until `stop` has released the lock. */
   stopServing(): Promise<void>;
   stop(): Promise<void>;
@@ -63,6 +64,7 @@ export async function startOwner({ path, config, logger }: OwnerOptions): Promis
   };
   return {
     node,
+    disk,
     stopServing,
     async stop() {
       await stopServing();
@@ -76,6 +78,11 @@ class SharedDisk extends NodeDisk {
   socket: DirectorySocket | undefined;
   /** Why there is no socket. The node starts anyway, because on a full disk that frees space. */
   failure: unknown;
+
+  override removeLockFiles(): void {
+    this.socket?.remove();
+    super.removeLockFiles();
+  }
 
   override async lock(path: string, guardsWrites?: boolean): Promise<{ release(): Promise<void> }> {
     const lock = await super.lock(path, guardsWrites);

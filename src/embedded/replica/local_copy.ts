@@ -207,7 +207,8 @@ export class LocalCopy {
   /** Flushes, so that the next start needs few entries. REQUIRES: no install is running. */
   async close(): Promise<void> {
     try {
-      if (this.failure === undefined && !this.needsSnapshot) await this.#flush();
+      if (this.failure === undefined && !this.needsSnapshot) await this.#applier.pause();
+      await this.flush();
     } finally {
       this.end(new KvError('CLOSED', 'the store was closed'));
       await this.engine.close().finally(() => this.#directory.release());
@@ -215,9 +216,9 @@ export class LocalCopy {
   }
 
   /** Gives up on a full disk, where the engine would wait for space. */
-  async #flush(): Promise<void> {
+  async flush(): Promise<void> {
     const { engine } = this;
-    await this.#applier.pause();
+    if (this.failure !== undefined || this.needsSnapshot) return;
     const flushed = engine.checkpoint(this.index, this.term, this.#applier.capture);
     await Promise.race([flushed, this.#until(() => engine.noSpace)]);
   }

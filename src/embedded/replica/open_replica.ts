@@ -57,7 +57,12 @@ export async function openReplica(settings: OpenSettings): Promise<AnyStore> {
     };
     const service = { ...calls, status: () => replica.copy.stateMachine };
     const forReaders = publisher && { publisher, service };
-    return storeView({ ...settings, config }, { channel, isBusy: () => channel.busy, forReaders });
+    const settle = async (isFirst: boolean): Promise<void> => {
+      if (isFirst) await Promise.all([channel.endSession(), options.memory || replica.copy.flush()]);
+    };
+    const leave = (): void => void (disk instanceof NodeDisk && disk.removeLockFiles());
+    const isBusy = (): boolean => channel.busy;
+    return storeView({ ...settings, config }, { channel, isBusy, settle, leave, forReaders });
   } catch (error) {
     cluster.close();
     throw error;

@@ -42,6 +42,8 @@ export class ReplicaChannel extends LocalReadChannel implements Channel {
     this.#remote = remote;
   }
 
+  readonly endSession = async (): Promise<void> => this.#remote.endSession?.();
+
   readonly call: CallByName = (name, args, options) =>
     this.#counted(() => this.#remote.call!(name, args, options));
 

@@ -42,6 +42,7 @@ export interface HeldLock {
   state(): 'held' | 'removed' | 'lost';
   /** Creates and locks LOCK again. Returns false if that fails. */
   renew(): boolean;
+  removeFile(): void;
 }
 
 interface LockOptions {
@@ -86,6 +87,7 @@ export async function lockDirectory(
 class AcquiredLocks implements HeldLock {
   state: HeldLock['state'] = () => 'held';
   renew = (): boolean => false;
+  removeFile = (): void => undefined;
   readonly #releases: (() => void | Promise<void>)[] = [];
 
   add(release: () => void | Promise<void>): void {
@@ -146,13 +148,14 @@ async function acquireAll(
   if (initialHolder !== undefined && !isDeepStrictEqual(holder, initialHolder)) return false;
   if (holder !== undefined) await assertHolderIsStale(path, lockFile, holder, lock, socketName);
   if (fd !== undefined) {
-    acquired.add(() => {
+    acquired.removeFile = () => {
       // The path may refer to a different directory by now.
       if (fd === undefined || !isSameFile(lockFile, fd)) return;
       // Windows cannot remove an open file.
       if (process.platform === 'win32') close();
       removeWhenFreeSync(lockFile);
-    });
+    };
+    acquired.add(acquired.removeFile);
     writeHolder(fd, { ...thisProcess(), lock });
   }
   removeLeftovers(path);

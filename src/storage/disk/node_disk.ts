@@ -341,6 +341,11 @@ export class NodeDisk implements Disk {
     return freeBytes(stats, process.platform);
   }
 
+  /** For a process that is ending: removes the file that names it. The kernel releases the locks. */
+  removeLockFiles(): void {
+    for (const { lock } of this.#guards) lock.removeFile();
+  }
+
   async lock(path: string, guardsWrites = false): Promise<{ release(): Promise<void> }> {
     const lock = await runFsCall(path, () => lockDirectory(path, join(path, 'LOCK')));
     const guard = new WriteGuard(path, lock);
@@ -459,7 +464,7 @@ class WriteGuard {
   readonly path: string;
   /** The paths of the files that are open for writing and must stay in place, by descriptor. */
   readonly files = new Map<number, string>();
-  readonly #lock: HeldLock;
+  readonly lock: HeldLock;
   readonly #nextCheckMs = new Map<number, number>();
   /** The descriptor of the last write if that write checked the directory, or else -1. */
   #checkedWriteFd = -1;
@@ -468,7 +473,7 @@ class WriteGuard {
 
   constructor(path: string, lock: HeldLock) {
     this.path = path;
-    this.#lock = lock;
+    this.lock = lock;
   }
 
   /** Exempts the open files at or below `path`, which this process itself removes or renames. */
@@ -512,7 +517,7 @@ class WriteGuard {
     if (state === 'lost') return 'the directory or its LOCK file was replaced, moved or removed';
     if (fd !== undefined && this.files.has(fd) && fs.fstatSync(fd).nlink === 0)
       return 'a file of the directory was moved or removed';
-    if (state === 'removed' && !(this.#isUntouched() && this.#lock.renew()))
+    if (state === 'removed' && !(this.#isUntouched() && this.lock.renew()))
       return 'the LOCK file was removed, and the data files were changed or could not be locked again';
     this.#heldAtMs = Date.now();
     return undefined;
@@ -520,7 +525,7 @@ class WriteGuard {
 
   #lockState(): ReturnType<HeldLock['state']> {
     try {
-      return this.#lock.state();
+      return this.lock.state();
     } catch {
       // The path no longer leads to a directory that this process may enter.
       return 'lost';

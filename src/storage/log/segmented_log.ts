@@ -371,6 +371,17 @@ export class SegmentedLog implements RaftLog {
     await this.#writer.flush();
   }
 
+  /** Like `sync`, and records the position, so that a start can tell damage before it from a torn write. */
+  async syncAndMark(): Promise<void> {
+    await this.sync();
+    await this.#writer.markDurable();
+  }
+
+  /** Gives the operating system what the mode `relaxed` has buffered. */
+  drain(): void {
+    this.#writer.drain();
+  }
+
   /** Identifies the sync in progress, if any. */
   get runningSync(): object | undefined {
     return this.#writer.commit.running;

@@ -2,10 +2,12 @@
  * Checks that a program that never closes its store exits cleanly, but only after its pending calls complete.
  */
 import { spawn } from 'node:child_process';
+import { readdirSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { open } from '../../../src/embedded/open.ts';
+import { startServer } from '../../../src/index.ts';
 import { freePorts } from '../../support/free_ports.ts';
-import { killAll, serve, temporaryDirectory, UNMEASURED_INDEX } from '../../support/processes.ts';
+import { killAll, kvorum, serve, temporaryDirectory, UNMEASURED_INDEX } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 
 const LIMIT_MS = 20_000;
@@ -110,6 +112,76 @@ test('an idle client does not keep the process alive, but a pending call or watc
   const unread = `${connected} await store.snapshot(); await store.close(); console.log('closed');`;
   assert.is(await run(unread, data), 'closed\n');
   await node.command.stop();
+});
+
+/** Goes on after `beforeExit`, as AWS Lambda does with a handler that takes a callback. */
+const calls = (opening: string, count = 3): string => `
+  const store = await ${opening};
+  let left = ${count};
+  const next = () => left-- > 0 && store.increment('n').then((n) =>
+    process.once('beforeExit', () => setTimeout(() => (console.log(n), next()), 5)));
+  next();`;
+
+test('keeps a store open, with its backup, when the program goes on after beforeExit', async () => {
+  const root = temporaryDirectory();
+  const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
+  const node = await serve({ data: `${root}/node`, clientPort, peerPort });
+  const relaxed = "config: { storage: { durability: 'relaxed', relaxedFlushMs: 10_000 } }";
+  for (const [at, options] of [
+    '',
+    relaxed,
+    'shared: true',
+    'readers: 1',
+    "backup: { to: path + '.b' }",
+  ].entries()) {
+    const path = `${root}/${at}`;
+    assert.is(await run(calls(`open({ path, ${options} })`), path), '1\n2\n3\n', options);
+    assert.equal(
+      readdirSync(path).filter((name) => /^LOCK|\.sock$/.test(name)),
+      [],
+    );
+    await using store = await open({ path });
+    assert.is(await store.increment('n'), 4);
+  }
+  assert.is((await kvorum(['restore', '--from', `${root}/4.b`, '--data', `${root}/restored`])).status, 0);
+  assert.is((await kvorum(['--data', `${root}/restored`, 'get', 'n'])).stdout.trim(), '3');
+  assert.is(await run(calls('open({ memory: true })'), ''), '1\n2\n3\n');
+  assert.is(await run(calls(`connect({ endpoints: ['${node.endpoint}'] })`), ''), '1\n2\n3\n');
+  assert.is(await run(calls(`open({ path, join: '${node.endpoint}' })`), `${root}/replica`), '4\n5\n6\n');
+  await node.command.stop();
+});
+
+test("keeps the write of a program's own beforeExit listener, which may also close the store", async () => {
+  const path = temporaryDirectory();
+  const opened = "const store = await open({ path, config: { storage: { durability: 'relaxed' } } });";
+  await run(`${opened} process.once('beforeExit', () => store.increment('n'));`, path);
+  await run(
+    `${opened} process.once('beforeExit', () => store.increment('n').then(() => store.close()));`,
+    path,
+  );
+  await using store = await open({ path });
+  assert.is(await store.increment('n'), 3);
+});
+
+test('ends the session of a program that never closes its client', async () => {
+  const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' } };
+  await using server = await startServer({ path: temporaryDirectory(), config });
+  await server.whenLed();
+  const { appliedIndex } = server.service.status();
+  await run(`await (await connect({ endpoints: ['${server.clientAddress}'] })).put('a', 'b');`, '');
+  await server.store.get('a');
+  // The session opens, writes and ends.
+  assert.ok(server.service.status().appliedIndex >= appliedIndex + 3);
+});
+
+test('lets the process open a directory whose store a worker thread has never closed', async () => {
+  const program = `
+    const { Worker } = await import('node:worker_threads');
+    const code = \`import(${JSON.stringify(UNMEASURED_INDEX)}).then(async ({ open }) =>
+      (await open({ path: \${JSON.stringify(path)} })).increment('n'))\`;
+    await new Promise((resolve) => new Worker(code, { eval: true, execArgv: [] }).on('exit', resolve));
+    console.log(await (await open({ path })).increment('n'));`;
+  assert.is(await run(program, temporaryDirectory()), '2\n');
 });
 
 test.after(killAll);
