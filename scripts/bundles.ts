@@ -202,7 +202,9 @@ function groupsOfOpen(graph: ImportGraph): string[][] {
     );
   const all = modulesOf(['readers', 'embedded/open']);
   const others = ENTRIES.filter((entry) => !['index', 'readers'].includes(entry));
-  return [['client/codecs', 'client/requests/tuples'], ['client'], ['index'], others, ['embedded/open']].map(
+  // The client's TLS is loaded later, and must find the spelling of options outside the node's chunk.
+  const client = ['client', 'foundation/spelling'];
+  return [['client/codecs', 'client/requests/tuples'], client, ['index'], others, ['embedded/open']].map(
     (entries) => [...modulesOf(entries)].filter((module) => all.has(module)),
   );
 }
