@@ -89,7 +89,7 @@ test('rejects a backup object that is corrupt, renamed, of another kind or under
   }
   await assertRejects(openObject('b', KIND_LOG, sealed, key), 'CORRUPT', /modified or renamed/);
   await assertRejects(openObject('a', KIND_PART, sealed, key), 'CORRUPT', /type does not match its name/);
-  await assertRejects(openObject('a', KIND_LOG, sealed, undefined), 'CONFIG_INVALID', /--encrypt-key-file/);
+  await assertRejects(openObject('a', KIND_LOG, sealed, undefined), 'CONFIG_INVALID', /encryptKeyFile/);
   const other = encryptionKeyOf(new Uint8Array(32).fill(8));
   await assertRejects(openObject('a', KIND_LOG, sealed, other), 'CONFIG_INVALID', /another key/);
 });

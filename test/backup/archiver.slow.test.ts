@@ -230,7 +230,7 @@ test('exits with an error and releases the lease when the archiver lacks the enc
     await until(() => without.archiver.state === 'stopped', 'it to end', WAIT_MS);
     const error = await failureOf(without.stop());
     assert.is(error.code, 'CONFIG_INVALID');
-    assert.match(error.message, /--encrypt-key-file/);
+    assert.match(error.message, /encryptKeyFile/);
     assert.ok((await readArchiveStatus(target))?.released);
   });
 });

@@ -122,7 +122,7 @@ test('logs the registered peer address when no leader can reach the node', () =>
     );
   }));
 
-test("gives a joining member a real host for the first one's wildcard, or names the flags to set", () =>
+test("gives a joining member a real host for the first one's wildcard, or names the options to set", () =>
   withLab(1, async (lab) => {
     const { service } = lab.node(1).node;
     await start(lab.node(1), { peerAddress: '0.0.0.0:1', clientAddress: '[::]:2' });
@@ -131,7 +131,7 @@ test("gives a joining member a real host for the first one's wildcard, or names 
     const second = { peerAddress: '10.0.0.2:1', clientAddress: '10.0.0.2:2' };
     const refusal = await failureOf(service.memberAdd(second));
     assert.is(refusal.code, 'INVALID_ARGUMENT');
-    assert.match(refusal.message, /0\.0\.0\.0:1.*--peer-advertise HOST:PORT and --advertise HOST:PORT/);
+    assert.match(refusal.message, /0\.0\.0\.0:1.*server\.peerAdvertise and server\.clientAdvertise/);
     assert.is(await codeOf(service.memberAdd({ ...second, peerAddress: '[::]:1' })), 'INVALID_ARGUMENT');
     await service.memberAdd(second, { reachedAt: '::ffff:10.0.0.1' });
     assert.equal(await recordedAddresses(lab, 1), ['10.0.0.1:1', '10.0.0.1:2']);

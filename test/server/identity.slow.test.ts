@@ -167,7 +167,7 @@ test('keeps a recovered node running when a member of its former cluster connect
 
 test('refuses to bootstrap a cluster as a learner', async () => {
   const [machine] = (await machines(1)) as [Machine];
-  assert.match((await rejects(machine.start({ learner: true }), 'CONFIG_INVALID')).message, '--join');
+  assert.match((await rejects(machine.start({ learner: true }), 'CONFIG_INVALID')).message, 'set join');
 });
 
 test('the client refuses to connect when two endpoints belong to different clusters', async () => {

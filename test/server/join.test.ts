@@ -46,7 +46,7 @@ test('rejects a loopback address when members on other machines must connect to 
     (async () => advertisedPair([OTHER_MACHINE], '127.0.0.1:1', '10.0.0.2:2'))(),
   );
   assert.is(refused.code, 'CONFIG_INVALID');
-  assert.match(refused.message, /127\.0\.0\.1:1.*--peer-listen HOST:PORT.*10\.0\.0\.2.*--peer-advertise/);
+  assert.match(refused.message, /127\.0\.0\.1:1.*server\.peerListen.*10\.0\.0\.2.*server\.peerAdvertise/);
   const logger = new RecordedLogger();
   assert.equal(advertisedPair([OTHER_MACHINE], '10.0.0.2:1', '127.0.0.1:2', logger), [
     '10.0.0.2:1',
