@@ -32,8 +32,8 @@ export interface ConnectOptions {
   /** The timeout for connecting, and the default timeout for calls. Defaults to 5 seconds. */
   readonly timeoutMs?: number | undefined;
   /**
-   * With `false`, `connect` resolves at once, and the store connects in the background as it reconnects. Until
-   * then, each call waits for up to its timeout.
+   * With `false`, `connect` resolves at once, and the store connects in the background as it reconnects.
+   * Until then, each call waits for up to its timeout.
    */
   readonly wait?: boolean | undefined;
   /**
@@ -82,7 +82,7 @@ export async function connectWith(
   return storeOnCluster(cluster, options);
 }
 
-/** Until a node has told its limits, it checks the sizes itself. The layers size their batches by the default. */
+/** Until a node has told its limits, it checks the sizes itself. Layers size their batches by the default. */
 const UNKNOWN_LIMITS = {
   maxKeyBytes: Number.POSITIVE_INFINITY,
   maxValueBytes: Number.POSITIVE_INFINITY,

@@ -42,3 +42,8 @@ export function withCallerStack<T>(error: T): T {
   Reflect.set(error, 'stack', [known, ...callers].join(FRAME));
   return error;
 }
+
+/** The handler for a promise that has another reaction. */
+export function rethrowWithCallerStack(error: unknown): never {
+  throw withCallerStack(error);
+}

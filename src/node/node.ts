@@ -689,8 +689,8 @@ export class KvorumNode {
   }
 
   /**
-   * Prepares the next start. An embedded store also compacts its history and runs overdue merges. A short-lived
-   * program may end before the background jobs run, every time, so that work would otherwise never happen.
+   * Prepares the next start. An embedded store also compacts its history and runs overdue merges. A
+   * short-lived program may end before the background jobs run, every time, so that work would never happen.
    */
   async #catchUp(): Promise<void> {
     const { embedded } = this.#options;

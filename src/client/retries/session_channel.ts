@@ -254,9 +254,9 @@ class SessionWriter {
         this.#opening = false;
         const nowMs = clock.monotonicMs();
         const lastMs = nowMs < deadlineMs ? Number.POSITIVE_INFINITY : nowMs + GRACE_MS;
-        this.#openFailure = error;
         for (const write of this.#queue)
           if (!this.#isHeld(write) && write.deadlineMs <= lastMs) this.#refuse(write, error);
+        this.#openFailure = this.#queue.first && error;
         this.#drain();
       },
     );

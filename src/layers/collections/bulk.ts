@@ -11,7 +11,7 @@ import { Clearing } from '../../client/transactions/clearing.ts';
 import type { Ticket } from '../../client/transactions/ticket.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
-import { withCallerStack } from '../../foundation/caller_stack.ts';
+import { rethrowWithCallerStack } from '../../foundation/caller_stack.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { compareKeys, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
@@ -211,7 +211,7 @@ export async function migrate(
     startsAfter,
     ended: Promise.allSettled([earlier?.ended, run]).then(ignore),
   });
-  return run.catch((error: unknown) => Promise.reject(withCallerStack(error)));
+  return run.catch(rethrowWithCallerStack);
 }
 
 function ignore(): void {}

@@ -11,6 +11,7 @@ import { mayNotFit } from '../../client/transactions/cleanups.ts';
 import { isCleanup } from '../../client/transactions/write_buffer.ts';
 import { PLAIN, type Scope } from '../../client/transactions/write_scope.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
+import { rethrowWithCallerStack } from '../../foundation/caller_stack.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { DeleteOp, Operation, PutOp } from '../../kv/model/command.ts';
 import { generatedId, partsOfText, turnOf } from '../../wire/queue/job_keys.ts';
@@ -112,7 +113,7 @@ export function addJobs(
   if (isPlain && order.isIdle && areNew) {
     const adding = addUnread(queue, additions, options);
     order.notePlainWrite(adding);
-    return adding;
+    return adding.catch(rethrowWithCallerStack);
   }
   const keys = additions.map(({ id }) => queue.orderKey(id));
   const scope: Scope = { keys, group: isPlain ? PLAIN : undefined, kind: areNew ? 'new' : undefined };
