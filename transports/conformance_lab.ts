@@ -1,12 +1,12 @@
 /** The transports and streams of one conformance case. It limits every wait, and closes all that it opens. */
 import type { Duplex } from 'node:stream';
 import { asError, messageOf } from '../src/foundation/errors.ts';
-import { propertyOf } from '../src/foundation/is_object.ts';
+import { isBytes, propertyOf } from '../src/foundation/is_object.ts';
 import { realPorts } from '../src/foundation/real_ports.ts';
 import { sleep, within } from '../src/foundation/sleep.ts';
 import { checkTransport } from './check_transport.ts';
 import { MAX_RECORD_BYTES } from './checked_records.ts';
-import { isBytes, isDuplex } from './duplex_socket.ts';
+import { isDuplex } from './duplex_socket.ts';
 import type { PeerListener, PeerTransport } from './peer_transport.ts';
 
 /** Returns a new transport with an address of its own. `name` is a word that no other call gets. */

@@ -11,7 +11,7 @@
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { asError, messageOf } from '../src/foundation/errors.ts';
-import { propertyOf } from '../src/foundation/is_object.ts';
+import { isBytes, propertyOf } from '../src/foundation/is_object.ts';
 import type { Ports, Timers } from '../src/foundation/ports.ts';
 import { StreamEvents } from '../src/foundation/streams/byte_stream.ts';
 import { RecordDecoder, RecordEncoder } from './checked_records.ts';
@@ -19,10 +19,6 @@ import type { PeerSocket } from './connector.ts';
 
 export const isDuplex = (value: unknown): value is Duplex =>
   ['on', 'write', 'end', 'resume', 'destroy'].every((name) => typeof propertyOf(value, name) === 'function');
-
-/** Unlike `instanceof`, this also holds for the buffers of a test runner's sandbox. */
-export const isBytes = (chunk: unknown): chunk is Uint8Array =>
-  ArrayBuffer.isView(chunk) && propertyOf(chunk, Symbol.toStringTag) === 'Uint8Array';
 
 export class DuplexSocket extends StreamEvents implements PeerSocket {
   destroyed = false;

@@ -10,7 +10,7 @@
 import { once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { type AddressInfo, Socket } from 'node:net';
-import { pipeline } from 'node:stream';
+import { Duplex, pipeline } from 'node:stream';
 import type { Command } from 'commander';
 import { invalidArgument, KvError, listenFailed } from '../foundation/errors.ts';
 import { listenIfFree } from '../foundation/streams/free_port.ts';
@@ -93,10 +93,11 @@ async function serveConsole(globals: GlobalOptions, portText = '0'): Promise<voi
   }
 }
 
-function dial(route: Route): Socket {
+function dial(route: Route): Duplex {
   const stream = route.dial(route.endpoints[0]!);
   if (stream instanceof Socket) return stream.ref();
-  throw new TypeError('a directory is reached through a socket');
+  if (stream instanceof Duplex) return stream;
+  throw new TypeError('a directory is reached through a stream');
 }
 
 function relayAnswer(answer: IncomingMessage, response: ServerResponse): void {

@@ -13,7 +13,7 @@ import type { DirectoryOptions } from './directory_rest.ts';
 import type { DirectorySocket } from './directory_socket.ts';
 
 export async function serveDirectory(
-  socket: DirectorySocket,
+  socket: Pick<DirectorySocket, 'listen'>,
   options: DirectoryOptions,
   logger: Logger,
 ): Promise<{ close(): Promise<void> }> {

@@ -3,17 +3,22 @@
  *
  * Invariants:
  * - The socket exists for as long as the lock is held, also while the node starts and stops. A locked
- *   directory without it therefore belongs to a process that does not share.
+ *   directory without it therefore belongs to a process that does not share, or lies in a folder that
+ *   holds no socket.
  * - Guests have full permissions, like the owner, which any of them may become.
  * - Guests do not keep the owner's process alive.
  */
 
+import type { Duplex } from 'node:stream';
+import { streamPair } from '../../../transports/memory_streams.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { weighty } from '../../foundation/observability/logger.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
 import { unrefPorts } from '../../foundation/real_ports.ts';
+import type { Listen, ListenEvents } from '../../foundation/streams/byte_stream.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
-import { NodeDisk } from '../../storage/disk/node_disk.ts';
+import { NodeDisk, toDiskError } from '../../storage/disk/node_disk.ts';
 import { type EmbeddedNodeOptions, startEmbeddedNode } from '../embedded_node.ts';
 import { serveDirectory } from './directory_listener.ts';
 import { DirectorySocket } from './directory_socket.ts';
@@ -32,6 +37,8 @@ export type OwnerOptions = Pick<EmbeddedNodeOptions, 'path' | 'config' | 'logger
 export interface Owner {
   readonly node: KvorumNode;
   readonly disk: NodeDisk;
+  /** Set if there is no socket. It connects a client of this process. */
+  readonly dial: (() => Duplex) | undefined;
   /** Sends the guests away. They wait until `stop` has released the lock. */
   stopServing(): Promise<void>;
   stop(): Promise<void>;
@@ -43,10 +50,15 @@ export async function startOwner({ path, config, logger }: OwnerOptions): Promis
   const node = await startEmbeddedNode({ path, config, logger, disk, refusesMember: true });
   const { socket, failure } = disk;
   if (socket === undefined) {
-    await node.stop();
-    const message = `cannot create the socket ${path}/${SOCKET_FILE}, which sharing needs: ${messageOf(failure)}`;
-    throw new KvError('STORAGE_FAILED', message, { cause: failure });
+    const problem = `cannot create the socket ${path}/${SOCKET_FILE}, which sharing needs: ${messageOf(failure)}`;
+    // A full disk may have room at the next attempt, and this owner would keep the others out for good.
+    if (toDiskError(failure, path).code === 'NO_SPACE') {
+      await node.stop();
+      throw new KvError('STORAGE_FAILED', problem, { cause: failure });
+    }
+    logger.warn(`${problem}; no other process can open the store meanwhile`, weighty('KVORUM_NO_SOCKET'));
   }
+  const inProcess = socket === undefined ? inProcessSocket() : undefined;
   const protocol = {
     service: node.service,
     config: config.server,
@@ -56,19 +68,35 @@ export async function startOwner({ path, config, logger }: OwnerOptions): Promis
     identity: INTERNAL_IDENTITY,
     batchesWrites: true,
   };
-  const listener = await serveDirectory(socket, protocol, logger);
-  const draining = drainPeriodically(node, socket);
+  const listener = await serveDirectory(socket ?? inProcess!, protocol, logger);
+  const draining = socket && drainPeriodically(node, socket);
   const stopServing = (): Promise<void> => {
-    draining.cancel();
+    draining?.cancel();
     return listener.close();
   };
   return {
     node,
     disk,
+    dial: inProcess?.dial,
     stopServing,
     async stop() {
       await stopServing();
       await node.stop();
+    },
+  };
+}
+
+function inProcessSocket(): { readonly listen: Listen; dial(): Duplex } {
+  let events: ListenEvents | undefined;
+  return {
+    async listen(_address, given) {
+      events = given;
+      return { address: SOCKET_FILE, close: async () => undefined };
+    },
+    dial() {
+      const [near, far] = streamPair();
+      events?.accept(far);
+      return near;
     },
   };
 }

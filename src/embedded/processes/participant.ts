@@ -82,6 +82,7 @@ export class Participant {
     addressOf: () => SOCKET_FILE,
     dial: () => {
       const { path } = this.#options;
+      if (this.owner?.dial !== undefined) return this.owner.dial();
       return dialDirectory(path)
         .once('connect', () => {
           this.#isServersGuest ||= belongsToServer(path);
@@ -150,6 +151,6 @@ export class Participant {
 const isLocked = (error: unknown): error is KvError => error instanceof KvError && error.code === 'LOCKED';
 
 function notSharedError(cause: KvError): KvError {
-  const message = `${cause.message}, which does not share it: open it there with \`shared: true\`, or wait if that is a server that is starting`;
+  const message = `${cause.message}, which does not share it: open it there with \`shared: true\`, or wait if that is a server that is starting. A folder that holds no socket cannot be shared`;
   return new KvError('LOCKED', message, { cause, details: cause.details });
 }

@@ -43,7 +43,7 @@ interface Waiter {
   readonly costBytes: number;
   readonly resolve: (result: CommandResult) => void;
   readonly reject: (error: KvError) => void;
-  readonly deadlineMs: number;
+  deadlineMs: number;
   /** The options of the service call that submitted this write. Used to report the write if it is slow. */
   readonly call: CallOptions | undefined;
   readonly ticket: WriteTicket | undefined;
@@ -104,7 +104,12 @@ const SPARED_COMMITS = 4;
 const MAX_PACED_COMMANDS = 256;
 const MAX_PACED_BYTES = 4 * 1024 * 1024;
 
+/** A longer time without a `sweep` shows that the thread stood still, as at a breakpoint. */
+const STANDSTILL_MS = 500;
+
 interface ProposalsOptions {
+  /** Whether the callers run on this thread. A standstill then does not count against their timeouts. */
+  readonly isEmbedded?: boolean | undefined;
   readonly maxEntryBytes: number;
   readonly maxPendingBytes: number;
   /**
@@ -163,6 +168,7 @@ export class Proposals {
   /** The write rate limit. Finite only while a follower catches up from a snapshot (snapshot_pace.ts). */
   maxBytesPerMs = Number.POSITIVE_INFINITY;
   #lastProposedMs = 0;
+  #sweptMs = 0;
   #commitMs = 0;
   readonly #builder = new EntryBuilder();
   /**
@@ -551,7 +557,11 @@ export class Proposals {
 
   /** Rejects waiters whose deadline has passed. An entry already proposed may still be applied. */
   sweep(nowMs: number): void {
-    const { logRoom } = this.#options;
+    const { logRoom, isEmbedded } = this.#options;
+    if (isEmbedded && nowMs - this.#sweptMs > STANDSTILL_MS)
+      for (const waiters of [this.#queue, ...[...this.#inFlight.values()].map((one) => one.waiters)])
+        for (const waiter of waiters) waiter.deadlineMs += nowMs - Math.max(this.#sweptMs, waiter.queuedMs);
+    this.#sweptMs = nowMs;
     const isFull = this.#queue.length > 0 && logRoom.isFull;
     let remaining: Waiter[] | undefined;
     for (let i = 0; i < this.#queue.length; i++) {

@@ -173,6 +173,7 @@ export class Replicator {
       };
     });
     this.proposals = new Proposals({
+      isEmbedded: options.embedded,
       timers: options.batching === 'turn' && config.storage.durability === 'fsync' ? ports.timers : undefined,
       maxEntryBytes: config.raft.maxAppendBytes,
       maxPendingBytes: config.node.maxPendingBytes,

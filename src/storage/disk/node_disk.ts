@@ -16,8 +16,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { backoffMs } from '../../foundation/backoff.ts';
 import { isError, messageOf } from '../../foundation/errors.ts';
-import { emitWarning } from '../../foundation/warnings.ts';
-import { type HeldLock, lockDirectory } from './directory_lock.ts';
+import { emitWarning, Warnings } from '../../foundation/warnings.ts';
+import { errnoOf, type HeldLock, lockDirectory } from './directory_lock.ts';
 import {
   DirectoryLostError,
   type Disk,
@@ -41,6 +41,10 @@ const CODES: ReadonlyMap<string, DiskErrorCode> = new Map([
   ['EPERM', 'PERMISSION'],
   ['EROFS', 'PERMISSION'],
 ]);
+
+/** With these, a file system says that it has no such operation. None reports a failed write. */
+const NO_DIRECTORY_SYNC = ['EINVAL', 'ENOTSUP', 'ENOSYS', 'EBADF', 'EISDIR'];
+const unsynced = new Warnings('KVORUM_NO_DIRECTORY_SYNC');
 
 /** Converts a node:fs error to a DiskError. An unmapped errno becomes IO. */
 export function toDiskError(error: unknown, path: string): DiskError {
@@ -313,6 +317,10 @@ export class NodeDisk implements Disk {
       const handle = await fs.promises.open(path, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY);
       try {
         await handle.sync();
+      } catch (error) {
+        if (!NO_DIRECTORY_SYNC.includes(errnoOf(error))) throw error;
+        const problem = `the file system of ${path} cannot sync a directory (${errnoOf(error)})`;
+        unsynced.warnOnce('', `${problem}, so a power loss may cost data: use a local disk in production`);
       } finally {
         await handle.close();
       }
