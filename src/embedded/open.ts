@@ -30,6 +30,7 @@ const OPEN_RULES: Rules<AnyOptions> = {
   path: ANY,
   memory: FLAG,
   shared: FLAG,
+  readOnly: FLAG,
   backup: ANY,
   config: ANY,
   readers: ANY,
@@ -67,6 +68,8 @@ export function open(options: OpenOptions): Promise<EmbeddedStore>;
 export async function open(input: AnyOptions, extra?: unknown): Promise<AnyStore> {
   const known = input?.join === undefined ? OPEN_OPTIONS : REPLICA_OPTIONS;
   const settings = settingsOf(known.check(input, input?.strict, extra));
+  if (settings.options.readOnly)
+    return keepProcessAlive(async () => (await import('./open_read_only.ts')).openReadOnly(settings));
   if (isReplica(settings.options))
     return keepProcessAlive(async () => (await import('./replica/open_replica.ts')).openReplica(settings));
   // The store's background timers do not keep the process alive, so hold it open during startup.

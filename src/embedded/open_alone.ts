@@ -25,7 +25,7 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   const backup = await backupOf(settings);
   const time = options.memory ? new (await import('./test_time.ts')).TestTime(realPorts().clock) : undefined;
   const node = await startEmbeddedNode({ path, disk, config, logger, publisher, clock: time?.clock }).catch(
-    explainLocked,
+    addRemedy,
   );
   backup?.start(node);
   const stop = async (): Promise<void> => {
@@ -48,8 +48,11 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   return store;
 }
 
-function explainLocked(error: unknown): never {
-  if (!(error instanceof KvError) || error.code !== 'LOCKED') throw error;
+function addRemedy(error: unknown): never {
+  if (!(error instanceof KvError)) throw error;
+  if (error.details['diskError'] === 'PERMISSION')
+    throw new KvError(error.code, `${error.message}; to only read a store, pass \`readOnly: true\``, error);
+  if (error.code !== 'LOCKED') throw error;
   const reloaded = error.details['heldByThisProcess']
     ? ', or keep the store on `globalThis` if its module is loaded more than once'
     : '';

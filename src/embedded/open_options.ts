@@ -44,6 +44,11 @@ export interface OpenOptions<Amount = number> extends KeyForm, ReplicaOptions {
    * ends. Cannot be combined with `memory` or `readers`.
    */
   readonly shared?: boolean | undefined;
+  /**
+   * Reads an existing store without changing a file, also on a read-only disk. Writes fail with
+   * PERMISSION_DENIED. Any number of readers may have a directory open, but no writer beside them.
+   */
+  readonly readOnly?: boolean | undefined;
   /** Backs the store up continuously while it is open. */
   readonly backup?: BackupOptions | undefined;
   /** Settings that differ from the defaults. */

@@ -126,7 +126,7 @@ function makeSpaceGauge(replicator: Replicator): SpaceGauge {
     ...{ disk, path, ports, health, applier },
     gate: engine.spaceGate,
     isInstalling: () => replicator.snapshots.installing,
-    maxBytes: 2 * largestMemtableBytes(storage) + storage.tableSizeBytes,
+    maxBytes: disk.isReadOnly ? 0 : 2 * largestMemtableBytes(storage) + storage.tableSizeBytes,
     // The data size is the sum of the tree, the log and the memtables, but the memtables count for at most
     // the size of the log (hence `2 * log.sizeBytes()`). Unflushed data is also in the log, so any memtable
     // bytes beyond that are already flushed and serve only as a cache.

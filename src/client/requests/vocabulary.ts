@@ -126,7 +126,7 @@ const SYNONYMS: readonly Row[] = [
   ['cancel', 'signal abortSignal abort'],
   ['retry', 'maxAttempts attempts retries maxRetries'],
   ['effect', 'dryRun'],
-  ['effect', 'readOnly', 'to restrict a client, give it a role with read permission only'],
+  ['effect', 'readOnly', 'only open takes it; to restrict a client, give it a role with read permission'],
   ['place', 'path dir directory location data dataDir file filename'],
   ['settings', 'memory inMemory'],
   ['address', 'endpoints endpoint hosts servers nodes url urls address addresses'],

@@ -18,6 +18,7 @@ import { unrefPorts } from '../../foundation/real_ports.ts';
 import type { Listen, ListenEvents } from '../../foundation/streams/byte_stream.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
+import type { Service } from '../../service/service.ts';
 import { NodeDisk, toDiskError } from '../../storage/disk/node_disk.ts';
 import { type EmbeddedNodeOptions, startEmbeddedNode } from '../embedded_node.ts';
 import { serveDirectory } from './directory_listener.ts';
@@ -58,17 +59,7 @@ export async function startOwner({ path, config, logger }: OwnerOptions): Promis
     }
     logger.warn(`${problem}; no other process can open the store meanwhile`, weighty('KVORUM_NO_SOCKET'));
   }
-  const inProcess = socket === undefined ? inProcessSocket() : undefined;
-  const protocol = {
-    service: node.service,
-    config: config.server,
-    limits: config.limits,
-    ports: unrefPorts(),
-    closeTimeoutMs: CLOSE_TIMEOUT_MS,
-    identity: INTERNAL_IDENTITY,
-    batchesWrites: true,
-  };
-  const listener = await serveDirectory(socket ?? inProcess!, protocol, logger);
+  const listener = await serve(node.service, { config, logger }, socket);
   const draining = socket && drainPeriodically(node, socket);
   const stopServing = (): Promise<void> => {
     draining?.cancel();
@@ -77,7 +68,7 @@ export async function startOwner({ path, config, logger }: OwnerOptions): Promis
   return {
     node,
     disk,
-    dial: inProcess?.dial,
+    dial: socket ? undefined : listener.dial,
     stopServing,
     async stop() {
       await stopServing();
@@ -86,13 +77,28 @@ export async function startOwner({ path, config, logger }: OwnerOptions): Promis
   };
 }
 
-function inProcessSocket(): { readonly listen: Listen; dial(): Duplex } {
+/** Serves the guests on the socket, or without one the clients of this process, which connect by `dial`. */
+export async function serve(
+  service: Service,
+  { config, logger }: Omit<OwnerOptions, 'path'>,
+  socket?: DirectorySocket,
+): Promise<{ dial(): Duplex; close(): Promise<void> }> {
   let events: ListenEvents | undefined;
+  const listen: Listen = async (_address, given) => {
+    events = given;
+    return { address: SOCKET_FILE, close: async () => undefined };
+  };
+  const protocol = {
+    service,
+    config: config.server,
+    limits: config.limits,
+    ports: unrefPorts(),
+    closeTimeoutMs: CLOSE_TIMEOUT_MS,
+    identity: INTERNAL_IDENTITY,
+    batchesWrites: true,
+  };
   return {
-    async listen(_address, given) {
-      events = given;
-      return { address: SOCKET_FILE, close: async () => undefined };
-    },
+    ...(await serveDirectory(socket ?? { listen }, protocol, logger)),
     dial() {
       const [near, far] = streamPair();
       events?.accept(far);

@@ -83,6 +83,33 @@ export async function lockDirectory(
   }
 }
 
+/** The descriptors through which this module holds directories for reading. */
+const readerFds = new Set<number>();
+
+/**
+ * Locks the directory `path` for any number of readers, and changes nothing in it. Without file locks, it
+ * detects a writer of this network namespace, but keeps no later one out.
+ * @throws DiskError LOCKED if a writer holds it
+ */
+export async function lockForReading(path: string): Promise<{ release(): Promise<void> }> {
+  const lock = process.platform === 'win32' ? undefined : await openShared(path);
+  const fd = lock?.fd;
+  const release = once(() => fd !== undefined && readerFds.delete(fd) && fs.closeSync(fd));
+  if (fd !== undefined) readerFds.add(fd);
+  const socketName = abstractSocketName(path);
+  if (lock?.state === 'held' || (socketName !== undefined && (await isListening(socketName)))) {
+    release();
+    throw lockedError(path, readHolder(join(path, 'LOCK')), ', which may write to it');
+  }
+  return { release: async () => release() };
+}
+
+async function openShared(path: string): Promise<FileLock> {
+  if (LOCK_AT_OPEN[process.platform] === undefined) return lockByCommand(path, fs.constants.O_RDONLY, '-s');
+  const fd = openUnlessInUse(path, OPEN_SHARED | fs.constants.O_NONBLOCK);
+  return fd === undefined ? { state: 'held', fd } : { state: 'locked', fd };
+}
+
 /** The resources acquired so far. They are released in reverse order. */
 class AcquiredLocks implements HeldLock {
   state: HeldLock['state'] = () => 'held';
@@ -190,6 +217,7 @@ function hasInheritedLock(path: string): boolean {
   return fs.readdirSync('/proc/self/fdinfo').some((fd) => {
     try {
       return (
+        !readerFds.has(Number(fd)) &&
         isSameFile(path, Number(fd)) &&
         /^lock:.*FLOCK/m.test(fs.readFileSync(`/proc/self/fdinfo/${fd}`, 'utf8'))
       );
@@ -321,6 +349,8 @@ const LOCK_AT_OPEN: Readonly<Partial<Record<NodeJS.Platform, number>>> = {
   win32: OPEN_UNSHARED,
 };
 
+/** O_SHLOCK of the BSDs and macOS. */
+const OPEN_SHARED = 0x10;
 const OPEN_OR_CREATE = fs.constants.O_RDWR | fs.constants.O_CREAT;
 
 /** Error codes with which `open` reports that the lock is already held. */
@@ -387,10 +417,10 @@ function lockAtOpen(path: string, openFlags: number): FileLock | undefined {
   return undefined;
 }
 
-async function lockByCommand(path: string, flags: number): Promise<FileLock> {
+async function lockByCommand(path: string, flags: number, kind = '-x'): Promise<FileLock> {
   const fd = fs.openSync(path, flags, 0o600);
   try {
-    const { status, complaint } = await runFlock(fd);
+    const { status, complaint } = await runFlock(fd, kind);
     if (status === 0) return { state: 'locked', fd };
     if (status === 1 && complaint === '') return { state: 'held', fd };
     return { state: 'unlocked', fd, why: complaint || `flock exited with status ${status}` };
@@ -420,7 +450,10 @@ function isSameFile(path: string, fd: number): boolean {
  * Runs `flock` on the descriptor. Resolves with status 'missing' if the command is absent or not permitted.
  * Rejects on other spawn errors (out of descriptors or memory), which may be transient.
  */
-function runFlock(fd: number): Promise<{ readonly status: number | string; readonly complaint: string }> {
+function runFlock(
+  fd: number,
+  kind: string,
+): Promise<{ readonly status: number | string; readonly complaint: string }> {
   return new Promise((resolve, reject) => {
     const failed = (error: unknown): void => {
       const missing = ['ENOENT', 'EACCES', 'EPERM', 'ERR_ACCESS_DENIED'].includes(errnoOf(error));
@@ -429,7 +462,7 @@ function runFlock(fd: number): Promise<{ readonly status: number | string; reado
       else reject(error);
     };
     try {
-      const child = spawn('flock', ['-n', '3'], { stdio: ['ignore', 'ignore', 'pipe', fd] });
+      const child = spawn('flock', ['-n', kind, '3'], { stdio: ['ignore', 'ignore', 'pipe', fd] });
       let stderr = '';
       child.stderr?.setEncoding('utf8').on('data', (text: string) => {
         stderr += text;

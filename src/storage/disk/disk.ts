@@ -59,6 +59,8 @@ export interface DiskFile {
 }
 
 export interface Disk {
+  /** If true, changes only take memory, so the node neither merges tables nor reserves space. */
+  readonly isReadOnly?: boolean;
   /**
    * Opens a file. 'read' requires that it exists, 'create' requires that it does not, and 'open' creates it
    * if needed.

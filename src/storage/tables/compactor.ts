@@ -233,6 +233,7 @@ export class Compactor implements TreeSpace {
    * Looks for work after a change. Also retries at once a compaction that was postponed for lack of space.
    */
   wake(): void {
+    if (this.#options.disk.isReadOnly) return;
     this.#updatePressure();
     if (this.#running !== undefined || this.#pauseCount > 0) return;
     this.#retry?.cancel();

@@ -53,9 +53,9 @@ test.before(() => {
   short = putAndClose();
 });
 
-test('loads at most 11 files and 1.45 MB when a program opens, puts and closes', () => {
+test('loads at most 11 files and 1.47 MB when a program opens, puts and closes', () => {
   assert.ok(short.files.length <= 11, `${short.files.length} files`);
-  assert.ok(bytesOf(short) <= 1_450_000, `${bytesOf(short)} bytes`);
+  assert.ok(bytesOf(short) <= 1_470_000, `${bytesOf(short)} bytes`);
 });
 
 test('starts no thread, and no process but those that lock the directory and LOCK', () => {

@@ -49,6 +49,7 @@ const WITHOUT_PORTS = [
   'src/embedded/embedded_node.ts',
   'src/embedded/open.ts',
   'src/embedded/open_alone.ts',
+  'src/embedded/open_read_only.ts',
   'src/embedded/processes/',
   'src/embedded/replica/open_replica.ts',
   'src/embedded/store_view.ts',
@@ -68,6 +69,7 @@ const WITHOUT_PORTS = [
   'src/sim/run_many.ts',
   'src/storage/disk/directory_lock.ts',
   'src/storage/disk/node_disk.ts',
+  'src/storage/disk/read_only_disk.ts',
 ];
 
 /** These need threads, sockets or other processes, so the simulator never runs them. */
