@@ -26,6 +26,7 @@ export const LONG_FILES: readonly string[] = [
   'system/memory_limit/limits.slow.test.js',
   'system/monitoring/real_metrics.slow.test.js',
   'transfer/etcd/kubernetes.slow.test.js',
+  'system/package/next.slow.test.js',
   'system/package/projects.slow.test.js',
   'system/package/runtimes.slow.test.js',
   'system/platforms/arm.slow.test.js',

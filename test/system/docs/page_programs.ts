@@ -104,7 +104,9 @@ export class PagePrograms {
     writeFileSync(file, addressed.replaceAll('127.0.0.1:4222', this.#nats?.address ?? ''));
     // Both slow down every start, and the bundles are not measured.
     const env = { ...process.env, NODE_V8_COVERAGE: undefined, NODE_EXTRA_CA_CERTS: undefined };
-    const options = { cwd: this.#directory, env, timeout: LIMIT_MS };
+    // A program may keep its store in the home directory.
+    const home = { HOME: this.#directory, USERPROFILE: this.#directory };
+    const options = { cwd: this.#directory, env: { ...env, ...home }, timeout: LIMIT_MS };
     // Node 20 calls its mock timers experimental.
     const flags = text.includes('mock.timers') ? ['--disable-warning=ExperimentalWarning'] : [];
     const { stderr } = await promisify(execFile)(process.execPath, [...flags, file], options);
