@@ -19,7 +19,9 @@ const PORTS = [7400, 7401, 7410, 7411, 7420, 7421, 2379];
 const parent = temporaryDirectory();
 const clone = join(parent, 'kvorum');
 const project = join(parent, 'project');
-const [start, tryIt] = blocksOf('README.md').map(({ text }) => text);
+const blocks = blocksOf('README.md').map(({ text }) => text);
+const start = blocks.find((text) => text.startsWith('npm ci '));
+const tryIt = blocks.find((text) => text.startsWith('./kvorum '));
 const shell = new UserShell();
 
 test.before(async () => {

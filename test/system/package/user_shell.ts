@@ -18,6 +18,9 @@ export const INSTALL_LINE = readme.find((text) => text.startsWith('npm install '
 /** Returns the README's line with another source in place of its last word. */
 export const installLineFor = (source: string): string => INSTALL_LINE.replace(/\S+$/, source);
 
+/** Returns what the README's program prints on its nth run. The count shows that the data was kept. */
+export const readmeOutput = (run: number): string => `{ name: 'Ada' } ${run}\nuser/1 Ada\n`;
+
 export class UserShell {
   readonly env: NodeJS.ProcessEnv;
   readonly #compilerLog: string;
@@ -45,8 +48,8 @@ export class UserShell {
   /** Runs the README's program before and after the project's next `npm install`. */
   async checkReadmeProgram(project: string): Promise<void> {
     writeFileSync(join(project, 'app.mjs'), readme.find((text) => text.startsWith('// app.mjs'))!);
-    assert.is(await this.run('node app.mjs', project), 'Ada 1\nuser/1 Ada\nI own it\n');
+    assert.is(await this.run('node app.mjs', project), readmeOutput(1));
     await this.run('npm install', project);
-    assert.is(await this.run('node app.mjs', project), 'Ada 2\nuser/1 Ada\nalready taken\n');
+    assert.is(await this.run('node app.mjs', project), readmeOutput(2));
   }
 }

@@ -11,6 +11,7 @@ import * as assert from 'uvu/assert';
 import { freePorts } from '../../support/free_ports.ts';
 import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
+import { readmeOutput } from '../package/user_shell.ts';
 
 const ROOT = fileURLToPath(new URL('../../../../', import.meta.url));
 export const SCENARIOS = fileURLToPath(new URL('./scenarios.js', import.meta.url));
@@ -76,7 +77,7 @@ export function testScenarios(system: System): void {
       cpSync(join(ROOT, path), join(project, 'node_modules', 'kvorum', path), { recursive: true });
     const [, program] = /```js\n(.*?)```/s.exec(readFileSync(join(ROOT, 'README.md'), 'utf8'))!;
     writeFileSync(join(project, 'app.mjs'), program!);
-    assert.is(await run(system, ['app.mjs'], project), 'Ada 1\nuser/1 Ada\nI own it\n');
+    assert.is(await run(system, ['app.mjs'], project), readmeOutput(1));
   });
   scenario('a store is locked while it is open, and opens after a kill', 'kill');
   scenario('two processes and the command share a directory, and the guest takes over', 'share');
