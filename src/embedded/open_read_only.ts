@@ -27,12 +27,14 @@ export async function openReadOnly(settings: OpenSettings): Promise<AnyStore> {
   return storeView(settings, { channel, isBusy: () => channel.busy });
 }
 
-/** @throws KvError NOT_FOUND, UNSUPPORTED, or as `startEmbeddedNode` */
-export async function startReadOnly({
-  path,
-  config,
-  logger,
-}: Pick<EmbeddedNodeOptions, 'path' | 'config' | 'logger'>): Promise<{
+/**
+ * @param why Continues the message of a refused write.
+ * @throws KvError NOT_FOUND, UNSUPPORTED, or as `startEmbeddedNode`
+ */
+export async function startReadOnly(
+  { path, config, logger }: Pick<EmbeddedNodeOptions, 'path' | 'config' | 'logger'>,
+  why = '',
+): Promise<{
   readonly service: LocalService;
   stop(): Promise<void>;
 }> {
@@ -43,7 +45,7 @@ export async function startReadOnly({
   const keepsHistory = { ...config, node: { ...config.node, ...DISK_LIMIT_ONLY } };
   const node = await startEmbeddedNode({ path, logger, config: keepsHistory, disk: new ReadOnlyDisk() });
   const begin = (call: ServiceCall): void => {
-    if (changesStore(call)) throw new KvError('PERMISSION_DENIED', `${path} is open read-only`);
+    if (changesStore(call)) throw new KvError('PERMISSION_DENIED', `${path} is open read-only${why}`);
   };
   const service: LocalService = {
     ...withMiddleware(node.service, realPorts().clock, [{ begin }]),

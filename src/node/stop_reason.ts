@@ -23,7 +23,11 @@ export const STOPPING: StopReason = (maybeApplied) =>
   );
 
 export const REMOVED: StopReason = (maybeApplied) =>
-  new KvError('UNAVAILABLE', 'this node was removed from the cluster', { maybeApplied });
+  new KvError(
+    'UNAVAILABLE',
+    'this node was removed from the cluster, and can join again only with an empty directory',
+    { maybeApplied },
+  );
 
 /**
  * Returns the error factory for a permanently failed node. Its errors name the cause and, if known, the file.

@@ -98,7 +98,8 @@ test('lets readers share a directory, but never with a writer', async () => {
     await using one = await reader(path);
     await using other = await reader(path);
     assert.equal([await one.get('hello'), await other.get('hello')], ['bonjour', 'bonjour']);
-    if (process.platform !== 'win32') await rejects(openText(path), 'LOCKED');
+    if (process.platform !== 'win32')
+      assert.match((await rejects(openText(path), 'LOCKED')).message, 'open with `readOnly`');
   }
   await (await openText(path)).close();
 });
@@ -110,6 +111,16 @@ test('creates no store, and refuses the options that need to write', async () =>
     await rejects(openText(path, { readOnly: true, ...more }), 'INVALID_ARGUMENT');
   await rejects(open({ memory: true, readOnly: true }), 'INVALID_ARGUMENT');
   assert.not.ok(existsSync(path));
+});
+
+test('names the missing permission when the store belongs to another user', async () => {
+  if (process.getuid?.() !== 0) return skip('only root can become another user');
+  const path = await filled();
+  // The other user cannot load modules.
+  await rejects(reader(newPath()), 'NOT_FOUND');
+  process.seteuid!(65_534);
+  const { message } = await rejects(reader(path), 'STORAGE_FAILED').finally(() => process.seteuid!(0));
+  assert.match(message, 'permission denied');
 });
 
 test('reads with the command on a read-only mount, and names the remedy to a program', async () => {
@@ -125,7 +136,14 @@ test('reads with the command on a read-only mount, and names the remedy to a pro
   const main = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
   const got = run(main, '--data', path, 'get', 'hello');
   assert.equal([got.stdout, got.stderr], ['bonjour', '']);
-  assert.match(run(main, '--data', path, 'del', 'hello').stderr, 'is open read-only');
+  for (const write of [
+    ['del', 'hello'],
+    ['put', 'a', '1'],
+  ])
+    assert.match(
+      run(main, '--data', path, ...write).stderr,
+      'read-only, because this user may not change it',
+    );
   const index = new URL('../../src/index.js', import.meta.url);
   const opening = `(await import('${index}')).open({ path: ${JSON.stringify(path)} })`;
   assert.match(run('--input-type=module', '-e', opening).stderr, '`readOnly: true`');

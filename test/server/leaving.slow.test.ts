@@ -141,7 +141,8 @@ for (const wasDown of [false, true])
         () => server.members(),
       ];
       for (const call of calls) refused.push(await rejects(call, 'UNAVAILABLE'));
-      for (const { message } of refused) assert.match(message, 'was removed from the cluster');
+      for (const { message } of refused)
+        assert.match(message, /was removed from the cluster.*empty directory/);
       assert.match(members.warningsOf(3).join('\n'), /^KVORUM_MEMBER_REMOVED node 3 was removed.*join$/);
       await server.leave();
     },

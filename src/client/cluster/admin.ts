@@ -173,5 +173,6 @@ export class AdminClient implements AsyncDisposable {
 
 export function checkedId(id: number): number {
   if (Number.isSafeInteger(id) && id >= 0) return id;
-  throw new KvError('INVALID_ARGUMENT', `the member id is ${id}, allowed: whole numbers from 0`);
+  const given = typeof id === 'string' ? `the string "${id}"` : id;
+  throw new KvError('INVALID_ARGUMENT', `the member id is ${given}, allowed: whole numbers from 0`);
 }

@@ -8,12 +8,12 @@
  * - A guest of a server never takes over, which would lock the server out when it restarts.
  */
 
-import { existsSync } from 'node:fs';
 import { KvError } from '../../foundation/errors.ts';
 import { realPorts, unrefPorts } from '../../foundation/real_ports.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import { type Identity, readIdentity } from '../../node/directory/identity.ts';
+import { asStorageError } from '../../node/stop_reason.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { belongsToServer, dialDirectory, isServed } from './directory_socket.ts';
 import type { Owner, OwnerOptions } from './owner.ts';
@@ -29,9 +29,14 @@ export interface ParticipantOptions extends OwnerOptions {
   readonly takesOver: boolean;
 }
 
-/** Returns undefined if the directory holds no store. @throws KvError CORRUPT */
+/** Returns undefined if the directory holds no store. @throws KvError CORRUPT, STORAGE_FAILED */
 export async function identityIn(path: string): Promise<Identity | undefined> {
-  return existsSync(`${path}/node.json`) ? readIdentity(new NodeDisk(), path) : undefined;
+  const disk = new NodeDisk();
+  try {
+    return (await disk.exists(`${path}/node.json`)) ? await readIdentity(disk, path) : undefined;
+  } catch (error) {
+    throw asStorageError(error);
+  }
 }
 
 export class Participant {

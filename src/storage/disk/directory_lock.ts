@@ -301,7 +301,10 @@ async function assertHolderIsStale(
 }
 
 function lockedError(path: string, holder: Holder | undefined, hint = ''): DiskError {
-  let who = holder === undefined ? 'another process' : `process ${holder.pid}`;
+  let who =
+    holder === undefined
+      ? 'another process, or by a store that is open with `readOnly`'
+      : `process ${holder.pid}`;
   if (holder?.pid === process.pid && ['', thisProcess().pidNamespace].includes(holder.pidNamespace)) {
     return new OwnLockError('LOCKED', path, `${path} is in use by ${who} (this one)${hint}`);
   }
