@@ -8,7 +8,7 @@ const { listen } = Server.prototype;
 Server.prototype.listen = function (this: Server, ...given: unknown[]) {
   const path = (given[0] as { path?: string }).path ?? given[0];
   if (typeof path !== 'string' || !path.startsWith('/')) return listen.apply(this, given as never);
-  process.nextTick(() => this.emit('error', refusal('ENOTSUP')));
+  process.nextTick(() => this.emit('error', refusal(process.env['LISTEN_ERROR'] ?? 'ENOTSUP')));
   return this;
 };
 

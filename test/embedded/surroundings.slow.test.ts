@@ -56,8 +56,9 @@ if (process.platform !== 'win32') {
     assert.is(program(path, `console.log(await store.get('b'))`).stdout, '2\n');
   });
 
-  test('does not open when the sync of a directory fails', () => {
-    assert.match(program(newPath(), '', { SYNC_ERROR: 'EIO' }).stderr, /STORAGE_FAILED/);
+  test('does not open when the sync of a directory fails, or the disk has no room for the socket', () => {
+    for (const env of [{ SYNC_ERROR: 'EIO' }, { LISTEN_ERROR: 'ENOSPC' }])
+      assert.match(program(newPath(), '', env).stderr, /STORAGE_FAILED/);
   });
 }
 

@@ -220,11 +220,15 @@ test('refuses options that cannot be shared, and creates nothing', async () => {
   assert.not.ok(existsSync(path));
 });
 
-test('fails and releases the lock when the socket cannot be created', async () => {
+test('warns and works alone when the socket cannot be created', async () => {
   const path = newPath();
   await (await open({ path })).close();
   mkdirSync(`${path}/shared.sock/in the way`, { recursive: true });
-  await rejects(share(path), 'STORAGE_FAILED');
+  const logger = new RecordedLogger();
+  const store = await open({ path, shared: true, logger });
+  await store.put('a', 'b');
+  await store.close();
+  assert.match(JSON.stringify(logger.lines), 'KVORUM_NO_SOCKET');
   await (await open({ path })).close();
 });
 
