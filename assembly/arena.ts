@@ -21,6 +21,7 @@
 //            +76 u32 recentRing     the newest records (recent_records.ts)
 //            +80 u32 recentMask     the ring's entries minus 1
 //            +84 u32 isUnordered    1 once a put had a lower revision than an earlier one
+//            +88 slabs              {u32 free, u32 end} for nodes of height 1, 2, and more
 //            +128 splice            MAX_HEIGHT x u32: the last insert's predecessors
 //            +208 tower of the head node
 //            +256 head node
@@ -60,6 +61,9 @@ export const NEXT_HEIGHT: u32 = HEADER + 72;
 export const RECENT_RING: u32 = HEADER + 76;
 export const RECENT_MASK: u32 = HEADER + 80;
 export const IS_UNORDERED: u32 = HEADER + 84;
+/** For each of `SLAB_KINDS` heights, the u32 first free byte and the u32 end of its slab. */
+export const SLABS: u32 = HEADER + 88;
+export const SLAB_KINDS: u32 = 3;
 export const SPLICE: u32 = HEADER + 128;
 export const HEAD: u32 = HEADER + 256;
 const HEADER_BYTES: u32 = 512;
@@ -90,6 +94,9 @@ export function stage(): u32 {
 }
 export function batch(): u32 {
   return slot + BATCH;
+}
+export function slotEnd(): u32 {
+  return slot + SLOT_BYTES;
 }
 export function setCursor(node: u32, version: u32): void {
   store<u32>(slot + CURSOR_NODE, node);
@@ -150,7 +157,8 @@ export function allocate(bytes: u32): u32 {
 export function reserveCapacity(towerBytes: u32, nodeBytes: u32, arenaBytes: u32): bool {
   if (load<u32>(NODE_TOP) + nodeBytes <= load<u32>(NODE_END)) return ensureCapacity(arenaBytes);
   const needBytes = align8(towerBytes + nodeBytes + 8);
-  const slabBytes = needBytes > NODE_SLAB_BYTES ? needBytes : NODE_SLAB_BYTES;
+  // Only a quarter of the nodes have more than one link.
+  const slabBytes = max(needBytes, towerBytes > 4 ? NODE_SLAB_BYTES >> 2 : NODE_SLAB_BYTES);
   if (!ensureCapacity(slabBytes + arenaBytes + 16)) return false;
   const slab = allocate(slabBytes);
   store<u32>(NODE_TOP, alignNode(slab + towerBytes));

@@ -28,3 +28,13 @@ export function equalBytes(a: u32, b: u32, length: u32): bool {
   if (rest == 0) return true;
   return (load<u64>(a + at) ^ load<u64>(b + at)) << ((64 - (rest << 3)) as u64) == 0;
 }
+
+/**
+ * Returns the eight key bytes after `skip` as a zero-padded big-endian number, which preserves their order.
+ */
+export function prefixOf(key: u32, length: u32, skip: u32): u64 {
+  if (length <= skip) return 0;
+  const rest = length - skip;
+  const word = bswap<u64>(load<u64>(key + skip));
+  return rest >= 8 ? word : word & ~(u64.MAX_VALUE >> ((rest << 3) as u64));
+}

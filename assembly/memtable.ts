@@ -41,6 +41,7 @@ import {
   resetArena,
   SMALLEST_REVISION,
   setCursor,
+  slotEnd,
   stage,
   TOP,
 } from './arena';
@@ -50,6 +51,7 @@ import { addToIndex, findNode, growIndexIfFull, resetIndex, tableBytes } from '.
 import { addToRing, resetRing, ringBytes } from './recent_records';
 import {
   insertNode,
+  loadAhead,
   maxNodeBytes,
   nextNode,
   nextTowerBytes,
@@ -69,6 +71,10 @@ const PHASE_SHIFT: u32 = 24;
 const LENGTH_MASK: u32 = 0xffffff;
 const PHASE_MASK: u32 = 7;
 const MAX_PHASE: u32 = 7;
+
+/** Fewer keys stay in the processor's caches, and a shorter scan does not repay a search. */
+const MIN_COLD_KEYS: u32 = 32768;
+const MIN_AHEAD_KEYS: u32 = 64;
 
 export const PUT_DONE: u32 = 0;
 export const PUT_STALE: u32 = 1;
@@ -273,6 +279,8 @@ export function collectKeys(
   tombstones: bool,
   limit: u32,
 ): u32 {
+  if (node != 0 && !reverse && limit >= MIN_AHEAD_KEYS && load<u32>(KEY_COUNT) >= MIN_COLD_KEYS)
+    loadAhead(node, limit, batch(), slotEnd());
   let count: u32 = 0;
   while (node != 0 && count < limit) {
     const order = stopLength < 0 ? 0 : compareBytes(nodeKey(node), nodeKeyLength(node), stage(), stopLength);

@@ -19,8 +19,22 @@
 // collects new nodes in an unsorted list, and later sorts and links them together, which saves most cache
 // misses. In that list `next` is the next unlinked node and `previous` holds the tower height.
 
-import { alignNode, HEAD, HEIGHT, NEXT_HEIGHT, RANDOM_STATE, SPLICE, TAIL } from './arena';
+import {
+  alignNode,
+  ensureCapacity,
+  HEAD,
+  HEIGHT,
+  NEXT_HEIGHT,
+  NODE_END,
+  RANDOM_STATE,
+  SLAB_KINDS,
+  SLABS,
+  SPLICE,
+  TAIL,
+  TOP,
+} from './arena';
 import { compareBytes } from './compare';
+import { sortBytes, sortNodes } from './node_sort';
 
 export const MAX_HEIGHT: u32 = 12;
 export const NODE_KEY: u32 = 12;
@@ -79,11 +93,11 @@ function compareNode(node: u32, key: u32, length: u32): i32 {
   return compareBytes(nodeKey(node), nodeKeyLength(node), key, length);
 }
 
-/** Returns the last node before the key, or HEAD if there is none. */
-export function findBefore(key: u32, length: u32): u32 {
+/** Returns the last node before the key that reaches `lowestLevel`, or HEAD if there is none. */
+export function findBefore(key: u32, length: u32, lowestLevel: u32 = 0): u32 {
   let node: u32 = HEAD;
   let known: u32 = 0;
-  for (let level = load<u32>(HEIGHT); level > 0; ) {
+  for (let level = load<u32>(HEIGHT); level > lowestLevel; ) {
     const next = atomic.load<u32>(linkAddress(node, level - 1));
     if (next != known && next != 0 && compareNode(next, key, length) < 0) {
       node = next;
@@ -137,7 +151,8 @@ function drawHeight(): void {
 }
 
 /**
- * Adds a node whose key is already in place after its header. Returns the address for the next node.
+ * Adds a node whose key is already in place after its header. Returns the address for the next node, and sets
+ * NODE_END to the end of its slab.
  * REQUIRES: the key is not in the list; `nextTowerBytes` are free before `node`, and `maxNodeBytes(length)`
  * from `node` on.
  */
@@ -153,8 +168,17 @@ export function insertNode(node: u32, length: u32, version: u32): u32 {
     unlinked = node;
     if (++unlinkedCount > maxUnlinked) linkAll();
   }
+  store<u32>(slabFor(height), node + NODE_KEY + length);
+  store<u32>(slabFor(height), load<u32>(NODE_END), 4);
   drawHeight();
-  return alignNode(node + NODE_KEY + length + nextTowerBytes());
+  const slab = slabFor(load<u32>(NEXT_HEIGHT));
+  store<u32>(NODE_END, load<u32>(slab, 4));
+  return alignNode(load<u32>(slab) + nextTowerBytes());
+}
+
+/** Tall nodes have slabs of their own, so that the upper levels fill whole cache lines and few pages. */
+function slabFor(height: u32): u32 {
+  return SLABS + ((min(height, SLAB_KINDS) - 1) << 3);
 }
 
 /** Lets up to `count` nodes stay unlinked. Scans through other instances do not see them. */
@@ -165,40 +189,17 @@ export function deferLinks(count: u32): void {
 /** Links all unlinked nodes, in key order. */
 export function linkAll(): void {
   if (unlinkedCount == 0) return;
-  for (let node = takeSorted(unlinkedCount); node != 0; ) {
+  // Without memory for the sort, each node takes a search of its own.
+  if (unlinkedCount > 1 && ensureCapacity(sortBytes(unlinkedCount)))
+    unlinked = sortNodes(unlinked, unlinkedCount, load<u32>(TOP));
+  for (let node = unlinked; node != 0; ) {
     const next = load<u32>(linkAddress(node, 0));
     seekSplice(nodeKey(node), nodeKeyLength(node));
     linkAtSplice(node, load<u32>(node, 4));
     node = next;
   }
+  unlinked = 0;
   unlinkedCount = 0;
-}
-
-/**
- * Merge sort: removes `count` nodes (at least one) from the unlinked list and returns them as a sorted list.
- */
-function takeSorted(count: u32): u32 {
-  if (count == 1) {
-    const node = unlinked;
-    unlinked = load<u32>(linkAddress(node, 0));
-    store<u32>(linkAddress(node, 0), 0);
-    return node;
-  }
-  let a = takeSorted(count >> 1);
-  let b = takeSorted(count - (count >> 1));
-  let first: u32 = 0;
-  let last: u32 = 0;
-  while (a != 0) {
-    const aFirst = compareNode(a, nodeKey(b), nodeKeyLength(b)) < 0;
-    const smaller = select<u32>(a, b, aFirst);
-    b = select<u32>(b, a, aFirst);
-    a = load<u32>(linkAddress(smaller, 0));
-    if (last == 0) first = smaller;
-    else store<u32>(linkAddress(last, 0), smaller);
-    last = smaller;
-  }
-  store<u32>(linkAddress(last, 0), b);
-  return first;
 }
 
 function linkAtSplice(node: u32, height: u32): void {
@@ -218,4 +219,41 @@ function linkAtSplice(node: u32, height: u32): void {
   }
   if (after == 0) atomic.store<u32>(TAIL, node);
   else atomic.store<u32>(after, node, 4);
+}
+
+const AHEAD_LEVEL: u32 = 2;
+/** A walk is u32 node, u32 level and u32 end: from the node along the level, up to the node `end`. */
+const WALK_BYTES: u32 = 12;
+
+/**
+ * Brings about `count` nodes from `first` on, and their newest versions, into the processor's cache. A walk
+ * along level 0 would wait for each in turn. The upper levels divide it into short walks, which take turns in
+ * a queue, so that their waits overlap.
+ */
+export function loadAhead(first: u32, count: u32, queue: u32, queueEnd: u32): void {
+  let hops = ((count >> (2 * AHEAD_LEVEL)) + 4) as i32;
+  let tail = addWalk(queue, findBefore(nodeKey(first), nodeKeyLength(first), AHEAD_LEVEL), AHEAD_LEVEL, 0);
+  let sum: u32 = 0;
+  for (let head = queue; head < tail; head += WALK_BYTES) {
+    const node = load<u32>(head);
+    let end = load<u32>(head, 8);
+    sum += load<u32>(nodeVersions(node), 8) + load<u32>(nodeVersions(node), 36);
+    for (let level = load<i32>(head, 4); level >= 0 && tail + WALK_BYTES <= queueEnd; level--) {
+      const next = atomic.load<u32>(linkAddress(node, level));
+      if (next != end && (level < (AHEAD_LEVEL as i32) || hops-- > 0)) {
+        sum += load<u32>(next - 4) + nodeKeyLength(next);
+        tail = addWalk(tail, next, level, end);
+      }
+      end = next;
+    }
+  }
+  // A compiler would drop loads whose results are not used.
+  store<u32>(queue, sum);
+}
+
+function addWalk(tail: u32, node: u32, level: u32, end: u32): u32 {
+  store<u32>(tail, node);
+  store<u32>(tail, level, 4);
+  store<u32>(tail, end, 8);
+  return tail + WALK_BYTES;
 }

@@ -32,7 +32,7 @@
 
 import { ABSENT, FOUND, MALFORMED, PAST_BLOCK_END, seekInBlock } from './block_reader';
 import { BLOOM_SEED, bloomMayContainHash } from './bloom';
-import { compareBytes } from './compare';
+import { compareBytes, prefixOf } from './compare';
 import {
   entrySuffix,
   keyLengthOf,
@@ -75,16 +75,6 @@ const MIN_PAYLOAD: u32 = 16;
 const MAX_PAYLOAD: u32 = MAX_ENTRY_HEADER + MAX_ENTRY_KEY + MAX_ENTRY_VALUE + 64;
 /** The per-block read counter saturates at this value; see block_cache.ts. */
 const MAX_RECENCY: u32 = 3;
-
-/**
- * Returns the eight key bytes after `skip` as a zero-padded big-endian number, which preserves their order.
- */
-function prefixOf(key: u32, length: u32, skip: u32): u64 {
-  if (length <= skip) return 0;
-  const rest = length - skip;
-  const word = bswap<u64>(load<u64>(key + skip));
-  return rest >= 8 ? word : word & ~(u64.MAX_VALUE >> ((rest << 3) as u64));
-}
 
 /**
  * Returns the first index entry whose separator is at or after the key, or 0 if there is none.

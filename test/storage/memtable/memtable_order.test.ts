@@ -51,6 +51,34 @@ test('includes all earlier puts in every ordered read of the memtable', () => {
   );
 });
 
+test('sorts a batch of keys that share a prefix, tie in the next eight bytes, or end in zeros', () => {
+  const tail = fc.array(fc.constantFrom([0], [1], [255], Array(8).fill(0)), { maxLength: 4 });
+  const prefix = fc.uint8Array({ minLength: 1, maxLength: 20 });
+  fc.assert(
+    fc.property(prefix, fc.array(tail, { maxLength: 200, size: 'max' }), (shared, tails) => {
+      const table = memtable(true);
+      const keys = tails.map((parts) => Buffer.from([...shared, ...parts.flat()]));
+      for (const [at, key] of keys.entries()) put(table, key, at + 1);
+      const found = [...table.records()].map(({ key }) => Buffer.from(key).toString('hex'));
+      assert.equal(found, keys.map((key) => key.toString('hex')).sort());
+    }),
+  );
+});
+
+test('scans a memtable that is large enough to load its nodes ahead', () => {
+  const table = memtable(true);
+  const nameOf = (id: number): string => String(id).padStart(6, '0');
+  for (let at = 0; at < 40_000; at++) put(table, Buffer.from(nameOf((at * 7919) % 40_000)), at + 1);
+  for (const first of [0, 1, 20_000, 39_700, 39_999]) {
+    const bounds = { start: Buffer.from(nameOf(first)), end: Buffer.from(nameOf(first + 700)) };
+    const page = { ...bounds, revision: 1e9, limit: 1_000, maxBytes: 1e9, keysOnly: false, reverse: false };
+    assert.equal(
+      table.scan(page).records.map(({ value }) => Buffer.from(value).toString()),
+      Array.from({ length: Math.min(700, 40_000 - first) }, (_, at) => nameOf(first + at)),
+    );
+  }
+});
+
 test('returns memtable keys in order when they exceed one batch', () => {
   const table = memtable(true);
   const keys = Array.from({ length: 30_000 }, (_, i) => `k${(i * 7919) % 30_000}`);
