@@ -35,7 +35,7 @@ let checksum: Checksum | undefined;
  * Computes the CRC-32 of long byte arrays by folding a copy in WebAssembly memory. On x64 that takes half the
  * time of Node's zlib. Each thread creates the memory on first use.
  *
- * Returns the same as `crc32(data, seed)`. It is faster from about 4 KiB.
+ * Returns the same as `crc32(data, seed)`. It is faster from about 200 bytes.
  */
 export function bulkCrc32(data: Uint8Array, seed: number): number {
   checksum ??= chooseChecksum();

@@ -384,7 +384,8 @@ export function instantiateWasm(memory: WasmMemory, build: WasmBuild): WasmExpor
       `the ${build} build of the WebAssembly module does not match this release: run "npm run build"`,
     );
   }
-  return exports;
+  // Each instance's own object has a hidden class of its own, which would make every call site megamorphic.
+  return { ...exports };
 }
 
 function isWasmExports(exports: Record<string, unknown>): exports is Record<string, unknown> & WasmExports {

@@ -242,6 +242,8 @@ export function recordIsValid(bytes: Uint8Array, seed: number): boolean {
 const SCRATCH_BYTES = 256 * 1024;
 /** Up to this size, copying the data is cheaper than adding another buffer. */
 const COPY_LIMIT_BYTES = 4 * 1024;
+/** A store with only shorter records does without the memory of the faster checksum. */
+const MIN_BULK_BYTES = 512;
 const NO_DATA = new Uint8Array(0);
 
 /**
@@ -292,7 +294,8 @@ export class RecordEncoder {
       scratch.set(data, at + RECORD_HEADER_BYTES);
       const end = at + size;
       for (let pad = at + RECORD_HEADER_BYTES + length; pad < end; pad++) scratch[pad] = 0;
-      this.#view.setUint32(at, crc32(this.#slice(at, end), this.#seed), true);
+      const checksum = size < MIN_BULK_BYTES ? crc32 : bulkCrc32;
+      this.#view.setUint32(at, checksum(this.#slice(at, end), this.#seed), true);
       this.#fill = end;
       return;
     }
