@@ -418,6 +418,7 @@ export class StorageEngine implements Engine {
       this.#active = this.#memtables.active;
       this.#memtables.ceiling = this.#tree.largestKey?.();
       this.#prefetch.clear();
+      this.#prefetch.headers.clear();
       this.#dead = new DeadRanges(NEWEST);
       this.#compactRevision = 0;
       this.space.installed();
@@ -456,6 +457,7 @@ export class StorageEngine implements Engine {
 
   releaseIdleMemory(): void {
     this.#prefetch.forgetChecked();
+    this.#prefetch.headers.clear();
     this.#idleMemory.release(this.#clock.monotonicMs());
   }
 
@@ -530,6 +532,7 @@ export class StorageEngine implements Engine {
   }
 
   #onFlushed(slot: MemtableSlot, elapsedMs: number): void {
+    this.#prefetch.headers.clear();
     const { dataBytes, usedBytes, sizeBytes } = slot.memtable;
     // Skip memtables under half full, because per-file overhead dominates their flush time.
     if (usedBytes * 2 >= sizeBytes) this.#throttle.recordFlush(dataBytes, elapsedMs);

@@ -12,7 +12,8 @@
  * Invariants:
  * - Only data that was read is served, with values if the read needs them. A miss is never reported as an
  *   absent key.
- * - Nothing is kept beyond the next entry, and loads that finish later are discarded.
+ * - Only a plain put's header is kept beyond the next entry (checked_headers.ts), and loads that finish
+ *   later are discarded.
  * - Memtables flushed since a load stay readable until then (engine.ts), so a concurrent flush hides no
  *   record.
  * - A costly read of a key is not repeated within an entry while the limit has room. Past the limit, it is
@@ -37,6 +38,7 @@ import {
 } from '../../foundation/record.ts';
 import { nextTurn } from '../../foundation/turns.ts';
 import type { Tree } from '../tree.ts';
+import { CheckedHeaders } from './checked_headers.ts';
 import type { Engine, IndexRange, KeyVersion, LoadRange, LoadRequest } from './engine_port.ts';
 import type { Memtables } from './memtables.ts';
 
@@ -74,6 +76,7 @@ interface KeyRead extends KeyVersion {
 }
 
 export class Prefetch {
+  readonly headers = new CheckedHeaders();
   readonly #tree: Tree;
   readonly #memtables: Memtables;
   readonly #engine: Scanner;
@@ -148,6 +151,8 @@ export class Prefetch {
       this.#forgetKeys(headers);
     }
     const count = keys.length + headers.length;
+    if (count === 1 && keys.length === 0 && tree.synchronous && tree.getNow && readsOnlyKeys(request))
+      return this.#checkHeader(headers[0]!, meter);
     let asked = 0;
     // While the tree is fast, plain writes need no list of pending reads.
     for (; asked < count && tree.synchronous && tree.getNow; asked++) {
@@ -160,6 +165,16 @@ export class Prefetch {
     return this.#read(request, asked, undefined, meter);
   }
 
+  #checkHeader(key: Uint8Array, meter: ReadMeter | undefined): undefined {
+    if (this.#memtables.isAboveCeiling(key)) return;
+    const isAbsent = !this.#tree.mayContain(key);
+    if (!isAbsent && this.#memtables.has(key)) return;
+    const header = isAbsent ? undefined : this.#getNow(key, NEWEST, false, meter);
+    this.headers.add(key, header);
+    // A quota or a lease makes the write ask again.
+    if (!isAbsent && this.#firstKey === undefined) this.#keepChecked(key, header);
+  }
+
   /** Returns the tree's newest version of a key at or below `revision`, reading it now if necessary. */
   get(key: Uint8Array, revision: number): StoredRecord | undefined {
     const found = this.#find(key, revision, true);
@@ -168,7 +183,8 @@ export class Prefetch {
   }
 
   header(key: Uint8Array): Found {
-    return this.#find(key, NEWEST, false);
+    const checked = this.headers.take(key);
+    return checked === NOT_LOADED ? this.#find(key, NEWEST, false) : checked;
   }
 
   #find(key: Uint8Array, revision: number, wantsValue: boolean): Found {
