@@ -74,6 +74,7 @@ function tablesSettings(config: StorageConfig, memory: StoreMemory): TablesTreeS
     compression,
     minSeparatedBytes,
     compactionRateBytes: config.compactionRateBytes ?? DEFAULT_SETTINGS.compactionRateBytes,
+    minScatterDebtBytes: tableSizeBytes / 32,
     firstFlushBytes: config.memtableSizeBytes,
     levelBaseBytes: DEFAULT_SETTINGS.l0Trigger * largestMemtableBytes(config),
   };

@@ -29,6 +29,7 @@ import {
   pickGarbage,
 } from './compaction/compaction_picker.ts';
 import { GarbageAccount } from './compaction/garbage_account.ts';
+import { Gathering } from './compaction/gathering.ts';
 import { compactionRate, RateLimiter } from './compaction/merge_rate.ts';
 import { ReadDebt } from './compaction/read_debt.ts';
 import { droppedBytes, versionBytesOf } from './compaction/space_pass.ts';
@@ -70,6 +71,8 @@ const BACKLOG_STOP_FACTOR = 256;
  * Maximum write pressure while damage blocks compaction. Writes must not stop, because repair needs them.
  */
 const BLOCKED_PRESSURE = 0.75;
+/** Ranges pay for every moment until their values are gathered, so those merges may run faster. */
+const GATHERING_URGENCY = 0.25;
 /** Merges are overdue with this share of garbage. A smaller tree counts as one full table. */
 const OVERDUE_SHARE = 1 / 3;
 
@@ -83,6 +86,7 @@ interface CompactorOptions {
   /** Compaction rate limit when there is no backlog. */
   readonly idleBytesPerSecond: number;
   readonly minReadDebtBytes: number;
+  readonly minScatterDebtBytes: number;
   /** File numbers of damaged tables. `onDamage` adds to this set. */
   readonly damaged: ReadonlySet<number>;
   /** Called when a merge finds damage in an input table. */
@@ -103,6 +107,7 @@ export class Compactor implements TreeSpace {
   tablesMoved = 0;
   compactions = 0;
   readonly readDebt: ReadDebt;
+  readonly gathering: Gathering;
   readonly #options: CompactorOptions;
   readonly #limiter: RateLimiter;
   #running: Promise<void> | undefined;
@@ -133,6 +138,7 @@ export class Compactor implements TreeSpace {
     this.#options = options;
     this.#limiter = new RateLimiter(options.ports);
     this.readDebt = new ReadDebt(options.minReadDebtBytes, () => this.wake());
+    this.gathering = new Gathering(options.store.levels, options.minScatterDebtBytes, () => this.wake());
     this.#garbage = new GarbageAccount(() => ({
       ...this.#collectionState(),
       compactRevision: options.store.compactRevision,
@@ -277,7 +283,8 @@ export class Compactor implements TreeSpace {
       if (this.#isPinned && this.#pressure === 0 && !this.#garbage.isAwaited) break;
       if (store.levels.values.size > 0 && !(await this.#measureSpace())) break;
       const next =
-        pickCompaction(store.levels, store.compactRevision, pickerOptions, damaged) ??
+        pickCompaction(store.levels, store.compactRevision, pickerOptions, damaged, this.gathering.pieces) ??
+        this.#pickGathering() ??
         this.#garbage.next() ??
         pickCollection(this.#collectionState()) ??
         this.#pickForReads();
@@ -324,6 +331,20 @@ export class Compactor implements TreeSpace {
     if (next === undefined) this.readDebt.forgive();
     else if (this.readDebt.pay(next.kind === 'move' ? 0 : bytesOfTables(next.inputs.flat()))) return next;
     return undefined;
+  }
+
+  /**
+   * Gathering follows the merges for reads, which bring a range's keys into one table. It precedes the
+   * collection of its own garbage, which would put the values only partly in order.
+   */
+  #pickGathering(): Compaction | undefined {
+    if (!this.gathering.mayPay || this.#catchUpEndMs !== undefined) return undefined;
+    const state = this.#collectionState();
+    const isShort = state.isShortOfSpace || this.#garbage.need === 'short' || this.#garbage.isAwaited;
+    return (
+      (isShort ? undefined : this.#pickForReads()) ??
+      this.gathering.next(state, isShort ? 0 : this.#freeBytes)
+    );
   }
 
   #collectionState(): CollectionState {
@@ -429,6 +450,7 @@ export class Compactor implements TreeSpace {
       added: outputs,
     });
     this.#garbage.count(-droppedBytes(inputs, added, this.#options.tables().minSeparatedBytes ?? 1));
+    if (merge.reason === 'pieces') for (const { info } of added) this.gathering.pieces.add(info);
     if (merge.below.length === 0) for (const { info } of added) this.#garbage.writtenAtBottom.add(info);
   }
 
@@ -504,7 +526,7 @@ export class Compactor implements TreeSpace {
     const collection = modest?.tables.length
       ? modest
       : planCollection(merge, state, availableBytes - outputBytes);
-    if (merge.reason === 'values' && collection.tables.length === 0) return undefined;
+    if (['values', 'gather'].includes(merge.reason) && collection.tables.length === 0) return undefined;
     return { ...merge, collection, separates: collection.movedBytes <= separatingBytes };
   }
 
@@ -571,6 +593,7 @@ export class Compactor implements TreeSpace {
     if (this.#pauseCount > 0) return;
     const urgency = Math.max(
       this.#catchUpEndMs === undefined ? 0 : 1,
+      this.gathering.mayPay ? GATHERING_URGENCY : 0,
       clampedFraction(runs, 1, L0_STOP_FACTOR),
       clampedFraction(backlogRatio, 0, BACKLOG_STOP_FACTOR),
     );

@@ -40,7 +40,7 @@ import {
   VERSION_OVERHEAD_BYTES,
 } from '../tree.ts';
 import { type CompactionOptions, lastLevelFor } from './compaction/compaction_picker.ts';
-import { flushBytesFor } from './compaction/flush_size.ts';
+import { dueRunBytes, flushBytesFor } from './compaction/flush_size.ts';
 import { GET_BYTES, SEEK_BYTES } from './compaction/read_debt.ts';
 import { versionBytesOf } from './compaction/space_pass.ts';
 import { Compactor } from './compactor.ts';
@@ -98,6 +98,8 @@ export interface TablesTreeSettings {
   readonly l0Trigger: number;
   /** What reads must pay for the smallest merge (compaction/read_debt.ts). */
   readonly minReadDebtBytes: number;
+  /** What ranges must pay for the smallest step of gathering (compaction/gathering.ts). */
+  readonly minScatterDebtBytes: number;
 }
 
 export const DEFAULT_SETTINGS: TablesTreeSettings = {
@@ -111,6 +113,7 @@ export const DEFAULT_SETTINGS: TablesTreeSettings = {
   growth: 10,
   l0Trigger: 4,
   minReadDebtBytes: 2 * MIB,
+  minScatterDebtBytes: 2 * MIB,
 };
 
 interface TablesTreeOptions {
@@ -158,9 +161,11 @@ export class TablesTree implements Tree {
     const pickerOptions = { levelBaseBytes, growth, l0Trigger, tableSizeBytes };
     this.#pickerOptions = pickerOptions;
     this.flushBytes = settings.firstFlushBytes ?? Number.POSITIVE_INFINITY;
+    let runBytes = Number.POSITIVE_INFINITY;
     const fitToSize = (): void => {
       this.flushBytes = flushBytesFor(store.levels, this.flushBytes, levelBaseBytes / l0Trigger);
-      pickerOptions.levelBaseBytes = l0Trigger * this.flushBytes;
+      runBytes = dueRunBytes(store.levels, l0Trigger) ?? runBytes;
+      pickerOptions.levelBaseBytes = l0Trigger * Math.min(this.flushBytes, runBytes);
     };
     fitToSize();
     this.#runs = new RunPins(store.set);
@@ -174,10 +179,12 @@ export class TablesTree implements Tree {
       tables: () => this.#tableOptions,
       idleBytesPerSecond: settings.compactionRateBytes,
       minReadDebtBytes: settings.minReadDebtBytes,
+      minScatterDebtBytes: settings.minScatterDebtBytes,
       damaged: this.#damages.fileNumbers,
       onDamage: (_, error) => this.#reportDamage(error),
     });
     store.set.prefault = (tail) => this.prefault(tail);
+    store.set.onScattered = (key, extraTables) => this.#compactor.gathering.read(key, extraTables);
     store.onPublished = () => {
       fitToSize();
       this.#scanner.tablesChanged();
@@ -326,6 +333,7 @@ export class TablesTree implements Tree {
         this.#compactor.flushed(Math.max(0, runBytes - versionBytesOf(placeTables(added, 0, 0))));
         const valueBytes = totalFileBytes(added.filter(isValueTable));
         this.#compactor.readDebt.flushed(valueBytes, bytesOfTables(this.#store.levels.all()));
+        this.#compactor.gathering.flushed(valueBytes, this.#store.levels);
       });
       this.#compactor.wake();
     });

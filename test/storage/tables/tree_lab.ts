@@ -32,6 +32,7 @@ export const SMALL_SETTINGS: TablesTreeSettings = {
   growth: 3,
   l0Trigger: 4,
   minReadDebtBytes: Number.POSITIVE_INFINITY,
+  minScatterDebtBytes: Number.POSITIVE_INFINITY,
 };
 
 export function stateAt(index: number): AppliedState {

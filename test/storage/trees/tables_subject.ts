@@ -30,6 +30,7 @@ function randomSettings(random: () => number): TreeOptions {
     growth: pick(random, [2, 4, 10]),
     l0Trigger: pick(random, [1, 2, 4]),
     minReadDebtBytes: pick(random, [1, 8 * 1024 * KIB]),
+    minScatterDebtBytes: 1,
   };
 }
 

@@ -27,6 +27,7 @@
  */
 
 import { compareKeys } from '../../../foundation/record.ts';
+import type { TableInfo } from '../format/format.ts';
 import {
   bytesOfTables,
   DEEPEST_LEVEL,
@@ -58,7 +59,16 @@ export interface Move {
 
 export interface Merge {
   readonly kind: 'merge';
-  readonly reason: 'runs' | 'size' | 'garbage' | 'fragments' | 'split' | 'values' | 'reads';
+  readonly reason:
+    | 'runs'
+    | 'size'
+    | 'garbage'
+    | 'fragments'
+    | 'split'
+    | 'values'
+    | 'reads'
+    | 'pieces'
+    | 'gather';
   /** Sorted runs, newest first. */
   readonly inputs: readonly (readonly PlacedTable[])[];
   /** The output level. */
@@ -129,14 +139,18 @@ export function lastLevelFor(totalBytes: number, options: CompactionOptions): nu
   return last;
 }
 
-/** Returns the next compaction, or undefined if none is needed or all would involve damaged tables. */
+/**
+ * Returns the next compaction, or undefined if none is needed or all would involve damaged tables.
+ * @param pieces Tables that are small on purpose.
+ */
 export function pickCompaction(
   levels: Levels,
   compactRevision: number,
   options: CompactionOptions,
   damaged: ReadonlySet<number> = new Set(),
+  pieces = new WeakSet<TableInfo>(),
 ): Compaction | undefined {
-  return new Picker(levels, compactRevision, options, damaged).pick();
+  return new Picker(levels, compactRevision, options, damaged).pick(pieces);
 }
 
 /** Returns the merge with the highest garbage ratio, ignoring level scores, if any is worthwhile. */
@@ -253,7 +267,7 @@ class Picker {
     this.#damaged = damaged;
   }
 
-  pick(): Compaction | undefined {
+  pick(pieces: WeakSet<TableInfo>): Compaction | undefined {
     const scores = levelScores(this.#levels, this.#options);
     const due = scores
       .map((score, level) => ({ score, level }))
@@ -264,7 +278,7 @@ class Picker {
       const found = level === 0 ? this.#fromLevel0() : this.#fromLevel(level, targets[level]!);
       if (found !== undefined) return found;
     }
-    return this.garbage(true) ?? this.#pickFragments();
+    return this.garbage(true) ?? this.#pickFragments(pieces);
   }
 
   /** REQUIRES: there are two sorted runs or more. */
@@ -431,14 +445,14 @@ class Picker {
   }
 
   /** Finds a run of adjacent small tables that can be merged into one. */
-  #pickFragments(): Merge | undefined {
+  #pickFragments(pieces: WeakSet<TableInfo>): Merge | undefined {
     for (let level = 1; level <= DEEPEST_LEVEL; level++) {
       const tables = this.#levels.level(level);
       let first = 0;
       let bytes = 0;
       for (let i = 0; i < tables.length; i++) {
         bytes += tables[i]!.info.fileBytes;
-        if (!this.#isUndamaged([tables[i]!])) {
+        if (!this.#isUndamaged([tables[i]!]) || pieces.has(tables[i]!.info)) {
           first = i + 1;
           bytes = 0;
         }

@@ -8,6 +8,7 @@
  * Invariants:
  * - A damaged value table is never collected.
  * - A value table is begun only if all its live values fit, because moving a part of them frees nothing.
+ *   Gathering has its own bounds (gathering.ts).
  * - Collecting ends: new value tables have no garbage, and a merge adds garbage only to those it collects.
  */
 import type { TableInfo } from '../format/format.ts';
@@ -30,7 +31,7 @@ const REWRITE_VALUES_RATIO = 0.08;
 /** Each collected table takes half a megabyte of the merge's memory. */
 const MAX_COLLECTED = 64;
 /** It also takes one of its blocks, which is as large as a value. */
-const MAX_BLOCKS_BYTES = 16 * 1024 * 1024;
+export const MAX_BLOCKS_BYTES = 16 * 1024 * 1024;
 /** A merge moves at most this many times the larger of its inputs and the level base, to end soon. */
 const MAX_MOVED_FACTOR = 2;
 /** This many value tables below the table size divided by `SMALL_DIVISOR` are joined. */
@@ -86,7 +87,16 @@ export function pickCollection(state: CollectionState): Merge | undefined {
 export function planCollection(merge: Merge, state: CollectionState, spareBytes: number): Collection {
   const { levels, options, damaged } = state;
   const inputs = merge.inputs.flat();
-  const references = referencesOf(merge.reason === 'split' ? [] : inputs.map(({ info }) => info));
+  const onlyCuts = merge.reason === 'split' || merge.reason === 'pieces';
+  const references = referencesOf(onlyCuts ? [] : inputs.map(({ info }) => info));
+  if (merge.reason === 'gather') {
+    const tables = merge.collects!.map(({ info }) => info);
+    const movedBytes = tables.reduce(
+      (sum, info) => sum + fileBytesOfValues(info, references.get(info.fileNumber) ?? 0),
+      0,
+    );
+    return movedBytes <= spareBytes ? { tables, movedBytes } : { tables: [], movedBytes: 0 };
+  }
   // Above older data, a merge would read most of a value table for the few values that it refers to.
   const takesParts = merge.reason === 'values' || merge.below.length === 0;
   const referred = [...references.keys()]

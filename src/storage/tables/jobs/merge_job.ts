@@ -39,6 +39,8 @@ import { removeTables, TableOutput } from '../writer/table_output.ts';
 /** Bytes merged between calls to `pace.step`. */
 const STEP_BYTES = 256 * 1024;
 const WINDOW_BYTES = 256 * 1024;
+/** If the inputs' windows would take more than this together, they are smaller. */
+const ALL_WINDOWS_BYTES = 16 * 1024 * 1024;
 const RANGE_BYTES = 16;
 
 interface MergePace {
@@ -142,14 +144,15 @@ class MergeJob {
       run.map((info) => new InputTable(disk, directory, info, sync)),
     );
     const { from, to } = collected.length === 0 ? range : withinInputs(range, inputs.flat());
+    const windowBytes = runs.length * WINDOW_BYTES > ALL_WINDOWS_BYTES ? WINDOW_BYTES / 4 : WINDOW_BYTES;
     const bounds = {
       reverse: false,
       seek: from === undefined ? undefined : { key: from, revision: Number.MAX_SAFE_INTEGER },
       stop: to,
       smallestRevision: 0,
       largestRevision: Number.MAX_SAFE_INTEGER,
-      firstWindowBytes: WINDOW_BYTES,
-      windowBytes: WINDOW_BYTES,
+      firstWindowBytes: windowBytes,
+      windowBytes,
     };
     this.#cursor = new MergeCursor(memory, runs, bounds, (input) =>
       sync ? input.fillSync() : input.fillAsync(),

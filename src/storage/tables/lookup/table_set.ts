@@ -219,6 +219,10 @@ export class TableSet {
     this.#cache.prefault = prefault;
   }
 
+  set onScattered(listener: ValueReader['onScattered']) {
+    this.#values.onScattered = listener;
+  }
+
   get largestBlockBytes(): number {
     return this.#current.largestBlockBytes;
   }
