@@ -11,6 +11,7 @@
  */
 import { freemem } from 'node:os';
 import { type Logger, weighty } from '../foundation/observability/logger.ts';
+import type { Clock } from '../foundation/ports.ts';
 import { isMemtableSizeSet, type StorageConfig } from '../foundation/settings/config.ts';
 import {
   BASE_CACHE_BYTES,
@@ -78,6 +79,9 @@ export function largestMemtableBytes(config: StorageConfig): number {
   if (isMemtableSizeSet(config) || memtableSizeBytes !== plan.memtableSizeBytes) return memtableSizeBytes;
   return Math.min(plan.largestMemtableBytes, Math.max(memtableSizeBytes, tableSizeBytes, segmentSizeBytes));
 }
+
+/** From this rate on, the fixed costs of a flush slow a server down. */
+const FAST_BYTES_PER_MS = 16 * 1024;
 
 type Part =
   | 'memtables'
@@ -158,14 +162,27 @@ export class StoreMemory {
     this.#parts.set(part, { limitBytes, held });
   }
 
-  /** Also lets the memtables grow for a large tree or for reads, into a free quarter of the cache. */
-  trackMemtables(pool: Pick<MemtablePool, 'heldBytes' | 'nextSize'>, tree: Pick<Tree, 'flushBytes'>): void {
+  /**
+   * Also lets the memtables grow for a large tree or for reads, into a free quarter of the cache.
+   * @param clock With it, they grow for fast writes too.
+   */
+  trackMemtables(
+    pool: Pick<MemtablePool, 'heldBytes' | 'nextSize'>,
+    tree: Pick<Tree, 'flushBytes'>,
+    clock?: Clock,
+  ): void {
     const track = (): void =>
       this.track('memtables', this.#memtableCount * this.#memtableBytes, () => pool.heldBytes);
     track();
     const largestBytes = largestMemtableBytes(this.#config);
+    let begunMs = Number.NEGATIVE_INFINITY;
     pool.nextSize = (isRead) => {
-      this.#memtableBytes = this.#affordableMemtableBytes(isRead ? largestBytes : (tree.flushBytes ?? 0));
+      const nowMs = clock?.monotonicMs();
+      const isFast = nowMs !== undefined && this.#memtableBytes >= FAST_BYTES_PER_MS * (nowMs - begunMs);
+      begunMs = nowMs ?? begunMs;
+      this.#memtableBytes = this.#affordableMemtableBytes(
+        isRead || isFast ? largestBytes : (tree.flushBytes ?? 0),
+      );
       track();
       return this.#memtableBytes;
     };

@@ -84,6 +84,22 @@ test('grows memtables for a large tree only into memory that the cache has left'
   assert.equal(grown(128, 0), [5, false]);
 });
 
+test("grows a server's memtables while they fill fast, if the budget allows", () => {
+  const sizes = (memoryMib: number): number[] => {
+    const config = storageOf({ memoryBytes: memoryMib * MIB });
+    const memory = new StoreMemory(config, { limitBytes: 1e12, availableBytes: () => 1e12 });
+    const pool = new MemtablePool({ sizeBytes: config.memtableSizeBytes }, 2);
+    let nowMs = 0;
+    memory.trackMemtables(pool, {}, { ...realPorts().clock, monotonicMs: () => nowMs });
+    return [0, 2_000, 200, 3_000, 5_000].map((fillMs) => {
+      nowMs += fillMs;
+      return pool.nextSize(false) / MIB;
+    });
+  };
+  assert.equal(sizes(4096), [16, 16, 64, 64, 16]);
+  assert.equal(sizes(128), [5, 5, 5, 5, 5]);
+});
+
 test('has large memtables at first and while the store is read, but not for writes alone', async () => {
   const [config, ports] = [storageOf({ memoryBytes: 4096 * MIB }), realPorts()];
   const tree = await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports });

@@ -112,6 +112,7 @@ export interface NodeStorage {
 }
 
 interface OpenStorageOptions {
+  readonly embedded?: boolean | undefined;
   readonly disk: Disk;
   readonly path: string;
   readonly config: Config;
@@ -197,7 +198,8 @@ async function openLocked(
   const { blockCacheBytes = Number.POSITIVE_INFINITY, memtableSizeBytes } = config.storage;
   const retainsFlushed = tree.getNow !== undefined && blockCacheBytes >= memtableSizeBytes;
   const pool = memtablePoolFor(config.storage, options.publisher);
-  memory.trackMemtables(pool, tree);
+  // An embedded store would gain little, and takes its memory from the application.
+  memory.trackMemtables(pool, tree, options.embedded ? undefined : ports.clock);
   const engine = new StorageEngine({
     config: config.storage,
     tree,
