@@ -10,6 +10,7 @@
  */
 import { KvError, messageOf } from '../src/foundation/errors.ts';
 import type { Ports, TimerHandle } from '../src/foundation/ports.ts';
+import { useOwnReads } from '../src/foundation/streams/own_reads.ts';
 import { FrameDecoder, FrameWriter } from '../src/wire/bytes/frame.ts';
 import type { PeerSocket } from './connector.ts';
 import { KIND_DATA, KIND_PING, KIND_PONG, KIND_RENEW, MAX_HANDSHAKE_BYTES } from './peer_handshake.ts';
@@ -125,6 +126,7 @@ export class PeerConnection {
     this.#deadline?.cancel();
     this.#deadline = undefined;
     this.#established = true;
+    useOwnReads(this.#socket);
     this.#decoder.setMaxFrameBytes(this.#settings.maxFrameBytes + 1);
     this.#lastReceivedMs = clock.monotonicMs();
     this.#checkedMs = this.#lastReceivedMs;

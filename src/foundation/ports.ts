@@ -13,6 +13,8 @@ export interface TimerHandle {
   cancel(): void;
   /** Lets the process exit although this timer is pending. */
   unref?(): void;
+  /** Undoes `unref`. */
+  ref?(): void;
 }
 
 /**

@@ -67,7 +67,11 @@ function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): P
       every(intervalMs, run) {
         if (intervalMs > MAX_TIMER_MS) return inParts(intervalMs, run, true);
         const timer = configureTimer(setInterval(run, intervalMs));
-        return { cancel: () => clearInterval(timer), unref: () => void timer.unref?.() };
+        return {
+          cancel: () => clearInterval(timer),
+          unref: () => void timer.unref?.(),
+          ref: () => void timer.ref?.(),
+        };
       },
       // A microtask without the bookkeeping of queueMicrotask.
       soon: (run) => void resolvedPromise.then(run),

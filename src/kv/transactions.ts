@@ -40,6 +40,7 @@ import type {
   TxnResult,
   WriteCommand,
 } from './model/command.ts';
+import { addToCounter, unexpiredRecord } from './model/counters.ts';
 import { equalKeys, hashKey } from './model/keyspace.ts';
 import {
   MAX_KEY_BYTES,
@@ -107,6 +108,7 @@ export class Transactions {
       writer.publish();
       return { type: 'put', revision, previous };
     }
+    if (operation.type === 'increment' && !this.options.quotas.active) return this.increment(operation);
     // As in etcd, a standalone put reports a missing lease before a missing key. In a transaction the order
     // is reversed.
     if (operation.type === 'put' && operation.lease !== 0n) {
@@ -137,6 +139,19 @@ export class Transactions {
     const old = liveRecord(this.engine.header(key));
     if (old === undefined) return quotas.checkWrite(key, quotaBytes(key, value.length), 1);
     return quotas.checkWrite(key, value.length - valueLengthOf(old), 0);
+  }
+
+  private increment(operation: IncrementOp): CommandResult {
+    const { writer } = this;
+    const value = addToCounter(
+      unexpiredRecord(this.engine.latest(operation.key), writer.timeMs)?.value,
+      operation,
+    );
+    if (typeof value !== 'number') return this.refuse(value);
+    const revision = ++writer.revision;
+    writer.increment(operation, value, 0);
+    writer.publish();
+    return { type: 'increment', revision, value };
   }
 
   private deleteKey({ key, prevKv }: DeleteOp, limits: StateMachineLimits): CommandResult {

@@ -1,9 +1,10 @@
 /** Tests increments in the state machine. state_machine_model.test.ts mixes them with all other commands. */
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { test } from '../support/suite.ts';
-import { code, increment, key, put, Store, txn, write } from './commands.ts';
+import { code, increment, key, NO_ID, put, Store, txn, write } from './commands.ts';
 
 const sumOf = (result: CommandResult) => (result.type === 'increment' ? result.value : code(result));
 
@@ -26,6 +27,31 @@ test('parses a counter as decimal text with an optional sign and surrounding whi
     '9007199254740993',
   ];
   assert.equal(new Set(sums(others)), new Set(['INVALID_ARGUMENT']));
+});
+
+test('gives a lone increment the result and the records that a transaction gives it', () => {
+  const name = fc.constantFrom('a', 'b');
+  const ttlMs = fc.constantFrom(0, 10);
+  const count = fc.oneof(fc.integer({ min: -20, max: 20 }), fc.maxSafeInteger());
+  const text = fc.oneof(count.map(String), fc.stringMatching(/^[0-9 +/:-]{0,18}$/));
+  const puts = fc.tuple(name, text, ttlMs).map(([one, value, ttl]) => put(one, value, { ttlMs: ttl }));
+  const leased = name.map((one) => put(one, '1', { lease: 7n }));
+  const increments = fc.tuple(name, count, ttlMs, fc.boolean()).map((given) => increment(...given));
+  fc.assert(
+    fc.property(fc.array(fc.tuple(fc.oneof(puts, leased, increments, increments), fc.nat(8))), (steps) => {
+      const [alone, planned] = [new Store(), new Store()];
+      for (const store of [alone, planned])
+        assert.is(store.run({ type: 'leaseGrant', id: NO_ID, lease: 7n, ttlMs: 60_000 }).type, 'lease');
+      for (const [operation, laterMs] of steps) {
+        planned.timeMs = alone.timeMs += laterMs;
+        const result = planned.run(txn([operation]));
+        assert.equal(alone.run(write(operation)), result.type === 'txn' ? result.results[0] : result);
+        assert.equal(alone.engine, planned.engine);
+        assert.equal(alone.all(), planned.all());
+        assert.equal(encodeState(alone.machine.captureState()), encodeState(planned.machine.captureState()));
+      }
+    }),
+  );
 });
 
 test('writes nothing when an increment in a transaction is rejected', () => {

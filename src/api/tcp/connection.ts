@@ -12,6 +12,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+import { useOwnReads } from '../../foundation/streams/own_reads.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import { mayHaveWritten } from '../../kv/write_effects.ts';
 import { type ApiName, type Caller, callerOf } from '../../service/caller.ts';
@@ -133,6 +134,7 @@ export class ListenerConnection implements StreamOutput {
     this.incoming.pausedBytes = socket.pausedBytes;
     this.pace = new RequestPace(context.ports, this.flushLater);
     this.liveness = new ClientLiveness(context.ports.clock.monotonicMs());
+    useOwnReads(socket);
     socket.on('data', (chunk) => this.onData(chunk));
     socket.on('drain', () => {
       // A client that reads its responses counts as alive.

@@ -341,13 +341,17 @@ export class ClusterClient implements CallOwner {
 
   /** Registers a pending call or stream, which keeps the process alive until `end`. */
   begin(): void {
-    if (this.#pending++ === 0 && this.#keepsAlive && !this.#closed)
-      this.#keepAlive = this.ports.timers.every(MAX_TIMER_MS, () => undefined);
+    if (this.#pending++ > 0 || !this.#keepsAlive || this.#closed) return;
+    // A lone caller would otherwise make and cancel a timer for each call.
+    if (this.#keepAlive?.ref !== undefined) this.#keepAlive.ref();
+    else this.#keepAlive = this.ports.timers.every(MAX_TIMER_MS, () => undefined);
   }
 
   end(call?: PendingCall): void {
     if (call?.ticket !== undefined) this.#writes.leave(call.ticket);
-    if (--this.#pending === 0) this.#keepAlive?.cancel();
+    if (--this.#pending > 0) return;
+    if (this.#keepAlive?.ref !== undefined) this.#keepAlive.unref?.();
+    else this.#keepAlive?.cancel();
   }
 
   answered(call: PendingCall): void {

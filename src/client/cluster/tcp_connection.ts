@@ -16,6 +16,7 @@ import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { ByteStream, Dial } from '../../foundation/streams/byte_stream.ts';
 import { dialTcp } from '../../foundation/streams/net_streams.ts';
+import { useOwnReads } from '../../foundation/streams/own_reads.ts';
 import type { CompactionRules } from '../../kv/compaction.ts';
 import { SocketWriter } from '../../wire/bytes/socket_writer.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
@@ -349,7 +350,10 @@ export class TcpConnection {
   #flushLater(): void {
     if (this.#flushScheduled) return;
     this.#flushScheduled = true;
-    this.#options.ports.timers.afterIo(this.#flushAfterTurn);
+    const { timers } = this.#options.ports;
+    // A lone caller has no other calls to wait for.
+    if (this.#peakCalls <= 1) timers.soon(this.#flushNow);
+    else timers.afterIo(this.#flushAfterTurn);
   }
 
   #flush(): void {
@@ -431,6 +435,7 @@ export class TcpConnection {
       return;
     }
     if (opcode !== OPCODE.WELCOME) throw new KvError('PROTOCOL', 'handshake failed: expected WELCOME');
+    useOwnReads(this.#socket);
     const welcome = readWelcome(reader);
     if (welcome.version !== PROTOCOL_VERSION) {
       this.#fail(

@@ -19,6 +19,7 @@ import { failureForCaller } from '../../foundation/caller_stack.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
+import { PutMemory } from '../../foundation/slab.ts';
 import type { CommandResult, WriteId } from '../../kv/model/command.ts';
 import { onlyReads } from '../../kv/write_effects.ts';
 import {
@@ -83,6 +84,7 @@ class SessionWriter {
   readonly #timeoutMs: number;
   readonly #session: WriteSession;
   readonly #queue = new WriteQueue();
+  readonly #memory = new PutMemory();
   #calls = 0;
   #inFlight = 0;
   #opening = false;
@@ -160,7 +162,11 @@ class SessionWriter {
   ): Promise<CommandResult> {
     this.#inFlight++;
     try {
-      return await this.#channel.write(withWriteId(command, id), options);
+      const bytes = withWriteId(command, id, this.#memory);
+      const { release } = this.#memory;
+      const result = await this.#channel.write(bytes, options);
+      release?.();
+      return result;
     } catch (error) {
       if (!(error instanceof KvError) || error.code !== 'SESSION_EXPIRED') throw error;
       // A session that has only dropped a large result goes on.

@@ -13,6 +13,9 @@ const MAX_COUNTER_BYTES = 1024;
 /** Sessions cache refusals, so their messages must stay short. */
 const MAX_SHOWN_BYTES = 64;
 const MAX_SHOWN_VALUE_BYTES = 40;
+/** Up to this many digits are a safe integer, and are read without making a string. */
+const SAFE_DIGITS = 15;
+const ZERO = 0x30;
 
 /** Returns the record if it is live and not due to expire at `timeMs`. */
 export function unexpiredRecord(record: StoredRecord | undefined, timeMs: number): StoredRecord | undefined {
@@ -41,10 +44,18 @@ export function addToCounter(
 }
 
 export function counterBytes(count: number): Uint8Array {
-  return Buffer.from(String(count), 'latin1');
+  const text = String(count);
+  const bytes = new Uint8Array(text.length);
+  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at);
+  return bytes;
 }
 
 function parseCounter(value: Uint8Array): number | undefined {
+  let count = 0;
+  let at = 0;
+  for (; at < SAFE_DIGITS && value[at]! >= ZERO && value[at]! <= ZERO + 9; at++)
+    count = 10 * count + value[at]! - ZERO;
+  if (at > 0 && at === value.length) return count;
   if (value.length > MAX_COUNTER_BYTES) return undefined;
   const text = textOf(value, value.length).trim();
   return /^[+-]?\d+$/.test(text) && Number.isSafeInteger(Number(text)) ? Number(text) : undefined;

@@ -433,14 +433,17 @@ export class ReadyLoop {
   }
 
   #afterAppend(done: Promise<void>, ready: Ready): void {
-    this.#appendsInFlight++;
     // Chain on the previous append, so that acknowledgements stay in `Ready` order.
-    this.#lastAppend = Promise.all([this.#lastAppend, done]).then(
+    const all: Promise<unknown> =
+      this.#appendsInFlight++ === 0 ? done : Promise.all([this.#lastAppend, done]);
+    this.#lastAppend = all.then(
       () => {
         this.#appendsInFlight--;
         this.#appendsDone++;
         if (this.#failed || this.#stopped) return;
         this.guard(() => this.#onAppended(ready));
+        // No further append could join this cycle, so it need not wait for the next turn.
+        if (!this.#scheduled && this.#appendsInFlight === 0) this.#run();
         this.scheduleIfNeeded();
       },
       (error) => this.fail(error),

@@ -266,7 +266,11 @@ export function encodePut(
 
 /** Returns the length of a key or value in bytes. */
 export function textBytes(text: Uint8Array | string): number {
-  return typeof text === 'string' ? byteLength(text) : text.length;
+  if (typeof text !== 'string') return text.length;
+  if (text.length > SHORT_COPY_BYTES) return byteLength(text);
+  let units = 0;
+  for (let i = 0; i < text.length; i++) units |= text.charCodeAt(i);
+  return units < 0x80 ? text.length : byteLength(text);
 }
 
 /** Returns the size that `writePlainPut` writes. `keyBytes` includes the key space prefix. */
@@ -320,10 +324,10 @@ function putText(bytes: Uint8Array, at: number, text: Uint8Array | string, size:
     // For short input, a loop is faster than a built-in copy.
     if (size > SHORT_COPY_BYTES) bytes.set(text, at);
     else for (let i = 0; i < size; i++) bytes[at + i] = text[i] as number;
-  }
+  } else if (text.length !== size) utf8Write.call(bytes, text, at, size);
   // One byte per character means ASCII, for which the Latin-1 writer is fastest.
-  else if (text.length === size) latin1Write.call(bytes, text, at, size);
-  else utf8Write.call(bytes, text, at, size);
+  else if (size > SHORT_COPY_BYTES) latin1Write.call(bytes, text, at, size);
+  else for (let i = 0; i < size; i++) bytes[at + i] = text.charCodeAt(i);
   return at + size;
 }
 
@@ -535,11 +539,12 @@ export function peekWriteId(reader: ByteReader): WriteId | undefined {
 export function withWriteId(
   command: Uint8Array,
   { session, sequence, acknowledgedBelow }: WriteId,
+  memory: Pick<Slab, 'allocate'> = slab,
 ): Uint8Array {
   const outstanding = sequence - acknowledgedBelow;
   // The empty id takes one byte. The header is copied along, which saves a view, and then overwritten.
   const growth = varintBytes(session) + varintBytes(sequence) + varintBytes(outstanding) - 1;
-  const bytes = slab.allocate(command.length + growth);
+  const bytes = memory.allocate(command.length + growth);
   bytes.set(command, growth);
   for (let i = 0; i < ID_AT; i++) bytes[i] = command[i]!;
   putVarint(bytes, putVarint(bytes, putVarint(bytes, ID_AT, session), sequence), outstanding);

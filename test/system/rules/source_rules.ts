@@ -83,6 +83,7 @@ const NOT_SIMULATED = [
   'src/foundation/streams/free_port.ts',
   'src/foundation/streams/held_ports.ts',
   'src/foundation/streams/net_streams.ts',
+  'src/foundation/streams/own_reads.ts',
   'src/readers.ts',
   'src/security/bcrypt.ts',
   'src/security/bcrypt_worker.ts',
