@@ -15,6 +15,7 @@ import { APPLICATION_SECTIONS, run as applications } from './cases/applications/
 import { run as cluster } from './cases/cluster.ts';
 import { run as webConsole } from './cases/console.ts';
 import { run as design } from './cases/design.ts';
+import { designTable } from './cases/design_table.ts';
 import { run as engine, SECTION_NAMES } from './cases/engine/run.ts';
 import { run as failover } from './cases/failover.ts';
 import { run as grpc } from './cases/grpc.ts';
@@ -82,7 +83,7 @@ const SYSTEMS = [...new Set([...STEADY_SYSTEMS, ...AGED_SYSTEMS])];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import, console; all of these when none is named. \`design\` prints the design's four rates, and compares with etcd and Redis, in under three minutes. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all. \`steady\` and \`aged\` run only when named, and need an idle machine.
+Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import, console; all of these when none is named. \`design\` compares with etcd, Redis and LMDB, and prints the design's targets, in about three minutes. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all. \`steady\` and \`aged\` run only when named, and need an idle machine.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
@@ -300,14 +301,17 @@ async function main(): Promise<void> {
   if (compare !== undefined) return printComparison(compare, parsed);
   cleanUpAtExit();
   const results: BenchResult[] = [];
-  const emit = (result: BenchResult): void => {
-    results.push(result);
-    console.log(json ? JSON.stringify(result) : resultRow(result));
-  };
   // With --json, keep standard output pure JSON.
   const log = (line: string): void => (json ? console.error(line) : console.log(line));
   log(`Node ${process.version}, ${cpus().length} cores, ${cpus()[0]?.model ?? 'unknown processor'}`);
-  if (!json) console.log(formatRow(['peer', 'case', 'ops/s', 'p50 us', 'p95 us', 'p99 us', 'RSS MiB', '']));
+  const printDesign = !json && groups.join() === 'design' ? designTable(log) : undefined;
+  if (!json && printDesign === undefined)
+    console.log(formatRow(['peer', 'case', 'ops/s', 'p50 us', 'p95 us', 'p99 us', 'RSS MiB', '']));
+  const emit = (result: BenchResult): void => {
+    results.push(result);
+    if (printDesign !== undefined) printDesign(result);
+    else console.log(json ? JSON.stringify(result) : resultRow(result));
+  };
   for (const group of groups) {
     const directory = makeDirectory();
     const options: BenchOptions = { ...given, directory, log };

@@ -1,6 +1,6 @@
 /**
- * The table from which Kvorum was designed, in a few minutes: four rates that another system claimed, beside
- * Kvorum's and the floor's. Then Kvorum's servers beside etcd and Redis, if those are installed.
+ * The README's short cases in a few minutes: beside etcd and Redis, if those are installed, and beside LMDB.
+ * Then the four rates that Kvorum's design has as its targets, beside Kvorum's and the floor's.
  */
 import { randomBytes } from 'node:crypto';
 import { loadCount, loadRound, makeValues, type Operation, VALUE_BYTES } from '../harness/load.ts';
@@ -10,6 +10,7 @@ import { startEtcd } from '../peers/etcd_cluster.ts';
 import { startKvorum } from '../peers/kvorum_cluster.ts';
 import { startRedis } from '../peers/redis.ts';
 import { takeTurns } from './applications/turns.ts';
+import { TARGET } from './design_table.ts';
 import { runSection } from './engine/run.ts';
 
 type Claim = Pick<BenchResult, 'opsPerSecond' | 'p50Us' | 'p95Us' | 'p99Us'>;
@@ -26,14 +27,16 @@ const ROWS: readonly (readonly [name: string, engineCase: string, claim: Claim])
   ['eight threads, 80 % gets', MIXED, { opsPerSecond: 300e3, p95Us: 5 }],
   ['puts in batches of ten', 'embedded batch10', { opsPerSecond: 120e3 }],
 ];
-const NOTES: Readonly<Record<string, string>> = {
-  claimed: 'by another system, on an Apple M1',
-  kvorum: 'embedded, without fsync',
-  floor: 'only the system calls, copies and checksums',
+/** The cases beside LMDB, by their names in the group `engine`. */
+const LMDB_ROWS = {
+  'embedded put os': 'embedded, puts without fsync',
+  'embedded get 100k': 'embedded, gets',
 };
+const LONG_CASES =
+  "\nThe README's other rows take minutes each: npm run bench -- aged, steady or failover --etcd.";
 
 const SERVER_KEYS = 10_000;
-const MANY_CALLERS = 64;
+const MANY_CALLERS = { 1: 64, 3: 256 };
 
 interface Client {
   put(key: string, value: Buffer): Promise<unknown>;
@@ -42,9 +45,6 @@ interface Client {
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   const warmUpSeconds = serverWarmUpSeconds();
-  // The processes of the embedded cases read it. Their usual warm-up could take half of the three minutes.
-  process.env[WARM_UP_VARIABLE] = String(warmUpSeconds / 3);
-  await measureEmbedded(emit, options).finally(() => (process.env[WARM_UP_VARIABLE] = String(warmUpSeconds)));
   const etcd = await startEtcd(options);
   try {
     const client: Client | undefined = etcd && {
@@ -61,20 +61,28 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   } finally {
     await redis?.stop();
   }
+  // The processes of the embedded cases read it. Their usual warm-up could take half of the three minutes.
+  process.env[WARM_UP_VARIABLE] = String(warmUpSeconds / 3);
+  await measureEmbedded(emit, options).finally(() => (process.env[WARM_UP_VARIABLE] = String(warmUpSeconds)));
+  options.log(LONG_CASES);
 }
 
 async function measureEmbedded(emit: Emit, options: BenchOptions): Promise<void> {
-  const peers = ['kvorum', 'floor'] as const;
   const sections = [
-    await runSection('small', peers, undefined, options),
-    await runSection('threads', peers, undefined, options, [MIXED]),
+    await runSection('small', ['kvorum', 'lmdb', 'floor'], undefined, options),
+    await runSection('threads', ['kvorum', 'floor'], undefined, options, [MIXED]),
   ];
   const failures = sections.flatMap((section) => section.failures);
   if (failures.length > 0) throw new Error(failures.join('\n'));
+  const rows = sections.flatMap((section) => section.rows);
+  const emitCase = (name: string, engineCase: string, peers: readonly string[]): void => {
+    for (const peer of peers)
+      emit({ ...rows.find((row) => row.case === engineCase && row.peer === peer)!, case: name });
+  };
+  for (const [engineCase, name] of Object.entries(LMDB_ROWS)) emitCase(name, engineCase, ['kvorum', 'lmdb']);
   for (const [name, engineCase, claim] of ROWS) {
-    const measured = sections.flatMap(({ rows }) => rows.filter((row) => row.case === engineCase));
-    for (const row of [{ peer: 'claimed', ...claim }, ...measured])
-      emit({ ...row, case: name, note: NOTES[row.peer] });
+    emit({ peer: TARGET, case: name, ...claim });
+    emitCase(name, engineCase, ['kvorum', 'floor']);
   }
 }
 
@@ -86,6 +94,7 @@ async function compare(
   client: Client,
 ): Promise<void> {
   const values = makeValues(randomBytes).map((value) => Buffer.from(value));
+  const many = MANY_CALLERS[count];
   const keyOf = (n: number): string => `key/${(n * 7_919) % SERVER_KEYS}`;
   const operationsOf = (one: Client): Record<'puts' | 'gets', Operation> => ({
     puts: (n) => one.put(keyOf(n), values[n % values.length]!),
@@ -99,16 +108,16 @@ async function compare(
     // One warm-up of a fixed length serves all cases, to keep the run short.
     const warmUpSeconds = serverWarmUpSeconds();
     for (const [, { puts, gets }] of sides) {
-      await loadCount(MANY_CALLERS, SERVER_KEYS, puts);
-      if (warmUpSeconds > 0) await loadRound(MANY_CALLERS, warmUpSeconds, (n) => (n % 2 ? puts : gets)(n));
+      await loadCount(many, SERVER_KEYS, puts);
+      if (warmUpSeconds > 0) await loadRound(many, warmUpSeconds, (n) => (n % 2 ? puts : gets)(n));
     }
     for (const call of ['puts', 'gets'] as const)
-      for (const callers of [1, MANY_CALLERS])
+      for (const callers of [1, many])
         await takeTurns(
           emit,
           options.rounds,
-          `${count === 1 ? 'one node' : 'three nodes'}, ${call} by ${callers === 1 ? 'one caller' : `${callers} callers`}`,
-          call === 'puts' ? 'every write synced' : '',
+          `${count === 1 ? 'one node' : 'three nodes'}, ${call === 'puts' ? 'synced puts' : call} by ${callers}`,
+          '',
           sides.map(([name, calls]) => [name, () => loadRound(callers, options.seconds / 6, calls[call])]),
         );
   } finally {

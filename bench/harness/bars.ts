@@ -130,6 +130,8 @@ const AGED: readonly Bar[] = [
   over('aged first gets, 1024 B', 'lmdb', 0.7),
   over('aged later gets, 1024 B', 'lmdb', 1.1),
   over('aged seek, 1024 B', 'lmdb', 0.8),
+  over('aged adapted range of 10, 1024 B', 'lmdb', 1.2),
+  over('aged adapted range of 100, 1024 B', 'lmdb', 1.5),
   over('aged range of 10, 1024 B', 'lmdb', 1.2),
   ...readsBesideRelease('1024 B', 3),
   ...readsBesideRelease('100 B', 0.9),

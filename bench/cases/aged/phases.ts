@@ -111,6 +111,10 @@ function phasesOf({ keys, valueBytes }: Task, store: () => AgedStore): Record<st
     count: count(1),
     'count of a list': count(LIST_KEYS / keys),
     'keys only': scan('scanKeys'),
+    // A store may rearrange itself for the ranges that it sees.
+    'adapting ranges': ranges(800_000, 10),
+    'adapted range of 10': ranges(50_000, 10),
+    'adapted range of 100': ranges(10_000, 100),
   };
 }
 
