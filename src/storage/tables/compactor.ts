@@ -116,6 +116,7 @@ export class Compactor implements TreeSpace {
   /** No compaction starts while this is above 0. */
   #pauseCount = 0;
   #isPinned = false;
+  #isGathering = false;
   #blocked = false;
   #pressure = 0;
   /**
@@ -356,6 +357,8 @@ export class Compactor implements TreeSpace {
   async #compact(compaction: Compaction): Promise<boolean> {
     const control = { cancelled: false };
     this.#control = control;
+    this.#isGathering = compaction.kind === 'merge' && compaction.reason === 'gather';
+    if (this.#isGathering) this.#updatePressure();
     let fitting: Move | PlannedMerge | undefined;
     try {
       fitting = await this.#fitToFreeSpace(compaction);
@@ -370,6 +373,7 @@ export class Compactor implements TreeSpace {
       return this.#handleFailure(error, [...inputs, ...(merge?.collection.tables ?? [])]);
     } finally {
       this.#control = undefined;
+      this.#isGathering = false;
     }
   }
 
@@ -593,7 +597,7 @@ export class Compactor implements TreeSpace {
     if (this.#pauseCount > 0) return;
     const urgency = Math.max(
       this.#catchUpEndMs === undefined ? 0 : 1,
-      this.gathering.mayPay ? GATHERING_URGENCY : 0,
+      this.#isGathering ? GATHERING_URGENCY : 0,
       clampedFraction(runs, 1, L0_STOP_FACTOR),
       clampedFraction(backlogRatio, 0, BACKLOG_STOP_FACTOR),
     );

@@ -13,7 +13,7 @@ const [KEYS, VALUE_BYTES, FRAME_BYTES] = [160_000, 520, 2048];
 const HOT_KEYS = 3_000;
 const KEYS_OF_A_FLUSH = 20_000;
 
-test('grows for hot values and for repeated ranges, but not for uniform gets or seeks', async () => {
+test('grows for hot values and for ranges that are read often, but not for uniform reads', async () => {
   const settings = { blockCacheBytes: 1024 * MIB, cacheMayGrow: () => true, tableSizeBytes: 16 * MIB };
   const tree = await openTestTree({
     disk: new MemoryDisk(),
@@ -66,10 +66,10 @@ test('grows for hot values and for repeated ranges, but not for uniform gets or 
     });
   const [first, second] = [await pass(), await pass()];
   assert.ok(
-    first.grownBytes < 1_000 * FRAME_BYTES,
-    `ranges that were read once added ${first.grownBytes} bytes`,
+    first.grownBytes + second.grownBytes < 1_000 * FRAME_BYTES,
+    `ranges that were read twice added ${first.grownBytes} and ${second.grownBytes} bytes`,
   );
-  assert.ok(second.grownBytes > 2_000 * FRAME_BYTES);
+  assert.ok((await count(3, pass)).grownBytes > 2_000 * FRAME_BYTES);
   assert.equal(await pass(), { grownBytes: 0, reads: 0 });
   await tree.close();
 });
