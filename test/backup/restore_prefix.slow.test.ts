@@ -7,6 +7,7 @@ import {
 } from '../../src/backup/restore_prefix.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { sleep } from '../../src/foundation/sleep.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { text } from '../support/bytes.ts';
 import { codeOf } from '../support/outcomes.ts';
@@ -145,6 +146,7 @@ test('restores keys with their lease and TTL, and skips them when those have exp
     const before = past.find(({ key }) => text(key) === 'app/long')?.expiresAtMs ?? 0;
     await store.deleteRange({ prefix: 'app/' });
     await store.leases.revoke(gone.id);
+    await sleep(testPorts, 2);
     const options = optionsFor(store, revision);
     const { restored } = await restorePrefix(options);
     assert.is(restored, 2);
