@@ -15,7 +15,7 @@ import type { Uses } from './replication/replicator.ts';
 const SWEEP_MS = 100;
 const SECOND_MS = 1_000;
 
-type Host = Uses<'clockCheck' | 'health' | 'logRoom' | 'raft' | 'snapshots' | 'updateThrottle'>;
+type Host = Uses<'clockCheck' | 'engine' | 'health' | 'logRoom' | 'raft' | 'snapshots' | 'updateThrottle'>;
 
 /** The jobs that node.ts implements itself, because they need its private components. */
 interface NodeWork {
@@ -51,7 +51,11 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     each(
       tickMs,
       () => health.facts.peers.length > 0,
-      () => monitor.tick(),
+      () => {
+        monitor.tick();
+        // A member that cannot flush must not count as healthy. A single node serves for as long as it can.
+        replicator.engine.checkTree();
+      },
     ),
     // While the node frees space on a low disk, writes wait. These jobs then run on every tick, to keep that
     // wait short.

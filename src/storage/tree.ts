@@ -126,6 +126,8 @@ export interface Tree {
   readonly synchronous?: boolean;
   /** The uncompressed size of the largest block, if it is known. */
   readonly largestBlockBytes?: number;
+  /** Set once the tree cannot be written any more. After a merge's failure, no call has reported that yet. */
+  readonly failure?: Error | undefined;
   /** True if a `keysOnly` scan may leave stored values unread. */
   readonly hasSeparatedValues?: boolean;
   /** From now on, stores large values apart from their keys. Releases before 0.5.0 cannot read that. */

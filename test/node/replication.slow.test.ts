@@ -2,6 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
+import { DiskError } from '../../src/storage/disk/disk.ts';
+import { encodeState } from '../../src/wire/state_codec.ts';
 import { text } from '../support/bytes.ts';
 import { test } from '../support/suite.ts';
 import { useVirtualTime } from '../support/virtual_time.ts';
@@ -149,6 +151,33 @@ test('stops a node when its fsync fails, while the other nodes continue', async 
     lab.nodes.delete(leader.id);
     await putWithRetry(lab, 'y', '2');
     await leader.node.stop().catch(() => undefined);
+  } finally {
+    await lab.stop();
+  }
+});
+
+test('stops a member when a merge meets a disk error, and not only at its next flush', async () => {
+  const lab = await ClusterLab.start(3);
+  try {
+    const follower = lab.follower(await lab.leader());
+    // The fourth flush makes a merge due, which creates the fifth table.
+    let tables = 0;
+    lab.disks.get(follower.id)!.observer = {
+      operation(operation, path) {
+        if (operation === 'create' && path.includes('/tables/') && ++tables > 4)
+          throw new DiskError('IO', path, 'input/output error');
+      },
+    };
+    while (tables < 4) {
+      await follower.store.put('a', new Uint8Array(400));
+      const { engine, stateMachine } = follower.node.parts.storage;
+      const { appliedIndex, appliedTerm } = follower.node.parts.replication.applier;
+      await engine.checkpoint(appliedIndex, appliedTerm, () => encodeState(stateMachine.captureState()));
+    }
+    await until(() => follower.ended.is, 'the node to end');
+    assert.is(follower.ended.reason?.code, 'STORAGE_FAILED');
+    lab.nodes.delete(follower.id);
+    await follower.node.stop().catch(() => undefined);
   } finally {
     await lab.stop();
   }

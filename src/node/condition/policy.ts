@@ -57,8 +57,8 @@ export interface Policy {
   readonly dropsHistory: boolean;
   readonly raisesSpaceAlarm: boolean;
   /**
-   * Whether the node tells its clients to use other nodes, because it lags, is slow or lacks its data. Such a
-   * node also answers a forwarded write as soon as the leader has, without waiting to apply the write itself.
+   * Whether the node tells its clients to use other nodes, because it has failed, lags, is slow or lacks its
+   * data. Such a node also answers a forwarded write as soon as the leader has, without waiting to apply it.
    */
   readonly divertsClients: boolean;
   /**
@@ -88,7 +88,8 @@ export function policyOf({ condition, majoritySpace, hasSlowDisk }: Assessment):
   const freesSpace = space === 'reclaiming' || space === 'full';
   const dropsHistory = freesSpace || majoritySpace !== 'ample';
   const expectsRoom = life === 'running' && !isDamaged(condition) && space !== 'full' && refused !== 'write';
-  const divertsClients = lag !== 'current' || candidacy === 'aside' || data === 'missing';
+  const divertsClients =
+    life === 'failed' || lag !== 'current' || candidacy === 'aside' || data === 'missing';
   return {
     // If only the leader's disk is full, writes wait instead of failing, because the leader is about to
     // transfer its leadership to a voter that has space.

@@ -455,6 +455,11 @@ export class StorageEngine implements Engine {
     this.space.tidy(this.spaceGate);
   }
 
+  checkTree(): void {
+    const { failure } = this.#tree;
+    if (failure !== undefined) this.#fail(failure);
+  }
+
   releaseIdleMemory(): void {
     this.#prefetch.forgetChecked();
     this.#prefetch.headers.clear();

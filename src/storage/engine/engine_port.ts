@@ -210,6 +210,8 @@ export interface Engine extends KvEngine {
   reclaim(revision: number, options?: ReclaimOptions): Promise<boolean>;
   /** Lets the tree free as much space as the load and the disk call for. Call about once a second. */
   tidy(): void;
+  /** Fails now if a merge has left the tree unwritable. Otherwise the next flush does. */
+  checkTree(): void;
   /** Returns memory that has not been used for a while. Call about once a second. */
   releaseIdleMemory(): void;
   stats(): EngineStats;

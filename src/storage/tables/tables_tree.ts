@@ -235,6 +235,10 @@ export class TablesTree implements Tree {
     return this.#store.set.largestBlockBytes;
   }
 
+  get failure(): Error | undefined {
+    return this.#store.failure;
+  }
+
   get hasSeparatedValues(): boolean {
     return this.#store.levels.values.size > 0;
   }
