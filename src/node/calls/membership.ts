@@ -260,17 +260,19 @@ export class Membership {
     const changesVoters = change.type === 'promote' || change.type === 'remove';
     const propose = async (): Promise<ProposeResult> =>
       changesVoters && !force ? this.#proposeIfSafe(change, deadlineMs) : raft.proposeConfiguration(change);
+    // It is read before each proposal, because the awaited entry may be applied before the refusal is seen.
+    let before = applier.appliedIndex;
     let result = await propose();
     while (!result.ok && result.reason === 'changeInProgress') {
       // Raft accepts no membership change until the previous one, or a new leader's first entry, is applied.
       // Wait until another entry is applied, and propose again.
       const refusal = changeRefusal(result);
-      const before = applier.appliedIndex;
       await waiters.until(
         () => applier.appliedIndex > before || raft.role !== 'leader',
         deadlineMs,
         () => refusal,
       );
+      before = applier.appliedIndex;
       result = await propose();
     }
     if (!result.ok) throw changeRefusal(result);
