@@ -10,6 +10,7 @@ import { StreamTransport } from '../../../transports/stream_transport.ts';
 import { joinParts, type TransportEvents, type TransportStats } from '../../../transports/transport.ts';
 import { natsNameOf } from '../../foundation/address.ts';
 import type { Bus } from '../../foundation/nats/bus.ts';
+import { VACANT_RETRY_MS } from '../../node/checks/fork_check.ts';
 import type { Identity } from '../../node/directory/identity.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { crc32 } from '../../storage/crc32.ts';
@@ -60,6 +61,7 @@ export class BusNetwork implements NodeNetwork {
       clusterId: identity.clusterId,
       connectors: [new NatsConnector({ bus, cluster: CLUSTER, name, ports })],
       ports,
+      vacantRetryMs: VACANT_RETRY_MS,
     });
     const end = (powerLost: boolean): void => this.#broker.processEnded(process, powerLost);
     return new ObservedTransport({ network: this, id: identity.nodeId, transport, bus, end });
