@@ -8,7 +8,7 @@ const REMIX: u64 = 0xff51afd7ed558ccd;
 /** Seed of the key hash for bloom filters. */
 export const BLOOM_SEED: u64 = 0x6b766f72756d;
 
-function blockOf(bits: u32, hash: u64, blocks: u32): u32 {
+export function blockOf(bits: u32, hash: u64, blocks: u32): u32 {
   const block = (((hash >> 32) * (blocks as u64)) >> 32) as u32;
   return bits + (block << 6);
 }

@@ -17,8 +17,10 @@
 // therefore accesses memory sequentially and can run in one step: a few milliseconds for 300,000 keys,
 // including page faults.
 
-import { allocate, ensureCapacity, HASH_TABLE } from './arena';
+import { allocate, ensureCapacity, HASH_SEED, HASH_TABLE } from './arena';
 import { equalBytes } from './compare';
+import { fragmentOf } from './hash';
+import { loadAll, PACKED_BYTES, packedKey, packedLength } from './packed_keys';
 import { nodeKey, nodeKeyLength } from './skiplist';
 
 const SLOTS: u32 = 8;
@@ -73,6 +75,22 @@ export function findNode(key: u32, length: u32, fragment: u32): u32 {
     }
     at = (at + 1) & mask;
   }
+}
+
+/**
+ * Brings the filter words and home slots of `count` packed keys into the processor's cache. Uses the memory
+ * after the keys.
+ */
+export function loadSlots(keys: u32, count: u32): void {
+  const table = load<u32>(HASH_TABLE);
+  const list = keys + count * PACKED_BYTES;
+  let end = list;
+  for (let at = keys; at < list; at += PACKED_BYTES, end += 8) {
+    const fragment = fragmentOf(packedKey(at), packedLength(at), load<u64>(HASH_SEED));
+    store<u32>(end, filterWord(table, fragment));
+    store<u32>(end, table + SLOTS + ((fragment >> load<u32>(table)) << 3), 4);
+  }
+  loadAll(list, end, 4);
 }
 
 function insertSlot(table: u32, fragment: u32, slot: u64): void {

@@ -13,6 +13,7 @@ export { deferLinks, linkAll } from './skiplist';
 
 import { cursorNodeOf, cursorVersionOf, HEAD, STAGE_BYTES, stage, TAIL, useSlot } from './arena';
 import { compareBytes } from './compare';
+import { loadSlots } from './hash_index';
 import {
   clearCachedLookup,
   collectKeys,
@@ -47,6 +48,12 @@ export function setSlot(index: u32): void {
 export function copyBytes(target: u32, source: u32, length: u32): void {
   clearCachedLookup();
   memory.copy(target, source, length);
+}
+
+/** Prepares the processor's cache for puts of the packed keys in the stage. */
+export function expectPuts(count: u32): void {
+  clearCachedLookup();
+  loadSlots(stage(), count);
 }
 
 /** Reserves space for one put. Returns 0 and changes nothing if out of memory. */

@@ -31,7 +31,7 @@
 // - Lookups trust the index, because `prepareIndex` has validated all of it.
 
 import { ABSENT, FOUND, MALFORMED, PAST_BLOCK_END, seekInBlock } from './block_reader';
-import { BLOOM_SEED, bloomMayContainHash } from './bloom';
+import { BLOOM_SEED, blockOf, bloomMayContainHash } from './bloom';
 import { compareBytes, prefixOf } from './compare';
 import {
   entrySuffix,
@@ -55,6 +55,7 @@ import {
   offsetOfHandle,
 } from './handle';
 import { hashBytes } from './hash';
+import { loadAll, PACKED_BYTES, packedKey, packedLength } from './packed_keys';
 
 /**
  * Lookup results, in order: no record at or below the revision; found, with the descriptor filled in; a block
@@ -396,6 +397,47 @@ export function mayHold(scratch: u32, version: u32, keyLength: u32): u32 {
     }
   }
   return 0;
+}
+
+/** A probe is u32 filter block, u32 table, u64 hash and u32 the key's bit of the answer. */
+const PROBE_BYTES: u32 = 24;
+const MAX_PROBES_BYTES: u32 = 2048 * PROBE_BYTES;
+
+/**
+ * Returns a bit for each of the packed keys in the scratch area, which is 0 only if no table of the version
+ * contains that key. Reads no blocks.
+ */
+export function mayHoldEach(scratch: u32, version: u32, count: u32): u32 {
+  const probes = scratch + KEY_BUFFER;
+  let end = probes;
+  let answer: u32 = 0;
+  for (let i: u32 = 0, packed = scratch + KEY; i < count; i++, packed += PACKED_BYTES) {
+    const length = packedLength(packed);
+    const hash = hashBytes(packedKey(packed), length, BLOOM_SEED);
+    for (let level: u32 = 0; level < load<u32>(version); level++) {
+      let slot = load<u32>(version + 8 + (level << 3));
+      let tables = load<u32>(version + 12 + (level << 3));
+      if (length == 0 || end - probes + (level == 0 ? tables : 1) * PROBE_BYTES > MAX_PROBES_BYTES) {
+        answer |= 1 << i;
+        break;
+      }
+      if (level != 0) {
+        slot = slotFor(slot, tables, packedKey(packed), length);
+        tables = slot == 0 ? 0 : 1;
+      }
+      for (; tables > 0; tables--, slot += TABLE_SLOT_BYTES, end += PROBE_BYTES) {
+        const table = load<u32>(slot);
+        store<u32>(end, blockOf(load<u32>(table), hash, load<u32>(table, 4)));
+        store<u32>(end, table, 4);
+        store<u64>(end, hash, 8);
+        store<u32>(end, 1 << i, 16);
+      }
+    }
+  }
+  loadAll(probes, end, PROBE_BYTES);
+  for (let at = probes; at < end; at += PROBE_BYTES)
+    if (inFilter(load<u32>(at, 4), load<u64>(at, 8))) answer |= load<u32>(at, 16);
+  return answer;
 }
 
 /**

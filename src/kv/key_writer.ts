@@ -17,6 +17,7 @@ import {
   valueLengthOf,
 } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
+import { GROUP_KEYS } from '../storage/packed_keys.ts';
 import { expiryRowKey } from './expiry.ts';
 import type { LeaseTable } from './lease_table.ts';
 import type { IncrementOp, KvEvent, TouchOp } from './model/command.ts';
@@ -379,6 +380,7 @@ export class VersionCache {
   /** Empty until the first admission. */
   #shards: Shard[] = [];
   #isSuspended = false;
+  readonly #expected = new Int32Array(GROUP_KEYS);
   /** Where the last `find` ended: the key's hash, and its record or 0. */
   #hash = 0;
   #record = 0;
@@ -407,6 +409,16 @@ export class VersionCache {
     this.version = Math.floor(sized / LENGTHS);
     this.valueLength = sized - this.version * LENGTHS;
     return this.version !== 0;
+  }
+
+  /** Brings the slots of a group of keys into the processor's cache. In so short a loop the waits overlap. */
+  expect(keys: readonly Uint8Array[]): void {
+    const shards = this.#shards;
+    if (shards.length === 0) return;
+    const hashes = this.#expected;
+    for (let i = 0; i < keys.length; i++) hashes[i] = hashOf(keys[i]!);
+    for (let i = 0; i < keys.length; i++)
+      hashes[i] = shards[hashes[i]! >>> (32 - SHARD_BITS)]!.homeSlot(hashes[i]!);
   }
 
   /**
@@ -473,6 +485,10 @@ class Shard {
 
   get sizeBytes(): number {
     return this.words.byteLength + this.#slots.byteLength;
+  }
+
+  homeSlot(hash: number): number {
+    return this.#slots[(hash << 1) & (this.#slots.length - 1)]!;
   }
 
   /** Returns the key's record, or 0 if there is none. */

@@ -156,6 +156,8 @@ export interface Tree {
    * Must be synchronous.
    */
   mayContain(key: Uint8Array): boolean;
+  /** Answers `mayContain` for a group of keys (packed_keys.ts), the first in the lowest bit. Needs `getNow`. */
+  mayContainEach?(keys: readonly Uint8Array[]): number;
   /** Returns a key at or above that of every record, or an empty array if the tree is empty. */
   largestKey?(): Uint8Array;
   /** Maps a memtable's pages on the thread that flushes, if there is one. Changes no byte. */

@@ -81,6 +81,7 @@ interface LookupExports {
     length: number,
   ): number;
   mayHold(scratch: number, version: number, keyLength: number): number;
+  mayHoldEach(scratch: number, version: number, count: number): number;
   seekIndex(scratch: number, table: number, keyLength: number): number;
   prepareIndex(table: number, keysLength: number, dataEnd: number): number;
   beginCached(scratch: number, version: number, maxValues: number): void;
@@ -100,6 +101,7 @@ const LOOKUP_NAMES: readonly (keyof LookupExports)[] = [
   'resume',
   'readValue',
   'mayHold',
+  'mayHoldEach',
   'seekIndex',
   'prepareIndex',
   'beginCached',
@@ -183,6 +185,7 @@ export interface WasmExports extends FlushExports, LookupExports, MergeExports {
   crc32(source: number, length: number, scratch: number, seed: number): number;
   deferLinks(maxUnlinked: number): void;
   linkAll(): void;
+  expectPuts(count: number): void;
   reserve(keyLength: number, valueLength: number): number;
   commit(
     keyLength: number,
@@ -261,6 +264,7 @@ const EXPORT_NAMES: readonly (keyof WasmExports)[] = [
   'crc32',
   'deferLinks',
   'linkAll',
+  'expectPuts',
   'reserve',
   'commit',
   'find',

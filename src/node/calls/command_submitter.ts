@@ -3,8 +3,8 @@
  * reserves memory for the stored values that it touches (write_memory.ts), authorizes it, lets the leader
  * check the cost of its reads (preflight.ts), proposes it and returns its result.
  *
- * A small put normally waits at none of these steps, and is proposed within the call. A transaction that
- * reads a range may first wait for memory and for the disk.
+ * A small put normally waits at none of these steps, and is proposed within the call. On an embedded store it
+ * skips them (plain_puts.ts). A transaction that reads a range may first wait for memory and for the disk.
  *
  * A follower forwards the command to the leader. The leader never forwards it again.
  *
@@ -21,7 +21,14 @@ import type { MaybePromise } from '../../foundation/record.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
 import { allowingEmptyRanges } from '../../kv/auth/auth_check.ts';
 import { type CommandShape, shapeOf, withWholeGets } from '../../kv/command_budget.ts';
-import type { Command, CommandResult, PlainCommand, TxnCommand, TxnOp } from '../../kv/model/command.ts';
+import type {
+  Command,
+  CommandResult,
+  PlainCommand,
+  TxnCommand,
+  TxnOp,
+  WriteCommand,
+} from '../../kv/model/command.ts';
 import type { ImportCommand } from '../../kv/model/import_types.ts';
 import { writeIdOf } from '../../kv/write_effects.ts';
 import { NATS_CALLER } from '../../service/caller.ts';
@@ -42,6 +49,7 @@ import { authorizeWrite } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 import { OperationHeap, UNCOUNTED_OPERATIONS } from './operation_heap.ts';
+import { PlainPuts } from './plain_puts.ts';
 import { Preflight } from './preflight.ts';
 import { SessionEviction } from './session_eviction.ts';
 import { LARGE_PUT_BYTES } from './write_costs.ts';
@@ -112,6 +120,7 @@ export class CommandSubmitter {
   readonly #maxItems: number;
   readonly #preflight: Preflight<Submission>;
   readonly #eviction: SessionEviction;
+  readonly #plainPuts: PlainPuts;
   readonly admission: Admission;
   readonly memory: WriteMemory<Submission>;
   readonly operationHeap = new OperationHeap();
@@ -122,6 +131,7 @@ export class CommandSubmitter {
     this.#maxItems = maxCommandItems(replicator.config.limits);
     this.#preflight = new Preflight(replicator, options.expiry, (write) => this.#fixDeadline(write));
     this.#eviction = new SessionEviction(replicator);
+    this.#plainPuts = new PlainPuts(replicator);
     this.admission = new Admission(replicator.proposals);
     this.memory = new WriteMemory(replicator, this.admission, options.gate);
   }
@@ -131,7 +141,38 @@ export class CommandSubmitter {
     const caller = call?.caller;
     if (caller?.door === 'rest' || caller === NATS_CALLER)
       return this.#submitAcrossElections(bytes, call!, decoded);
-    return this.#ticketed(bytes, decoded, call, caller && orderOf(caller), this.#submitOwn);
+    if (caller !== undefined) return this.#ticketed(bytes, decoded, call, orderOf(caller), this.#submitOwn);
+    try {
+      const command = decoded ?? decodeCommand(bytes, 0, bytes.length, this.#maxItems);
+      if (!this.#needsNoStep(bytes, command))
+        return this.#ticketed(bytes, command, call, undefined, this.#submitOwn);
+      this.#accept(bytes, command, call);
+      return this.#plainPuts.propose(bytes, command, call);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  /** The one decision for the short path: no step of the general path could delay, change or refuse this put. */
+  #needsNoStep(bytes: Uint8Array, command: Command): command is WriteCommand {
+    const { engine, health } = this.#replicator;
+    const { gate, expiry } = this.#options;
+    return (
+      isSmallPut(bytes, command) &&
+      hasNoExtras(command) &&
+      !gate.auth.enabled &&
+      health.policy.growingWrites === 'admit' &&
+      this.admission.waitingBytes === 0 &&
+      engine.checksGroups &&
+      this.#replicator.isSingleNode() &&
+      expiry.backlog === undefined
+    );
+  }
+
+  #accept(bytes: Uint8Array, command: Command, call: CallOptions | undefined): void {
+    checkClientCommand(command, this.#replicator.config.limits, bytes.length);
+    const { history } = this.#options;
+    if (history.followsWriters) history.noteCommand(command, call?.caller);
   }
 
   /**
@@ -186,11 +227,10 @@ export class CommandSubmitter {
 
   readonly #submitOwn = (submission: Submission): MaybePromise<CommandResult> => {
     const { bytes, decoded: command, call } = submission;
-    checkClientCommand(command, this.#replicator.config.limits, bytes.length);
-    const { history } = this.#options;
-    if (history.followsWriters) history.noteCommand(command, call?.caller);
+    this.#accept(bytes, command, call);
     if (command.type === 'import') return this.#submitImport(submission, command);
-    if (this.admission.counts.memory === 0 && isSmallPut(submission)) return this.#submitAdmitted(submission);
+    if (this.admission.counts.memory === 0 && isSmallPut(bytes, command))
+      return this.#submitAdmitted(submission);
     const outcome = this.#admit(submission, 'caller', this.#submitAdmitted);
     return trueOutcome(command, outcome, this.#replicator.stateMachine.sessions);
   };
@@ -557,10 +597,15 @@ export class CommandSubmitter {
  * reads no stored value. A large put cannot skip it, because its size must be recorded for later writes that
  * may read its value.
  */
-function isSmallPut({ bytes, decoded }: Submission): boolean {
+function isSmallPut(bytes: Uint8Array, decoded: Command): decoded is WriteCommand {
   if (decoded.type !== 'write' || bytes.length > LARGE_PUT_BYTES) return false;
   const { operation } = decoded;
   return operation.type === 'put' && !operation.prevKv && !operation.ignoreValue;
+}
+
+/** Whether a put has no session, and no option that needs a feature level. */
+function hasNoExtras({ id, operation }: WriteCommand): boolean {
+  return id === NO_WRITE_ID && operation.type === 'put' && !operation.keepTtl && !operation.appendRevision;
 }
 
 function hasFingerprint(command: Command): command is Extract<Command, { id: unknown }> {

@@ -34,6 +34,7 @@ import type {
   LoadRange,
   LoadRequest,
 } from '../../storage/engine/engine_port.ts';
+import { GROUP_KEYS } from '../../storage/packed_keys.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import type { LineageRecord } from '../directory/lineage_record.ts';
@@ -42,6 +43,8 @@ import { encodeNodeState } from '../node_state.ts';
 import type { Proposals } from './proposals.ts';
 
 const SLICE_MS = 10;
+/** Fewer writes gain nothing from `#expect`. */
+const MIN_EXPECTED = 8;
 const ENTRIES_BETWEEN_CLOCK_READS = 16;
 /** Histogram buckets from 0.1 ms to 0.4 s. */
 const APPLY_BOUNDS = exponentialBounds(0.0001, 4, 7);
@@ -350,6 +353,7 @@ export class Applier {
       const reader = new EntryReader(data);
       let context: ApplyContext = { index, term, timeMs: reader.timeMs, limits: undefined };
       for (let i = 0; reader.next(); i++) {
+        if (i % GROUP_KEYS === 0 && proposed.length - i >= MIN_EXPECTED) this.#expect(proposed, i);
         if (reader.limits !== context.limits) context = { ...context, limits: reader.limits };
         const command = proposed[i]?.decoded ?? decodeCommand(data, reader.start, reader.end);
         const result = stateMachine.apply(context, command);
@@ -359,6 +363,17 @@ export class Applier {
     else if (kind === ENTRY_NOOP) this.#options.storage.lineage.beginTerm(entry, this);
     this.#advanceTo(entry);
     return results;
+  }
+
+  /** Prepares the processor's cache for the next group of this node's own writes. */
+  #expect(proposed: Proposed, from: number): void {
+    const keys: Uint8Array[] = [];
+    for (let i = from; i < from + GROUP_KEYS && i < proposed.length; i++) {
+      const command = proposed[i]!.decoded;
+      if (command?.type === 'write') keys.push(command.operation.key);
+    }
+    this.#options.stateMachine.versionCache.expect(keys);
+    this.#options.engine.expectPuts(keys);
   }
 
   #checkIsNext({ index }: Entry): void {

@@ -42,7 +42,7 @@ interface Waiter {
   readonly decoded: Command | undefined;
   readonly costBytes: number;
   readonly resolve: (result: CommandResult) => void;
-  readonly reject: (error: KvError) => void;
+  readonly reject: (error: unknown) => void;
   deadlineMs: number;
   /** The options of the service call that submitted this write. Used to report the write if it is slow. */
   readonly call: CallOptions | undefined;
@@ -163,6 +163,8 @@ export class Proposals {
    * here even while flushes are behind, so that the lease does not expire.
    */
   renewalIndex = 0;
+  /** May `withdraw` queued commands. */
+  beforeFlush: (() => void) | undefined;
   /** Set while writes are delayed for a follower that is catching up. */
   throttle: Pick<CatchUpThrottle, 'delayMs' | 'recordCommit'> | undefined;
   /** The write rate limit. Finite only while a follower catches up from a snapshot (snapshot_pace.ts). */
@@ -267,6 +269,14 @@ export class Proposals {
     });
   }
 
+  /** Rejects a command if it is still queued. */
+  withdraw(command: Uint8Array, error: unknown): void {
+    const at = this.#queue.findLastIndex((waiter) => waiter.command === command);
+    if (at < 0) return;
+    this.#queuedBytes -= command.length;
+    this.#rejectAll(this.#queue.splice(at, 1), error);
+  }
+
   /** Waits for the result of a single-command entry that is already logged and committed. */
   resultOf({ index, term, data }: Entry, deadlineMs: number): Promise<CommandResult> {
     const bytes = data.length;
@@ -326,6 +336,7 @@ export class Proposals {
    * REQUIRES: this node is the leader. Otherwise all queued commands are rejected as not applied.
    */
   flush(timeMs: number): void {
+    this.beforeFlush?.();
     this.#turnMs = 0;
     if (this.#queue.length === 0) return;
     if (this.#renewalQueued) this.#flushRenewals(timeMs);
@@ -638,7 +649,7 @@ export class Proposals {
     );
   }
 
-  #rejectAll(waiters: readonly Waiter[], error: KvError): void {
+  #rejectAll(waiters: readonly Waiter[], error: unknown): void {
     for (const waiter of waiters) {
       if (!waiter.overdue) this.failed++;
       waiter.ticket?.end(error);

@@ -275,6 +275,18 @@ export class StorageEngine implements Engine {
     return this.#prefetch.check(request, meter);
   }
 
+  get checksGroups(): boolean {
+    return this.synchronous && this.#tree.mayContainEach !== undefined;
+  }
+
+  checkHeaders(keys: readonly Uint8Array[], refuse: (key: Uint8Array, error: unknown) => void): void {
+    this.#prefetch.checkHeaders(keys, refuse);
+  }
+
+  expectPuts(keys: readonly Uint8Array[]): void {
+    this.#active.expectPuts(keys);
+  }
+
   get prefetchedBytes(): number {
     return this.#prefetch.heldBytes;
   }

@@ -166,6 +166,12 @@ export interface Engine extends KvEngine {
    * @throws KvError CORRUPT, or what `meter` throws; synchronously or as a rejection.
    */
   checkReadable(request: LoadRequest, meter?: ReadMeter): Promise<void> | undefined;
+  /** Whether `checkHeaders` may be called. Not while the disk is slow, because it reads within the call. */
+  readonly checksGroups: boolean;
+  /** Like `checkReadable`, for the headers of a group of keys (packed_keys.ts). Each key fails by itself. */
+  checkHeaders(keys: readonly Uint8Array[], refuse: (key: Uint8Array, error: unknown) => void): void;
+  /** Prepares the processor's cache for puts of a group of keys. */
+  expectPuts(keys: readonly Uint8Array[]): void;
   /** The most bytes that reading one key may cost. */
   readonly largestReadBytes: number;
   /** An estimate of the deleted keys that scans skip without visiting them. */

@@ -152,7 +152,9 @@ export class Prefetch {
     }
     const count = keys.length + headers.length;
     if (count === 1 && keys.length === 0 && tree.synchronous && tree.getNow && readsOnlyKeys(request))
-      return this.#checkHeader(headers[0]!, meter);
+      return this.#memtables.isAboveCeiling(headers[0]!)
+        ? undefined
+        : this.#checkHeader(headers[0]!, !tree.mayContain(headers[0]!), meter);
     let asked = 0;
     // While the tree is fast, plain writes need no list of pending reads.
     for (; asked < count && tree.synchronous && tree.getNow; asked++) {
@@ -165,9 +167,22 @@ export class Prefetch {
     return this.#read(request, asked, undefined, meter);
   }
 
-  #checkHeader(key: Uint8Array, meter: ReadMeter | undefined): undefined {
-    if (this.#memtables.isAboveCeiling(key)) return;
-    const isAbsent = !this.#tree.mayContain(key);
+  /** REQUIRES: the tree has `mayContainEach`. */
+  checkHeaders(group: readonly Uint8Array[], refuse: (key: Uint8Array, error: unknown) => void): void {
+    const keys = group.filter((key) => !this.#memtables.isAboveCeiling(key));
+    if (keys.length === 0) return;
+    this.forgetChecked();
+    const mayContain = this.#tree.mayContainEach!(keys);
+    for (let i = 0; i < keys.length; i++) {
+      try {
+        this.#checkHeader(keys[i]!, ((mayContain >>> i) & 1) === 0, undefined);
+      } catch (error) {
+        refuse(keys[i]!, error);
+      }
+    }
+  }
+
+  #checkHeader(key: Uint8Array, isAbsent: boolean, meter: ReadMeter | undefined): undefined {
     if (!isAbsent && this.#memtables.has(key)) return;
     const header = isAbsent ? undefined : this.#getNow(key, NEWEST, false, meter);
     this.headers.add(key, header);

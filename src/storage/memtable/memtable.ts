@@ -28,8 +28,8 @@ const BYTES_PER_SLOT = 512;
 /** Extra initial memory, because a log entry may overshoot the soft size. */
 const HEADROOM_BYTES = 1024 * 1024;
 
-/** Bounds the pause in which unlinked keys are sorted to a few milliseconds. */
-const MAX_UNLINKED_KEYS = 8192;
+/** Bounds the pause in which unlinked keys are sorted to about ten milliseconds. */
+const MAX_UNLINKED_KEYS = 32768;
 
 const PUT_DONE = 0;
 
@@ -80,6 +80,10 @@ export class Memtable extends MemtableReads implements Run {
   /** Links all deferred keys into the skiplist. Scans on this thread do so automatically. */
   linkAll(): void {
     this.mem.wasm.linkAll();
+  }
+
+  expectPuts(keys: readonly Uint8Array[]): void {
+    this.mem.expectPuts(keys);
   }
 
   /** Returns a copy of the last key, or an empty array if there is none. */

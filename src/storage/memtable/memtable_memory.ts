@@ -15,6 +15,7 @@
 import { copyBytes } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import { packKeys } from '../packed_keys.ts';
 import { ValueCopier } from '../value_copier.ts';
 import {
   createWasmMemory,
@@ -255,6 +256,12 @@ export class MemtableMemory {
     if (key.length > MAX_STAGED_BYTES) return false;
     copyInto(this.u8, this.stageAt, key);
     return true;
+  }
+
+  /** Prepares the processor's cache for puts of a group of keys. */
+  expectPuts(keys: readonly Uint8Array[]): void {
+    packKeys(keys, this.u8, this.stageAt);
+    this.wasm.expectPuts(keys.length);
   }
 
   /** Stages a range bound and returns its length. Throws KEY_TOO_LARGE if it is too long. */

@@ -281,6 +281,10 @@ export class TablesTree implements Tree {
     return this.#store.set.mayContain(key);
   }
 
+  mayContainEach(keys: readonly Uint8Array[]): number {
+    return this.#store.set.mayContainEach(keys);
+  }
+
   largestKey(): Uint8Array {
     const tables = this.#store.levels.all();
     return tables.length === 0 ? new Uint8Array(0) : spanOf(tables).largestKey;

@@ -19,6 +19,7 @@ import {
   type StoredRecord,
 } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
+import { packKeys } from '../../packed_keys.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import { isValueTable, type TableInfo } from '../format/format.ts';
 import { INDEX_ENTRY, type IndexView } from '../format/index_section.ts';
@@ -30,7 +31,7 @@ import { CachedRanges, type RangeHead, type SlotRun } from './cached_ranges.ts';
 import { DAMAGED, LookupScratch, MISSING, NEED_BLOCK } from './lookup_scratch.ts';
 import { type OpenTable, openTable, type TableDamage } from './open_table.ts';
 import { recallDescriptor } from './shared_descriptor.ts';
-import { MAX_KEY_BYTES, TableMemory } from './table_memory.ts';
+import { MAX_KEY_BYTES, SCRATCH_KEY, TableMemory } from './table_memory.ts';
 import { type ValueRead, ValueReader } from './value_reader.ts';
 
 interface TableSetOptions {
@@ -234,6 +235,13 @@ export class TableSet {
     if (length > MAX_KEY_BYTES || this.#tables.size === 0) return false;
     this.#scratch.stage(key);
     return this.#scratch.mayHold(this.#current.address, length);
+  }
+
+  mayContainEach(keys: readonly Uint8Array[]): number {
+    if (this.#closed) throw closedError();
+    const { address } = this.#scratch;
+    packKeys(keys, this.memory.u8, address + SCRATCH_KEY);
+    return this.memory.wasm.mayHoldEach(address, this.#current.address, keys.length);
   }
 
   /**
