@@ -237,7 +237,6 @@ export function loadAhead(first: u32, count: u32, queue: u32, queueEnd: u32): vo
   for (let head = queue; head < tail; head += WALK_BYTES) {
     const node = load<u32>(head);
     let end = load<u32>(head, 8);
-    sum += load<u32>(nodeVersions(node), 8) + load<u32>(nodeVersions(node), 36);
     for (let level = load<i32>(head, 4); level >= 0 && tail + WALK_BYTES <= queueEnd; level--) {
       const next = atomic.load<u32>(linkAddress(node, level));
       if (next != end && (level < (AHEAD_LEVEL as i32) || hops-- > 0)) {
@@ -246,6 +245,11 @@ export function loadAhead(first: u32, count: u32, queue: u32, queueEnd: u32): vo
       }
       end = next;
     }
+  }
+  // The versions get a loop of their own: without branches, more of its waits overlap.
+  for (let at = queue; at < tail; at += WALK_BYTES) {
+    const version = nodeVersions(load<u32>(at));
+    sum += load<u32>(version, 8) + load<u32>(version, 36);
   }
   // A compiler would drop loads whose results are not used.
   store<u32>(queue, sum);

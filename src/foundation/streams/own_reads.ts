@@ -52,7 +52,9 @@ export function useOwnReads(socket: unknown, fields = fieldsOfThisRuntime()): bo
   Reflect.set(socket, fields.callbackField, (count: number) => {
     const chunk = Buffer.allocUnsafe(count);
     buffer.copy(chunk, 0, 0, count);
-    return socket.push(chunk);
+    // `push` would emit it too, and then spend a tick on asking for more.
+    const isTaken = socket.readableFlowing && socket.readableLength === 0 && socket.emit('data', chunk);
+    return isTaken || socket.push(chunk);
   });
   // With `onread`, a paused socket would stop reading at once, and miss that its peer has closed.
   Reflect.set(socket, 'pause', Readable.prototype.pause);

@@ -20,6 +20,7 @@ import {
   type ScanPage,
   valueLengthOf,
 } from '../../foundation/record.ts';
+import type { Limits } from '../../foundation/settings/config.ts';
 import { nextTurn } from '../../foundation/turns.ts';
 import { CommandBudget } from '../../kv/command_budget.ts';
 import { type DataUse, dataUsesOf, forEachPut } from '../../kv/command_cost.ts';
@@ -112,6 +113,7 @@ export class WriteCosts {
    */
   expectedBytes = 0;
   readonly #host: Host;
+  readonly #limits: Limits;
   /** The large puts that are submitted but not yet applied, by the hash of their key. */
   readonly #puts = new Map<number, Set<LargePut>>();
   #putBytes = 0;
@@ -124,6 +126,7 @@ export class WriteCosts {
 
   constructor(host: Host) {
     this.#host = host;
+    this.#limits = { ...host.config.limits, ...ESTIMATE_LIMITS };
   }
 
   /**
@@ -210,7 +213,7 @@ export class WriteCosts {
   #measure(uses: readonly DataUse[]): MaybePromise<WriteCost> {
     const { config, applier, pendingInstall } = this.#host;
     const cost = { heldBytes: 0, resultBytes: 0 };
-    const budget = new CommandBudget({ ...config.limits, ...ESTIMATE_LIMITS }, false);
+    const budget = new CommandBudget(this.#limits, false);
     const { expectedBytes } = this;
     this.#forgetApplied();
     // Add up the submitted but unapplied puts before looking up the stored records. In the other order, a put
