@@ -3,6 +3,7 @@
  *
  * A simulated range has a few dozen keys, which the engine would read within one event. With tiny rounds and
  * pages, and pauses between the rounds, a read spans flushes, merges, reclaims and snapshot installs.
+ * Some ranges also count as scattered over many value tables, so that the tree gathers their values.
  *
  * Invariant: only reads of the workload's plain keys pause. Checkers hold expiry and queues to deadlines.
  */
@@ -11,6 +12,8 @@ import { compareKeys, type KeyRange } from '../../foundation/record.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { ReadPace } from '../../storage/engine/engine_pages.ts';
+import { TablesTree } from '../../storage/tables/tables_tree.ts';
+import type { Tree } from '../../storage/tree.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 
 const keyOf = (text: string): Uint8Array => storedKey(new TextEncoder().encode(text));
@@ -19,6 +22,8 @@ const PLAIN_KEYS = { start: keyOf('k'), end: keyOf('o') };
 const USER_KEYS = { start: USER_SPACE_START, end: USER_SPACE_END };
 /** The share of the pages that pause before each round. */
 const SLOW_PAGE_CHANCE = 0.2;
+const SCATTERED_CHANCE = 0.3;
+const SCATTERED_TABLES = 100;
 
 export class SlowReads {
   /** Clear it to end the pauses. */
@@ -36,15 +41,19 @@ export class SlowReads {
   }
 
   /** Returns the `readPace` of an engine whose process has these timers. */
-  paceOn(timers: Timers): (range: KeyRange) => ReadPace {
+  paceOn(timers: Timers): (range: KeyRange, tree: Tree) => ReadPace {
     const random = this.#random;
     const pause = (): Promise<void> => sleep({ timers }, random.int(1, this.#maxPauseMs));
-    return (range) => ({
-      roundRecords: this.#roundRecords,
-      pageRecords: startsIn(range, USER_KEYS) ? this.#pageRecords : Number.POSITIVE_INFINITY,
-      pause:
-        this.pauses && startsIn(range, PLAIN_KEYS) && random.chance(SLOW_PAGE_CHANCE) ? pause : undefined,
-    });
+    return (range, tree) => {
+      if (tree instanceof TablesTree && startsIn(range, USER_KEYS) && random.chance(SCATTERED_CHANCE))
+        tree.noteScattered(range.start, SCATTERED_TABLES);
+      return {
+        roundRecords: this.#roundRecords,
+        pageRecords: startsIn(range, USER_KEYS) ? this.#pageRecords : Number.POSITIVE_INFINITY,
+        pause:
+          this.pauses && startsIn(range, PLAIN_KEYS) && random.chance(SLOW_PAGE_CHANCE) ? pause : undefined,
+      };
+    };
   }
 }
 

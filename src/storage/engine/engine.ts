@@ -85,7 +85,7 @@ export class StorageEngine implements Engine {
   /** Called for every `THROTTLE_UPDATE_BYTES`, in the middle of an entry. A promise delays later entries. */
   onWritten: () => Promise<void> | undefined = () => undefined;
   /** Set by simulations, so that reads of a few keys span flushes, merges and installs. */
-  readPace: ((range: KeyRange) => ReadPace) | undefined;
+  readPace: ((range: KeyRange, tree: Tree) => ReadPace) | undefined;
   readonly space: SpaceKeeper;
   readonly spaceGate = new SpaceGate();
   readonly #tree: Tree;
@@ -346,7 +346,9 @@ export class StorageEngine implements Engine {
   }
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {
-    return this.#guard.read(request.revision, () => this.#scanPage(request, this.readPace?.(request)));
+    return this.#guard.read(request.revision, () =>
+      this.#scanPage(request, this.readPace?.(request, this.#tree)),
+    );
   }
 
   #scanPage(request: ScanRequest, pace: ReadPace | undefined): MaybePromise<ScanPage> {
@@ -360,7 +362,7 @@ export class StorageEngine implements Engine {
   }
 
   versions(request: VersionsRequest, sinceRevision = NEWEST): MaybePromise<ScanPage> {
-    const pace = this.readPace?.(request);
+    const pace = this.readPace?.(request, this.#tree);
     return this.#guard.read(sinceRevision, () =>
       runMerge(
         new VersionsMerge(request, pace),

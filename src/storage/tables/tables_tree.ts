@@ -184,7 +184,7 @@ export class TablesTree implements Tree {
       onDamage: (_, error) => this.#reportDamage(error),
     });
     store.set.prefault = (tail) => this.prefault(tail);
-    store.set.onScattered = (key, extraTables) => this.#compactor.gathering.read(key, extraTables);
+    store.set.onScattered = (key, extraTables) => this.noteScattered(key, extraTables);
     store.onPublished = () => {
       fitToSize();
       this.#scanner.tablesChanged();
@@ -437,6 +437,11 @@ export class TablesTree implements Tree {
       commitSeconds: this.#store.commitSeconds,
       metrics: treeMetrics(stats),
     };
+  }
+
+  /** Takes note of a range at `key` that has read this many value tables beyond its first (gathering.ts). */
+  noteScattered(key: Uint8Array, extraTables: number): void {
+    this.#compactor.gathering.read(key, extraTables);
   }
 
   tableStats(): TablesTreeStats {
