@@ -18,7 +18,7 @@ export interface OpenStore {
    * REQUIRES: it does nothing unless the store was used since the last call, or the process would never end.
    */
   settle(): Promise<void> | undefined;
-  /** Runs when the process or thread ends after `settle`. */
+  /** Runs at the end of the process or thread, if `settle` has been called. */
   leave?(): void;
 }
 

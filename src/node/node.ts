@@ -699,7 +699,7 @@ export class KvorumNode {
     if (embedded && this.#mayFlush) await this.#storage.engine.space.finishOverdue(OVERDUE_MS);
   }
 
-  /** Makes all writes durable and catches up as `stop` does, but keeps running. */
+  /** Makes all writes durable and does the flushes and merges that `stop` would do, but keeps running. */
   async settle(): Promise<void> {
     if (this.#replicator.readyLoop.failed || (await this.#wasDeleted())) return;
     await this.#catchUp();

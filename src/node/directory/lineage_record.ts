@@ -66,7 +66,7 @@ interface AppliedPosition {
 
 /**
  * Reads the terms of the cluster's history, each with its index range and a random mark, from the file that
- * reaches further. The lineage is empty if both files are missing or unusable.
+ * has the later term. The lineage is empty if both files are missing or unusable.
  */
 export async function readLineageFile(disk: Disk, path: string, clusterId: string): Promise<StoredLineage> {
   const first = await readFile(disk, `${path}/${LINEAGE_FILE}`, clusterId);

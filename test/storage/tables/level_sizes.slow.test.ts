@@ -1,5 +1,6 @@
 /** Tests that a tree's levels fit the flushes that arrive, which a small budget of memory keeps small. */
 import * as assert from 'uvu/assert';
+import { MIN_BUDGET_BYTES, planMemory } from '../../../src/foundation/settings/memory_budget.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
@@ -30,6 +31,14 @@ test('writes no more when the tree wants larger flushes than it gets', async () 
   const fitting = await amplification(1, 1, 120);
   const wantingMore = await amplification(1, 16, 120);
   assert.ok(wantingMore <= 1.1 * fitting && fitting < 11, `${wantingMore}, ${fitting}`);
+});
+
+test('writes each byte less than eleven times with any budget, in a store of a quarter of the scale', async () => {
+  for (let budgetBytes = MIN_BUDGET_BYTES; budgetBytes <= 1024 * MIB; budgetBytes *= 2) {
+    const { memtableSizeBytes, largestMemtableBytes } = planMemory(budgetBytes);
+    const written = await amplification(memtableSizeBytes / MIB / 4, largestMemtableBytes / MIB / 4, 120);
+    assert.ok(written < 11, `${written} with ${budgetBytes / MIB} MiB`);
+  }
 });
 
 test.run();
