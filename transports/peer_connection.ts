@@ -10,7 +10,7 @@
  */
 import { KvError, messageOf } from '../src/foundation/errors.ts';
 import type { Ports, TimerHandle } from '../src/foundation/ports.ts';
-import { useOwnReads } from '../src/foundation/streams/own_reads.ts';
+import { keptRead, useOwnReads } from '../src/foundation/streams/own_reads.ts';
 import { FrameDecoder, FrameWriter } from '../src/wire/bytes/frame.ts';
 import type { PeerSocket } from './connector.ts';
 import { KIND_DATA, KIND_PING, KIND_PONG, KIND_RENEW, MAX_HANDSHAKE_BYTES } from './peer_handshake.ts';
@@ -75,7 +75,7 @@ export class PeerConnection {
   #progressReportedMs = 0;
   /** Resolves when the socket has fully closed. */
   readonly socketClosed: Promise<void>;
-  readonly #onFrame = (payload: Uint8Array) => this.#handleFrame(payload);
+  readonly #onFrame = (payload: Uint8Array) => this.#handleFrame(keptRead(payload));
 
   constructor(socket: PeerSocket, settings: PeerConnectionSettings, events: PeerConnectionEvents) {
     this.#socket = socket;
@@ -126,7 +126,8 @@ export class PeerConnection {
     this.#deadline?.cancel();
     this.#deadline = undefined;
     this.#established = true;
-    useOwnReads(this.#socket);
+    // The decoder copies a frame that spans several chunks, so a large one is copied once.
+    useOwnReads(this.#socket, undefined, true);
     this.#decoder.setMaxFrameBytes(this.#settings.maxFrameBytes + 1);
     this.#lastReceivedMs = clock.monotonicMs();
     this.#checkedMs = this.#lastReceivedMs;

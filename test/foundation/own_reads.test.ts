@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import * as assert from 'uvu/assert';
-import { findOnreadFields, useOwnReads } from '../../src/foundation/streams/own_reads.ts';
+import { findOnreadFields, keptRead, useOwnReads } from '../../src/foundation/streams/own_reads.ts';
 import { test } from '../support/suite.ts';
 import { until } from '../support/waiting.ts';
 
@@ -61,6 +61,21 @@ for (const [name, fields] of Object.entries(RUNTIMES)) {
     await until(() => accepted.destroyed);
   });
 }
+
+test('lends chunks whose kept parts stay as they are, also across pauses', async () => {
+  const [sender, accepted] = await connected();
+  const [sent, parts] = [randomBytes(3_000_000), [] as Uint8Array[]];
+  useOwnReads(accepted, undefined, true);
+  accepted.on('data', (chunk: Buffer) => {
+    parts.push(keptRead(chunk.subarray(0, 1)), keptRead(chunk.subarray(1)));
+    if (parts.length % 10 !== 0) return;
+    accepted.pause();
+    setImmediate(() => accepted.resume());
+  });
+  sender.end(sent);
+  await once(accepted, 'close');
+  assert.ok(Buffer.concat(parts).equals(sent));
+});
 
 test('leaves a stream alone that is no connected socket', () => {
   assert.equal([useOwnReads({}), useOwnReads(undefined)], [false, false]);

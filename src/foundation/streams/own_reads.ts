@@ -6,7 +6,8 @@
  * in which private fields a new socket keeps the option, and sets those. Where it finds none, sockets stay as
  * they are.
  *
- * Invariant: a socket's events, `pause` and `resume` work as before, and each chunk is a copy.
+ * Invariant: a socket's events, `pause` and `resume` work as before, and each chunk is a copy unless its
+ * listener has asked for loans.
  */
 import { Socket, type SocketConstructorOpts } from 'node:net';
 import { Readable } from 'node:stream';
@@ -41,8 +42,16 @@ function fieldsOfThisRuntime(): OnreadFields | null {
   return found;
 }
 
-/** Returns whether it has changed the stream. It changes only a connected socket without TLS. */
-export function useOwnReads(socket: unknown, fields = fieldsOfThisRuntime()): boolean {
+/** Returns bytes that may be kept: a copy, if they are a part of a lent chunk. */
+export function keptRead(bytes: Uint8Array): Uint8Array {
+  return bytes.buffer === found?.buffer.buffer ? Buffer.from(bytes) : bytes;
+}
+
+/**
+ * Returns whether it has changed the stream. It changes only a connected socket without TLS.
+ * @param lends A chunk is then valid only during its event, and the listener calls `keptRead` on what it keeps.
+ */
+export function useOwnReads(socket: unknown, fields = fieldsOfThisRuntime(), lends = false): boolean {
   if (fields === null || !(socket instanceof Socket) || 'encrypted' in socket) return false;
   const handle = propertyOf(socket, '_handle');
   const useUserBuffer = propertyOf(handle, 'useUserBuffer');
@@ -50,11 +59,12 @@ export function useOwnReads(socket: unknown, fields = fieldsOfThisRuntime()): bo
   const { buffer } = fields;
   Reflect.set(socket, fields.bufferField, buffer);
   Reflect.set(socket, fields.callbackField, (count: number) => {
+    // `push` would emit it too, and then spend a tick on asking for more.
+    const isAwaited = socket.readableFlowing === true && socket.readableLength === 0;
+    if (isAwaited && lends && socket.emit('data', buffer.subarray(0, count))) return true;
     const chunk = Buffer.allocUnsafe(count);
     buffer.copy(chunk, 0, 0, count);
-    // `push` would emit it too, and then spend a tick on asking for more.
-    const isTaken = socket.readableFlowing && socket.readableLength === 0 && socket.emit('data', chunk);
-    return isTaken || socket.push(chunk);
+    return (isAwaited && socket.emit('data', chunk)) || socket.push(chunk);
   });
   // With `onread`, a paused socket would stop reading at once, and miss that its peer has closed.
   Reflect.set(socket, 'pause', Readable.prototype.pause);

@@ -12,13 +12,15 @@ import type { CallOptions } from '../../service/service.ts';
 import { GROUP_KEYS } from '../../storage/packed_keys.ts';
 import type { Uses } from '../replication/replicator.ts';
 
-type Host = Uses<'engine' | 'proposals' | 'stateMachine' | 'writer'>;
+type Host = Uses<'engine' | 'proposals' | 'readyLoop' | 'stateMachine' | 'writer'>;
 
 export class PlainPuts {
   readonly #replicator: Host;
   /** The queued puts that are not verified yet, and their encoded forms. */
   #commands: WriteCommand[] = [];
   #encoded: Uint8Array[] = [];
+  /** A group ends with the next flush, so its puts can share one reading of the clock. */
+  #deadlineMs = 0;
 
   constructor(replicator: Host) {
     this.#replicator = replicator;
@@ -30,14 +32,17 @@ export class PlainPuts {
    * @throws KvError CLOSED, CORRUPT
    */
   propose(bytes: Uint8Array, command: WriteCommand, call?: CallOptions): MaybePromise<CommandResult> {
-    const { engine, proposals, stateMachine, writer } = this.#replicator;
+    const { engine, proposals, readyLoop, stateMachine, writer } = this.#replicator;
     this.#replicator.checkOpen();
-    if (proposals.queued && call?.borrowed !== true) {
-      if (this.#commands.length === GROUP_KEYS) this.#verifyGroup();
-      this.#commands.push(command);
-      this.#encoded.push(bytes);
-    } else void engine.checkReadable(stateMachine.reads(command));
-    return writer.propose(bytes, undefined, call, command);
+    if (!proposals.queued || call?.borrowed === true || call?.timeoutMs !== undefined) {
+      void engine.checkReadable(stateMachine.reads(command));
+      return writer.propose(bytes, undefined, call, command);
+    }
+    if (this.#commands.length === GROUP_KEYS) this.#verifyGroup();
+    if (this.#commands.length === 0) this.#deadlineMs = this.#replicator.deadline();
+    this.#commands.push(command);
+    this.#encoded.push(bytes);
+    return readyLoop.propose(bytes, this.#deadlineMs, call, command);
   }
 
   #verifyGroup(): void {
