@@ -57,6 +57,15 @@ test('picks no compaction when all levels are within their targets', () => {
   assert.is(pick(levelsOf([three, [placedTable('a', 'z')]])), undefined);
 });
 
+test('waits for six runs when level 1 is large', () => {
+  const runs = [6, 5, 4, 3, 2, 1].map((flushSequence) => placedTable('a', 'z', { flushSequence }));
+  const options = { ...OPTIONS, levelBaseBytes: 50e6 };
+  const isDue = (count: number, fileBytes: number): boolean =>
+    pickCompaction(levelsOf([runs.slice(-count), [placedTable('a', 'z', { fileBytes })]]), 0, options) !==
+    undefined;
+  assert.equal([isDue(4, 60e6), isDue(5, 100e6), isDue(6, 100e6)], [true, false, true]);
+});
+
 test('compacts overlapping level 0 tables with the level below when level 0 has four runs', () => {
   const runs = [4, 3, 2, 1].map((flushSequence) => placedTable('c', 'p', { flushSequence }));
   const below = [placedTable('a', 'b'), placedTable('d', 'e'), placedTable('p', 'q'), placedTable('r', 's')];

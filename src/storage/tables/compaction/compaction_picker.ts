@@ -97,6 +97,8 @@ const MIN_FRAGMENTS = 8;
 const MIN_GARBAGE_RATIO = 0.25;
 /** With less garbage, a due level 0 is merged whole, because each partial merge rewrites level 1 again. */
 const MIN_PARTIAL_GARBAGE_RATIO = 0.5;
+/** A smaller level 1 is rewritten too quickly to slow writes down. */
+const COSTLY_LEVEL_BYTES = 64 * 1024 * 1024;
 
 /** Returns each level's target size. It is Infinity for level 0 and from the last used level down. */
 export function levelTargets(levels: Levels, options: CompactionOptions): number[] {
@@ -109,11 +111,17 @@ export function levelTargets(levels: Levels, options: CompactionOptions): number
   );
 }
 
+/** Every merge of level 0 rewrites level 1, so a large level 1 makes it wait for half again as many runs. */
+function dueRuns(levels: Levels, { l0Trigger, levelBaseBytes }: CompactionOptions): number {
+  const isCostly = bytesOfTables(levels.level(1)) > Math.max(COSTLY_LEVEL_BYTES, levelBaseBytes);
+  return isCostly ? 1.5 * l0Trigger : l0Trigger;
+}
+
 /** Returns each level's compaction score. Level 0 is due at 1, and the others above 1. */
 export function levelScores(levels: Levels, options: CompactionOptions): number[] {
   const targets = levelTargets(levels, options);
   return levels.levels.map((tables, level) =>
-    level === 0 ? levels.runCount() / options.l0Trigger : weightOfTables(tables) / targets[level]!,
+    level === 0 ? levels.runCount() / dueRuns(levels, options) : weightOfTables(tables) / targets[level]!,
   );
 }
 
@@ -121,7 +129,7 @@ export function levelScores(levels: Levels, options: CompactionOptions): number[
 export function pendingCompactionBytes(levels: Levels, options: CompactionOptions): number {
   const targets = levelTargets(levels, options);
   const sizes = levels.levels.map(weightOfTables);
-  let carried = levels.runCount() >= options.l0Trigger ? sizes[0]! : 0;
+  let carried = levels.runCount() >= dueRuns(levels, options) ? sizes[0]! : 0;
   let pending = carried > 0 ? carried + sizes[1]! : 0;
   for (let level = 1; level < DEEPEST_LEVEL; level++) {
     const excess = Math.max(0, sizes[level]! + carried - targets[level]!);
