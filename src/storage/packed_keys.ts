@@ -1,5 +1,5 @@
 /**
- * Lays out a group of keys for one call into WebAssembly (assembly/packed_keys.ts). The lookup of a single key
+ * Lays out a group of keys for one call into WebAssembly (assembly/packed_keys.ts). The lookup of one key
  * waits for memory several times in a row, whereas the waits of a group overlap.
  */
 

@@ -156,7 +156,7 @@ export interface Tree {
    * Must be synchronous.
    */
   mayContain(key: Uint8Array): boolean;
-  /** Answers `mayContain` for a group of keys (packed_keys.ts), the first in the lowest bit. Needs `getNow`. */
+  /** Answers `mayContain` for a group of keys (packed_keys.ts), from the lowest bit on. Needs `getNow`. */
   mayContainEach?(keys: readonly Uint8Array[]): number;
   /** Returns a key at or above that of every record, or an empty array if the tree is empty. */
   largestKey?(): Uint8Array;

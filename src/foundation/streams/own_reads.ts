@@ -49,7 +49,7 @@ export function keptRead(bytes: Uint8Array): Uint8Array {
 
 /**
  * Returns whether it has changed the stream. It changes only a connected socket without TLS.
- * @param lends A chunk is then valid only during its event, and the listener calls `keptRead` on what it keeps.
+ * @param lends A chunk then lasts only for its event, and the listener calls `keptRead` on what it keeps.
  */
 export function useOwnReads(socket: unknown, fields = fieldsOfThisRuntime(), lends = false): boolean {
   if (fields === null || !(socket instanceof Socket) || 'encrypted' in socket) return false;
