@@ -1,25 +1,26 @@
 # Alerts for Kvorum, and the recording rules that they share. docs/operations/alerts.md says for each alert what it means and what to do.
 #
-# The name of the nodes' scrape job has to contain "kvorum", that of `kvorum backup` "kvorum" and "backup". One job is one cluster (or one in each namespace).
+# The name of the nodes' scrape job has to contain "kvorum", that of `kvorum backup` "kvorum" and "backup".
+# The labels `cluster`, `namespace` and `job` together name a cluster, whatever other labels its targets have.
 # `runbook_url` is the page's path in the package: put the address under which your team reads it in front of it.
 groups:
   - name: kvorum-recording
     rules:
       - record: job:kvorum_calls:rate5m
-        expr: sum without (instance, pod, method, code) (rate(kvorum_calls_total[5m]))
+        expr: sum by (cluster, namespace, job) (rate(kvorum_calls_total[5m]))
       - record: job:kvorum_call_duration_seconds:p99_rate5m
         expr: |
           histogram_quantile(0.99,
-            sum without (instance, pod, method) (rate(kvorum_call_duration_seconds_bucket{method!~"watch|work"}[5m]))
+            sum by (cluster, namespace, job, le) (rate(kvorum_call_duration_seconds_bucket{method!~"watch|work"}[5m]))
           )
       - record: job:kvorum_raft_proposals_failed:ratio_rate5m
         expr: |
-          sum without (instance, pod) (rate(kvorum_raft_proposals_failed_total[5m]))
+          sum by (cluster, namespace, job) (rate(kvorum_raft_proposals_failed_total[5m]))
             /
           (
-            sum without (instance, pod) (rate(kvorum_raft_proposals_failed_total[5m]))
+            sum by (cluster, namespace, job) (rate(kvorum_raft_proposals_failed_total[5m]))
               +
-            sum without (instance, pod) (rate(kvorum_raft_proposals_committed_total[5m]))
+            sum by (cluster, namespace, job) (rate(kvorum_raft_proposals_committed_total[5m]))
           )
       - record: instance:kvorum_log_fsync_duration_seconds:p99_rate5m
         expr: histogram_quantile(0.99, rate(kvorum_log_fsync_duration_seconds_bucket[5m]))
@@ -27,7 +28,7 @@ groups:
   - name: kvorum-cluster
     rules:
       - alert: KvorumNoLeader
-        expr: max without (instance, pod) (kvorum_has_leader) == 0
+        expr: max by (cluster, namespace, job) (kvorum_has_leader) == 0
         for: 1m
         labels:
           severity: critical
@@ -61,9 +62,9 @@ groups:
           runbook_url: docs/operations/alerts.md#kvorumnodedown
       - alert: KvorumNodeMissing
         expr: |
-          max without (instance, pod) (sum without (role) (kvorum_raft_members))
+          max by (cluster, namespace, job) (sum without (role) (kvorum_raft_members))
             >
-          count without (instance, pod) (up{job=~".*kvorum.*", job!~".*backup.*"})
+          count by (cluster, namespace, job) (up{job=~".*kvorum.*", job!~".*backup.*"})
         for: 15m
         labels:
           severity: warning
@@ -74,8 +75,8 @@ groups:
       - alert: KvorumNodeCutOff
         expr: |
           kvorum_has_leader == 0
-            and ignoring (instance, pod)
-          max without (instance, pod) (kvorum_has_leader) == 1
+            and on (cluster, namespace, job)
+          max by (cluster, namespace, job) (kvorum_has_leader) == 1
         for: 2m
         labels:
           severity: warning
@@ -84,7 +85,7 @@ groups:
           description: "{{ $labels.instance }} runs, but has not known a leader for two minutes, while other nodes have one."
           runbook_url: docs/operations/alerts.md#kvorumnodecutoff
       - alert: KvorumManyLeaderChanges
-        expr: max without (instance, pod) (increase(kvorum_raft_leader_changes_total[15m])) >= 4
+        expr: max by (cluster, namespace, job) (increase(kvorum_raft_leader_changes_total[15m])) >= 4
         for: 5m
         labels:
           severity: warning
@@ -102,7 +103,7 @@ groups:
           description: Commands of clients are not committed, or not in time.
           runbook_url: docs/operations/alerts.md#kvorumproposalsfailing
       - alert: KvorumAlarm
-        expr: max without (instance, pod) (kvorum_alarms) > 0
+        expr: max by (cluster, namespace, job, type) (kvorum_alarms) > 0
         labels:
           severity: critical
         annotations:
@@ -110,7 +111,7 @@ groups:
           description: The alarm {{ $labels.type }} holds on all nodes until its cause is gone.
           runbook_url: docs/operations/alerts.md#kvorumalarm
       - alert: KvorumImportUnfinished
-        expr: max without (instance, pod) (kvorum_import_unfinished) == 1
+        expr: max by (cluster, namespace, job) (kvorum_import_unfinished) == 1
         for: 15m
         labels:
           severity: warning
@@ -152,8 +153,8 @@ groups:
         # It lacks what another node had two minutes ago. This needs no report of the node that is behind.
         expr: |
           kvorum_revision
-            < ignoring (instance, pod) group_left ()
-          max without (instance, pod) (kvorum_revision offset 2m)
+            < on (cluster, namespace, job) group_left ()
+          max by (cluster, namespace, job) (kvorum_revision offset 2m)
         for: 5m
         labels:
           severity: warning
@@ -238,7 +239,7 @@ groups:
   - name: kvorum-queues
     rules:
       - alert: KvorumQueueStalled
-        expr: max without (instance, pod) (kvorum_queue_oldest_job_seconds unless kvorum_queue_paused == 1) > 600
+        expr: max by (cluster, namespace, job, queue) (kvorum_queue_oldest_job_seconds unless kvorum_queue_paused == 1) > 600
         for: 5m
         labels:
           severity: warning
@@ -271,7 +272,7 @@ groups:
       - alert: KvorumBackupStopped
         # The second part and the last line work as in KvorumClusterUnreachable.
         expr: |
-          max without (instance, pod) (kvorum_backup_active) == 0
+          max by (cluster, namespace, job) (kvorum_backup_active) == 0
             or
           (
             group by (cluster, namespace, job) (last_over_time(up{job=~".*kvorum.*", job=~".*backup.*"}[1d]))

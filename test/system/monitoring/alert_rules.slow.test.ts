@@ -197,13 +197,13 @@ const NO_ALERT_CASES: readonly Omit<AlertCase, 'alert'>[] = [
   { on: 'one node', values: { kvorum_backup_active: steady(0) } },
 ];
 
-/** Builds the series of one cluster. Each cluster is a separate Prometheus job. */
+/** Builds the series of one cluster. Each is a separate job, whose targets also differ in `node`. */
 function seriesOf(job: string, { on, values }: Omit<AlertCase, 'alert'>): object[] {
   return NODES.flatMap((instance, at) => {
     const own = at === 0 || on === 'all nodes' ? { ...HEALTHY_METRICS, ...values } : HEALTHY_METRICS;
     return Object.entries(own).map(([name, numbers]) => {
       const [, metric, labels = ''] = /^(\w+)(?:\{(.*)\})?$/.exec(name)!;
-      const all = `{job="${job}", instance="${instance}"${labels && `, ${labels}`}}`;
+      const all = `{job="${job}", instance="${instance}", node="machine-${at}"${labels && `, ${labels}`}}`;
       return { series: `${metric}${all}`, values: numbers };
     });
   });
