@@ -125,6 +125,8 @@ metadata:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
     app.kubernetes.io/version: "0.8.0"
+  annotations:
+    kvorum/pod: "575c455ddee8bfed"
 spec:
   replicas: 3
   serviceName: kvorum-peers

@@ -17,6 +17,8 @@ replicas: 3
 founders: 3
 # Ordinals of initial pods that lost their volume and were removed from the cluster: they join as new members.
 rejoin: []
+# Lets an upgrade stop pods although others are down, so that the cluster loses its majority for a while.
+allowOutage: false
 
 # Settings of every node, as in a configuration file: { node: { historyHours: 24 } }
 settings: {}

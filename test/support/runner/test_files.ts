@@ -16,6 +16,7 @@ export const LONG_FILES: readonly string[] = [
   'api/etcd/etcdctl_users.slow.test.js',
   'console/panels_at_scale.slow.test.js',
   'system/deploy/pods.slow.test.js',
+  'system/deploy/upgrades.slow.test.js',
   'transfer/other_tools.slow.test.js',
   'system/docs/commands.slow.test.js',
   'system/docs/disasters.slow.test.js',

@@ -27,6 +27,8 @@ export interface KubeList {
 }
 
 export interface ApiServer {
+  /** A file for `KUBECONFIG`, with the namespace `default`. */
+  readonly kubeconfig: string;
   /** Resolves to the body of the response. Rejects unless the call succeeds. */
   call(method: string, path: string, body?: object): Promise<string>;
   list(path: string): Promise<KubeList>;
@@ -77,7 +79,20 @@ export async function startApiServer(
     return response;
   };
   const call: ApiServer['call'] = async (...args) => text(await send(...args));
+  const kubeconfig = join(folder, 'kubeconfig');
+  const cluster = {
+    server: `https://127.0.0.1:${port}`,
+    'certificate-authority': join(folder, 'apiserver.crt'),
+  };
+  const access = {
+    'current-context': 'test',
+    clusters: [{ name: 'test', cluster }],
+    contexts: [{ name: 'test', context: { cluster: 'test', user: 'test' } }],
+    users: [{ name: 'test', user: { token: TOKEN } }],
+  };
+  writeFileSync(kubeconfig, JSON.stringify(access), { mode: 0o600 });
   const server: ApiServer = {
+    kubeconfig,
     call,
     list: async (path) => JSON.parse(await call('GET', path)),
     async watch(path, resourceVersion) {

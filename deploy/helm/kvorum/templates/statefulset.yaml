@@ -1,23 +1,5 @@
+{{- define "kvorum.pod" }}
 {{- $fullname := include "kvorum.fullname" . }}
-apiVersion: apps/v1
-kind: StatefulSet
-metadata:
-  name: {{ $fullname }}
-  labels:
-    {{- include "kvorum.labels" . | nindent 4 }}
-spec:
-  replicas: {{ .Values.replicas }}
-  serviceName: {{ $fullname }}-peers
-  # Pods wait for each other at bootstrap and after an outage, so starting them one by one would hang.
-  podManagementPolicy: Parallel
-  # Pods are replaced one at a time, the next when the last one is ready.
-  updateStrategy:
-    type: RollingUpdate
-  minReadySeconds: 5
-  selector:
-    matchLabels:
-      {{- include "kvorum.selector" . | nindent 6 }}
-  template:
     metadata:
       labels:
         {{- include "kvorum.selector" . | nindent 8 }}
@@ -221,6 +203,32 @@ spec:
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+{{- end }}
+{{- $fullname := include "kvorum.fullname" . }}
+{{- $podSum := include "kvorum.pod" . | sha256sum | trunc 16 }}
+{{- include "kvorum.checkRollout" (dict "root" . "name" $fullname "podSum" $podSum) }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $fullname }}
+  labels:
+    {{- include "kvorum.labels" . | nindent 4 }}
+  annotations:
+    kvorum/pod: {{ $podSum | quote }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $fullname }}-peers
+  # Pods wait for each other at bootstrap and after an outage, so starting them one by one would hang.
+  podManagementPolicy: Parallel
+  # Pods are replaced one at a time, the next when the last one is ready.
+  updateStrategy:
+    type: RollingUpdate
+  minReadySeconds: 5
+  selector:
+    matchLabels:
+      {{- include "kvorum.selector" . | nindent 6 }}
+  template:
+    {{- include "kvorum.pod" . }}
   volumeClaimTemplates:
     - metadata:
         name: data
