@@ -53,6 +53,7 @@ function fileText(file: FileDescription): string {
   const parts = [
     [GENERATED, `syntax = "${file.syntax}";`],
     [`package ${file.package};`],
+    [`option go_package = "kvorum/${file.package}";`],
     file.dependency.map((name) => `import "${name}";`),
     ...file.service.map(serviceLines),
     ...file.enum_type.map(enumLines),

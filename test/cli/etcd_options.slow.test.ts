@@ -1,8 +1,9 @@
 /** Tests what `kvorum serve` says to etcd's flags and variables, and the version that it reports. */
-import { existsSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { ETCD_OPTIONS, etcdVariablesWarning } from '../../src/cli/config/etcd_options.ts';
+import { ETCD_OPTIONS } from '../../src/cli/config/etcd_equivalents.ts';
+import { etcdVariablesWarning } from '../../src/cli/config/etcd_options.ts';
 import { knownSettings } from '../../src/cli/config/known_settings.ts';
 import { addAllCommands } from '../../src/cli/full_program.ts';
 import { createProgram } from '../../src/cli/program.ts';
@@ -26,6 +27,21 @@ test("names every equivalent and creates nothing when serve gets etcd's flags", 
     assert.not.match(stderr, 'secret');
   }
   assert.not.ok(existsSync(data));
+});
+
+test('names every equivalent when the settings file is one of etcd', async () => {
+  const file = join(temporaryDirectory(), 'etcd.conf.yml');
+  const security = 'peer-transport-security:\n  key-file: secret\n  auto-tls: false';
+  writeFileSync(file, `name: secret\nmax-txn-ops: 9\nlog-level: info\n${security}\n`);
+  const { status, stderr } = await kvorum(['serve', '--data', temporaryDirectory(), '--config', file]);
+  assert.is(status, 1);
+  assert.match(
+    stderr,
+    'name: use --id (a number); max-txn-ops: use limits.maxTxnOperations; log-level: use --log',
+  );
+  assert.match(stderr, 'peer-transport-security.key-file: use --peer-key-file; ');
+  assert.match(stderr, 'peer-transport-security.auto-tls: no equivalent');
+  assert.not.match(stderr, 'secret');
 });
 
 test('warns once without values, and reports the configured version, when started with variables', async () => {

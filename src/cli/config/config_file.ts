@@ -23,6 +23,7 @@ import { redactSetting } from '../../foundation/settings/config.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import { memoryPlanOf } from '../../storage/process_memory.ts';
 import type { EffectiveSettings, SettingsSource } from './effective_settings.ts';
+import { adviceOnEtcdFile, PAGE } from './etcd_equivalents.ts';
 import { type KnownSetting, knownSettings } from './known_settings.ts';
 
 const SAVE_AS_UTF8 = 'save the file as UTF-8';
@@ -49,6 +50,9 @@ export function readConfigFile(path: string): SettingsSource {
   if (nulLine > 0) throw configError(path, nulLine, `contains NUL characters: ${SAVE_AS_UTF8}`);
   const { value, lineOf } = parseConfigText(path, text);
   if (!isObject(value)) throw configError(path, undefined, 'must contain an object of settings');
+  const advice = adviceOnEtcdFile(value);
+  if (advice.length > 0)
+    throw configError(path, undefined, `has settings of etcd. ${advice.join('; ')}. See ${PAGE}`);
   // A comment may be in any encoding, but a garbled path or name would be taken for a different one.
   for (const [section, settings] of Object.entries(value)) {
     for (const [name, given] of Object.entries(isObject(settings) ? settings : {})) {
