@@ -91,6 +91,8 @@ test('the CLI grants, shows and renews a lease, and revokes it with its keys', a
   assert.match(await succeeds(['lease', 'ttl', id, '--keys']), /^\d+ ms left of 60000 ms\nsession\/7$/);
   const shown = JSON.parse(await succeeds(['lease', 'ttl', id, '--keys', '--json']));
   assert.equal([shown.lease, shown.ttlMs, shown.keys], [id, 60_000, ['session/7']]);
+  const entry = JSON.parse(await succeeds(['get', 'session/7', '--json']));
+  assert.equal([entry.leaseId, entry.lease], [id, String(BigInt(`0x${id}`))]);
   assert.is(await succeeds(['lease', 'list']), `${id}\nbeef`);
   assert.match(await succeeds(['lease', 'keep-alive', id, '--once']), /60000 ms at a time/);
   const keeper = start(['lease', 'keep-alive', id]);

@@ -1,5 +1,7 @@
 /** Formats entries and watch events as text lines or JSON. */
+
 import type { KeyEntry, WatchEvent } from '../../client/types/store_types.ts';
+import { leaseText } from '../../wire/commands/lease_codec.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { displayBytes, print, printJson } from '../terminal/output.ts';
 import { type KeyFlags, shownKey, shownTuple } from './key_syntax.ts';
@@ -29,6 +31,7 @@ export function entryJson(entry: KeyEntry<Uint8Array | undefined>, flags: KeyFla
     ...valueJson(value),
     ...metadata,
     lease: lease?.toString(),
+    leaseId: lease === undefined ? undefined : leaseText(lease),
   };
 }
 
