@@ -40,6 +40,7 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
     forReaders: publisher && { publisher, service: node.service },
     clock: time?.clock,
   });
+  internalsOf(store).core.isInMemory = time !== undefined;
   if (time !== undefined)
     store.advanceTime = async (ms) => {
       internalsOf(store).core.checkOpen();

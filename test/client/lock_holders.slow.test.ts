@@ -278,4 +278,13 @@ scenario('removes the keys of a shared lease when an outage has ended', async (s
   await until(async () => (await other.count('l/')) === 1);
 });
 
+scenario('keeps a lock and names the release when its store is closed', async ({ store, other }) => {
+  await (await store.lock('given back')).release();
+  await store.lock('jobs/nightly', { ttlMs: 8_000 });
+  const warnings = await warningsOf(() => store.close());
+  assert.is(warnings.length, 1);
+  assert.match(warnings[0]!, /held "jobs\/nightly", so others wait up to 8000 ms .* lock\.release\(\)/);
+  assert.is(await other.count({ prefix: 'jobs/nightly/' }), 1);
+});
+
 test.run();

@@ -10,6 +10,7 @@
  */
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import { Warnings } from '../../foundation/warnings.ts';
 import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
@@ -60,6 +61,7 @@ const ENTRY_SUFFIX_BYTES = 18;
 const LATEST_REVISION = 0;
 const NO_BYTES = new Uint8Array(0);
 const NO_OPTIONS: CallOptions = {};
+const warnings = new Warnings('KVORUM_LOCK_KEPT');
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
 function queueForName(name: Key, { maxKeyBytes }: StoreLimits): LockQueue {
@@ -415,6 +417,13 @@ class HeldEntry implements Held {
     this.#holding.abort();
     this.#releaser.lost(this.entry);
     this.#loss.abort(reason);
+    if (!this.#core.closeController.signal.aborted || this.#core.isInMemory) return;
+    const name = JSON.stringify(String(this.key).replace(/\/[^/]*$/, ''));
+    warnings.warnOnce(
+      name,
+      `the store was closed while it held ${name}, so others wait up to ${this.#keptLease.ttlMs} ms for it: ` +
+        'await lock.release() or leadership.resign() first',
+    );
   }
 }
 

@@ -67,10 +67,18 @@ export class KvorumLevel<K = string, V = string> extends AbstractLevel<Buffer | 
     // Level hands even unknown options to its hooks.
     super(MANIFEST, options);
     this.#source = new AdapterView(store, ['level'], bufferCodec);
+    if (this.#source.opened !== undefined) this.#describe(this.#source.opened);
   }
 
   protected _open(): Promise<void> {
-    return this.#source.use(async (view) => internalsOf(view).core.checkOpen());
+    return this.#source.use(async (view) => {
+      internalsOf(view).core.checkOpen();
+      this.#describe(view);
+    });
+  }
+
+  #describe(view: View): void {
+    this.supports.permanence = !internalsOf(view).core.isInMemory;
   }
 
   /** Level defers every call until `_open` has resolved. */

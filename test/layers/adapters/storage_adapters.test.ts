@@ -9,6 +9,7 @@ import { KvorumLevel } from '../../../src/layers/adapters/level.ts';
 import { KvorumSessionStore } from '../../../src/layers/adapters/session.ts';
 import { kvorumDriver } from '../../../src/layers/adapters/unstorage.ts';
 import { rejects, thrownBy } from '../../support/outcomes.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 import { until } from '../../support/waiting.ts';
 
@@ -207,6 +208,20 @@ test('serves calls made before a promised store is open, and fails each when it 
   assert.is(await store.count(), 4);
   const outcomes = await Promise.allSettled(uses(open({})));
   assert.equal(new Set(outcomes.map(({ status }) => status)), new Set(['rejected']));
+});
+
+test('claims permanence for Level only when the store has a directory', async () => {
+  const opening = open({ memory: true });
+  const promised = new KvorumLevel(opening);
+  await promised.open();
+  await using inMemory = await opening;
+  await using onDisk = await open({ path: temporaryDirectory() });
+  const levels = [promised, new KvorumLevel(inMemory), new KvorumLevel(onDisk)];
+  assert.equal(
+    levels.map(({ supports }) => supports.permanence),
+    [false, false, true],
+  );
+  for (const level of levels) await level.close();
 });
 
 test.run();
