@@ -11,7 +11,7 @@ import { Warnings } from '../../foundation/warnings.ts';
 import { type ActiveRecord, type Failure, NOT_JSON } from '../../wire/queue/job_keys.ts';
 import { GIVE_BACK, type HeldClaim, hasOwnId, type JobAction, when } from '../../wire/queue/job_moves.ts';
 import { nextJobOf } from '../../wire/queue/job_notes.ts';
-import { runOfId } from '../../wire/queue/schedule_rule.ts';
+import { mayHaveRun, runOfId, scheduleOf } from '../../wire/queue/schedule_rule.ts';
 import {
   type ClaimedJob,
   MAX_ERROR_LENGTH,
@@ -215,10 +215,12 @@ export class Claim {
 
   /** A separate write, so that neither a schedule that fires nor a full store can fail the transaction. */
   async #recordRunEnd(): Promise<void> {
-    const name = runOfId(this.id)?.name;
-    if (name === undefined) return;
+    const run = runOfId(this.id);
+    if (run === undefined) return;
     const { queue } = this;
+    const { name, runMs } = run;
     try {
+      if (!mayHaveRun(scheduleOf(await queue.view.get(['schedule', name])), runMs)) return;
       const end = queue.moves.runEnd(
         { ...this.#plain, isRun: true },
         'done',

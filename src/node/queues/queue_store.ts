@@ -27,7 +27,7 @@ import {
 import { type HeldClaim, hasOwnId, JobMoves } from '../../wire/queue/job_moves.ts';
 import { lapsedClaimsOf, nextJobOf, notesOf, type QueueRules } from '../../wire/queue/job_notes.ts';
 import { fitsSection } from '../../wire/queue/record_sizes.ts';
-import { MAX_SCHEDULE_BYTES, runOfId } from '../../wire/queue/schedule_rule.ts';
+import { MAX_SCHEDULE_BYTES, mayHaveRun, runOfId, scheduleOf } from '../../wire/queue/schedule_rule.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
 import { readLatest } from '../calls/reads/latest_read.ts';
 import type { Uses } from '../replication/replicator.ts';
@@ -173,10 +173,10 @@ export class QueueStore {
     if (!hasOwnId(id)) return claim;
     const again = await this.get(['again', id]);
     const bytes = again && (await this.bytes(again.parts));
-    const name = runOfId(id)?.name;
-    const schedule = name === undefined ? undefined : await this.bytes(['schedule', name]);
+    const run = runOfId(id);
+    const isRun = run && mayHaveRun(scheduleOf((await this.get(['schedule', run.name]))?.value), run.runMs);
     const guards = [this.moves.unchanged(['again', id], again?.modRevision ?? 0)];
-    return { ...claim, next: bytes && nextJobOf(bytes), isRun: schedule !== undefined, guards };
+    return { ...claim, next: bytes && nextJobOf(bytes), isRun, guards };
   }
 
   /**

@@ -24,6 +24,7 @@ const MAX_CRON_LENGTH = 200;
 const MAX_GAPS = 8;
 /** A smaller difference between two times is no sign of a wrong clock. */
 const CLOCK_TOLERANCE_MS = 60_000;
+const MAX_RUN_AGE_MS = 10 * 365 * 86_400_000;
 /** The leader parses a schedule's record at every run. */
 export const MAX_SCHEDULE_BYTES = 128 * 1024;
 
@@ -72,6 +73,13 @@ export const runIdOf = (name: string, dueMs: number): string => `${name}@${dueMs
 export function runOfId(id: string): { readonly name: string; readonly runMs: number } | undefined {
   const [, name, time] = (id.includes('@') && /^(.+)@(\d{1,15})$/s.exec(id)) || [];
   return name === undefined ? undefined : { name, runMs: Number(time) };
+}
+
+/** Whether a job's time can be that of a run: the schedule has reached it, and within the last ten years. */
+export function mayHaveRun(record: ScheduleRecord | undefined, runMs: number): boolean {
+  if (record?.lastRunMs === undefined) return false;
+  const { lastRunMs, reachedMs = 0 } = record;
+  return runMs <= Math.max(lastRunMs, reachedMs) && runMs > lastRunMs - MAX_RUN_AGE_MS;
 }
 
 /** The key that orders a schedule by its next run. */

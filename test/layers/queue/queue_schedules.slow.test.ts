@@ -301,4 +301,19 @@ test('lets other work run while it fires patterns that are slow to evaluate', as
   assert.ok(new Set(entries.map(({ modRevision }) => modRevision)).size >= 3);
 });
 
+for (const end of ['ack', 'transaction'] as const)
+  test(`leaves lastEnd alone when an ordinary job with a run's form of id ends by ${end}`, async () => {
+    await using lab = await storeWithClaimedRun();
+    const { store, jobs, run, outcome } = lab;
+    for (const id of ['tick@7', `tick@${Date.now() + 1_000}`]) {
+      await jobs.enqueue('by hand', { id });
+      const job = await claimed(jobs);
+      assert.is(job.id, id);
+      await (end === 'ack' ? job.ack() : store.transaction((tx) => jobs.in(tx).ack(job)));
+    }
+    assert.is(await outcome(), undefined);
+    await run.ack();
+    assert.is(await outcome(), 'done');
+  });
+
 test.run();
