@@ -102,7 +102,7 @@ const WATCHES: readonly Topic[] = ['selection', 'past', 'since', 'cancel'];
 const LOCKS: readonly Topic[] = ['expiry', 'lifetime', 'wait', 'cancel', 'effect'];
 
 export const CALL: Rules<CallOptions> = { signal: SIGNAL, timeoutMs: TIMEOUT };
-const READ: Rules<ReadCallOptions> = {
+export const READ: Rules<ReadCallOptions> = {
   ...CALL,
   // The default is at least as strong as any level that the caller can mean.
   level: { ...oneOf('linearizable', 'sequential', 'eventual'), repair: () => undefined },

@@ -10,9 +10,11 @@ import { LocalReadChannel } from '../../api/service_channel.ts';
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { TcpChannel } from '../../client/cluster/tcp_channel.ts';
 import { withSessions } from '../../client/retries/session_channel.ts';
+import { RENEW_MS, renewalOf } from '../../client/scan_holds.ts';
 import type { CallByName, Channel, ChannelOptions } from '../../client/types/channel.ts';
 import type { StoreSnapshot } from '../../client/types/maintenance_types.ts';
 import type { SeenRevisions } from '../../client/types/seen_revisions.ts';
+import type { Clock } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type {
@@ -26,12 +28,17 @@ import type {
 } from '../../wire/messages/messages.ts';
 import type { ApplicationReplica } from './application_replica.ts';
 
+/** A pin that is pending keeps the process alive. */
+const PIN_TIMEOUT_MS = 1_000;
+
 export class ReplicaChannel extends LocalReadChannel implements Channel {
   readonly getsValueAtAnyLevel = true;
   readonly seen: SeenRevisions;
   readonly #replica: ApplicationReplica;
   readonly #remote: Channel;
+  readonly #clock: Clock;
   #remoteCalls = 0;
+  #pinned = { revision: Number.POSITIVE_INFINITY, atMs: 0 };
 
   constructor(replica: ApplicationReplica, cluster: ClusterClient, maxSessionResults: number) {
     const { ports, timeoutMs } = cluster;
@@ -40,6 +47,7 @@ export class ReplicaChannel extends LocalReadChannel implements Channel {
     this.seen = replica.seen;
     this.#replica = replica;
     this.#remote = remote;
+    this.#clock = ports.clock;
   }
 
   readonly endSession = async (): Promise<void> => this.#remote.endSession?.();
@@ -69,8 +77,21 @@ export class ReplicaChannel extends LocalReadChannel implements Channel {
   }
 
   override scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse> {
-    if (request.atTimeMs === undefined) return super.scan(request, options);
-    return this.#counted(() => this.#remote.scan(request, options));
+    if (request.atTimeMs !== undefined) return this.#counted(() => this.#remote.scan(request, options));
+    const page = super.scan(request, options);
+    return page instanceof Promise ? page.then((read) => this.#pin(request, read)) : this.#pin(request, page);
+  }
+
+  /** The copy applies the leader's compactions, so a node must keep the revision of an unfinished scan. */
+  #pin({ start, end, reverse }: ScanPageRequest, page: ScanPageResponse): ScanPageResponse {
+    if (!page.more) return page;
+    const [{ revision }, atMs] = [page, this.#clock.monotonicMs()];
+    if (revision >= this.#pinned.revision && atMs - this.#pinned.atMs < RENEW_MS) return page;
+    this.#pinned = { revision, atMs };
+    const renewal = renewalOf({ start, end, reverse, revision });
+    // The scan goes on without the cluster, and fails by itself if its revision is compacted.
+    (async () => this.#remote.scan(renewal, { timeoutMs: PIN_TIMEOUT_MS }))().catch(() => undefined);
+    return page;
   }
 
   override range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {

@@ -1,5 +1,11 @@
 /** The public types of `kvorum/collections`. */
-import type { AnyTransaction, CallOptions, Codec, Page } from '../../client/types/store_types.ts';
+import type {
+  AnyTransaction,
+  CallOptions,
+  Codec,
+  Page,
+  ReadCallOptions,
+} from '../../client/types/store_types.ts';
 import type {
   BoundsArgument,
   HasPath,
@@ -232,6 +238,19 @@ export interface Collection<
   RecordId = Id,
   Changed = In,
 > extends CollectionCalls<In, Out, Index, CallOptions, Parts, RecordId, Changed> {
+  /** Takes a read level, as the store's `get` does. So do `getEntry` and `getMany`. */
+  get(
+    id: IdArgument<RecordId>,
+    options?: CallOptions & Pick<ReadCallOptions, 'level'>,
+  ): Promise<Out | undefined>;
+  getEntry(
+    id: IdArgument<RecordId>,
+    options?: CallOptions & Pick<ReadCallOptions, 'level'>,
+  ): Promise<RecordEntry<Out, RecordId> | undefined>;
+  getMany(
+    ids: readonly IdArgument<RecordId>[],
+    options?: CallOptions & Pick<ReadCallOptions, 'level'>,
+  ): Promise<(Out | undefined)[]>;
   /**
    * Registers the declared indexes, dropped ones too, and resolves when they cover all records.
    * @throws KvError UNIQUE_VIOLATION if two records share a value of a new unique index, INVALID_ARGUMENT if

@@ -177,4 +177,32 @@ scenario('runs transactions, locks, collections, queues and mirrors across two r
   await until(async () => (await two.get('brief', SEQUENTIAL)) === undefined);
 });
 
+scenario("reads a collection's records from the copy when the call names a level", async (site) => {
+  const users = collection(await site.replica(), 'users');
+  await users.put(1, { name: 'Ada' });
+  site.proxy.freeze();
+  const options = { ...SEQUENTIAL, timeoutMs: 500 };
+  assert.equal(await users.get(1, options), { name: 'Ada' });
+  assert.equal((await users.getEntry(1, options))?.value, { name: 'Ada' });
+  assert.equal(await users.getMany([1, 2], options), [{ name: 'Ada' }, undefined]);
+});
+
+scenario(
+  "keeps the revision of an unfinished scan while the history's limit passes it",
+  async (site) => {
+    const keys = Array.from({ length: 3_000 }, (_, i) => `a/${i}`);
+    await site.direct.batch(keys.map((key) => ({ type: 'put', key, value: 'old' })));
+    const replica = await site.replica();
+    let count = 0;
+    for await (const { value } of replica.scan({ prefix: 'a/' })) {
+      assert.is(value, 'old');
+      if (count++ > 0) continue;
+      // A node compacts five times a second.
+      for (const endMs = Date.now() + 1_500; Date.now() < endMs; ) await replica.put('a/999', 'new');
+    }
+    assert.is(count, keys.length);
+  },
+  { node: { historyRevisions: 10, historyHours: 0 } },
+);
+
 test.run();
