@@ -4,6 +4,7 @@
  * V8 counts short-lived network buffers against the growth limit of the heap. A node's heap is small, so
  * under load V8 would run several full collections a second.
  */
+import { totalmem } from 'node:os';
 import { getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { memoryLimit } from '../storage/memory_limit.ts';
@@ -14,6 +15,8 @@ const GROWTH_PERCENT = 300;
 
 /** With less memory, the garbage would crowd out the caches or exceed the limit. */
 const MIN_MEMORY_BYTES = 1024 * 1024 * 1024;
+
+const BYTES_PER_SEMI_SPACE_MIB = 256 * 1024 * 1024;
 
 export function tuneCollector(): void {
   // New contexts get `gc`, also that of the flush thread (storage/tables/jobs/job_worker.ts).
@@ -31,6 +34,20 @@ export function tuneCollector(): void {
       collectObjects({ limitBytes: heapBytes, usedBytes, collect }, limitBytes, after);
   }
   allowHeapGrowth();
+}
+
+/**
+ * Returns the flag that bounds the young generation, if V8 has sized that for far more memory than there is.
+ * That happens under a parent control group's limit, and cannot be changed in a running process.
+ */
+export function missingHeapFlag(
+  limitBytes = memoryLimit().limitBytes,
+  reportedBytes = Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY),
+  flags = `${process.env['NODE_OPTIONS']} ${process.execArgv.join(' ')}`,
+): string | undefined {
+  if (limitBytes >= Math.min(reportedBytes, MIN_MEMORY_BYTES) || /--max.(semi.space|heap).size/.test(flags))
+    return undefined;
+  return `--max-semi-space-size=${Math.max(1, Math.floor(limitBytes / BYTES_PER_SEMI_SPACE_MIB))}`;
 }
 
 /** Does nothing if the operator has set the flag, or if the process has little memory. */

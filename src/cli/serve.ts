@@ -116,14 +116,20 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   const { config, given } = await readSettings(options, certsDir, facts);
   await warnOfUnknownVariables(command);
   // Imported lazily, so that client commands do not pay for loading the server.
-  const [{ startServer }, { pinoLogger }, { tuneCollector }, { StalledExit }] = await Promise.all([
-    import('../server/start_server.ts'),
-    import('../foundation/observability/pino_logger.ts'),
-    import('./heap_growth.ts'),
-    import('./stalled_exit.ts'),
-  ]);
+  const [{ startServer }, { pinoLogger }, { missingHeapFlag, tuneCollector }, { StalledExit }] =
+    await Promise.all([
+      import('../server/start_server.ts'),
+      import('../foundation/observability/pino_logger.ts'),
+      import('./heap_growth.ts'),
+      import('./stalled_exit.ts'),
+    ]);
   tuneCollector();
   logger = pinoLogger(config.node.logLevel, { pid: process.pid }, { format: config.log.format });
+  const heapFlag = missingHeapFlag();
+  if (heapFlag !== undefined)
+    logger.warn("Node.js does not see a parent control group's memory limit, so this node may exceed it", {
+      correctWith: `NODE_OPTIONS=${heapFlag}`,
+    });
   if (certsDir !== undefined && config.audit.signKeyFile === undefined)
     logger.warn(`${certsDir} has no audit-key.pem, so this node keeps no signed audit log`, {
       correctWith: `kvorum certs init --dir ${certsDir}`,

@@ -101,6 +101,7 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
     }),
     duties: new LeaderDuties({
       ...{ engine, stateMachine, clock, storeClock, history, health, propose },
+      isEmbedded,
       graceMs: isEmbedded ? 0 : replicator.electionTimeoutMs,
       isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),
       soleVoterTerm: () => (replicator.isSingleNode() ? raft.term : undefined),

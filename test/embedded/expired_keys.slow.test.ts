@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
-import { type EmbeddedStore, open } from '../../src/index.ts';
+import { type EmbeddedStore, open, silentLogger, startServer } from '../../src/index.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 
@@ -125,6 +125,28 @@ test('reads do not return a key whose TTL has just expired', () =>
       if (round % 3 === 1) assert.is(await store.count({ prefix: 'key' }), 0);
       if (round % 3 === 2) for await (const entry of store.scan()) assert.unreachable(entry.key.toString());
       assert.ok(await store.get(key, { revision }), 'the past shows it');
+    }
+  }));
+
+test('lets no transaction see a key that expired while a single server was down', () =>
+  inDirectory(async (path) => {
+    const server = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' };
+    const options = { path, config: { server }, logger: silentLogger };
+    const first = await startServer(options);
+    await first.whenLed();
+    const ttlMs = 1_500;
+    for (let from = 0; from < 10_000; from += 1_000) {
+      const keys = Array.from({ length: 1_000 }, (_, i) => backlogKey(from + i));
+      await first.store.batch(keys.map((key) => ({ type: 'put', key, value: '7', ttlMs })));
+    }
+    await first.store.put('owner', 'old', { ttlMs });
+    await first.stop();
+    await sleep(ttlMs + 20);
+    const second = await startServer(options);
+    try {
+      assert.ok((await second.store.txn({ compare: [{ key: 'owner', exists: false }], then: [] })).succeeded);
+    } finally {
+      await second.stop();
     }
   }));
 

@@ -98,4 +98,31 @@ test('names no peer for its repair, and is healthy again once a reclaim has remo
   }
 });
 
+test('starts again when a write has found its old version in a cache, and its block is damaged', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'kvorum-alone-'));
+  const config = { storage: { minSeparatedBytes: 1_000_000, memtableSizeBytes: MIB } };
+  try {
+    const first = await open({ path, config });
+    await first.batch(
+      Array.from({ length: 700 }, (_, i) => ({ type: 'put', key: `k${i}`, value: textOf(i) })),
+    );
+    await first.close();
+    const second = await open({ path, config });
+    await second.get('k7');
+    const tables = join(path, 'tree/tables');
+    for (const name of readdirSync(tables)) {
+      const bytes = readFileSync(join(tables, name));
+      for (const at of [7, 500].map((i) => bytes.indexOf(`<value ${i}>`))) if (at >= 0) bytes[at] = 0;
+      writeFileSync(join(tables, name), bytes);
+    }
+    await second.put('k7', 'new');
+    assert.is(await codeOf(second.get('k500')), 'CORRUPT');
+    await second.close();
+    await using third = await open({ path, config });
+    assert.is(String(Buffer.from((await third.get('k7'))!)), 'new');
+  } finally {
+    rmSync(path, { recursive: true, force: true });
+  }
+});
+
 test.run();

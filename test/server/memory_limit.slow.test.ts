@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { missingHeapFlag } from '../../src/cli/heap_growth.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { connect } from '../../src/index.ts';
 import { Command, killAll, temporaryDirectory } from '../support/processes.ts';
@@ -63,6 +64,15 @@ test('stays within 384 MiB while writing and counting 300 MB, and serves the lar
   await store.close();
   await node.stop();
   assert.ok(peakBytes < LIMIT_BYTES, `${Math.round(peakBytes / MIB)} MiB`);
+});
+
+test('names the flag for the young generation only when Node does not see a small limit', () => {
+  const machineBytes = 16_384 * MIB;
+  assert.is(missingHeapFlag(LIMIT_BYTES, machineBytes, ''), '--max-semi-space-size=1');
+  assert.is(missingHeapFlag(768 * MIB, machineBytes, '--max-old-space-size=384'), '--max-semi-space-size=3');
+  assert.is(missingHeapFlag(LIMIT_BYTES, LIMIT_BYTES, ''), undefined);
+  assert.is(missingHeapFlag(2_048 * MIB, machineBytes, ''), undefined);
+  assert.is(missingHeapFlag(LIMIT_BYTES, machineBytes, '--max_semi_space_size=2'), undefined);
 });
 
 test.run();

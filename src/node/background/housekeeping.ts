@@ -175,7 +175,8 @@ export class Housekeeping {
 
   /**
    * Whether an early flush and log truncation (`shrink`) is worthwhile. That requires a single node with
-   * ample disk space, and enough log or compacted history to free.
+   * ample disk space, and enough log or compacted history to free. With a damaged file any log is enough,
+   * because its replay may need a block that a write has found in a cache.
    */
   get canShrink(): boolean {
     const { engine, log, applier, health } = this.#options;
@@ -183,7 +184,8 @@ export class Housekeeping {
     if (this.#mayDropLog || this.#hasSpentSegment) return true;
     const durableIndex = engine.durable?.index ?? 0;
     const bytes = log.bytesAfter(durableIndex) + engine.history.unflushedBytes;
-    return applier.appliedIndex > durableIndex && bytes > Math.min(this.#worthBytes, AMPLE_CHECKPOINT_BYTES);
+    const isWorthIt = health.facts.isDamaged || bytes > Math.min(this.#worthBytes, AMPLE_CHECKPOINT_BYTES);
+    return applier.appliedIndex > durableIndex && isWorthIt;
   }
 
   get #worthBytes(): number {

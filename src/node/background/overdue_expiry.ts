@@ -1,6 +1,7 @@
 /**
  * Keeps a sole voter's calls from seeing keys and leases that expired while its timers stood still: the
- * machine slept, the process was paused, or the wall clock was set. A call may arrive before any timer fires.
+ * server was down, the machine slept, the process was paused, or the wall clock was set. A call may arrive
+ * before any timer fires.
  *
  * For example, a key has a TTL of one minute, and the laptop sleeps for an hour. The first call afterwards
  * reads `backlog`, which notices that the wall clock has jumped and starts a round of expiry. The call can
@@ -26,6 +27,8 @@ export interface OverdueExpiryOptions extends LeaseExpiryOptions {
    * Returns undefined in every other case.
    */
   readonly soleVoterTerm: () => number | undefined;
+  /** `open` begins the expiry of an embedded store itself. */
+  readonly isEmbedded: boolean;
 }
 
 export class OverdueExpiry implements ExpiryBacklog {
@@ -33,6 +36,8 @@ export class OverdueExpiry implements ExpiryBacklog {
   readonly #keys: KeyExpiry;
   readonly #leases: LeaseExpiry;
   #checkedWallMs: number;
+  /** True until this node has first led alone. The time before that counts as a jump of the clock. */
+  #isStarting: boolean;
   #round: { readonly leases: Promise<void>; readonly all: Promise<void> } | undefined;
 
   constructor(options: OverdueExpiryOptions, keys: KeyExpiry, leases: LeaseExpiry) {
@@ -40,6 +45,7 @@ export class OverdueExpiry implements ExpiryBacklog {
     this.#keys = keys;
     this.#leases = leases;
     this.#checkedWallMs = options.clock.wallMs();
+    this.#isStarting = !options.isEmbedded;
   }
 
   /**
@@ -50,7 +56,9 @@ export class OverdueExpiry implements ExpiryBacklog {
    * the machine, a client's call may arrive before any timer fires.
    */
   get backlog(): Promise<void> | undefined {
-    if (Math.abs(this.#options.clock.wallMs() - this.#checkedWallMs) > OVERDUE_MS) this.check();
+    const { clock, soleVoterTerm } = this.#options;
+    const hasJumped = Math.abs(clock.wallMs() - this.#checkedWallMs) > OVERDUE_MS;
+    if (hasJumped || (this.#isStarting && soleVoterTerm() !== undefined)) this.check();
     return this.#round?.all ?? this.#keys.backlog;
   }
 
@@ -85,7 +93,9 @@ export class OverdueExpiry implements ExpiryBacklog {
     const beforeMs = this.#checkedWallMs;
     this.#checkedWallMs = clock.wallMs();
     const term = soleVoterTerm();
-    if (term === undefined || Math.abs(this.#checkedWallMs - beforeMs) <= OVERDUE_MS) return;
+    if (term === undefined) return;
+    if (!this.#isStarting && Math.abs(this.#checkedWallMs - beforeMs) <= OVERDUE_MS) return;
+    this.#isStarting = false;
     storeClock.adjust();
     // While the CORRUPT alarm is raised, the state machine rejects expiry commands, so propose none.
     if (stateMachine.alarms.has('corrupt')) return;

@@ -24,6 +24,7 @@ import {
 } from '../../kv/command_budget.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { tooManyDeletes } from '../../kv/txn_plan.ts';
+import { isSoleVoter } from '../../raft/configuration.ts';
 import type { LoadRequest } from '../../storage/engine/engine_port.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
@@ -118,7 +119,8 @@ export class Preflight<W extends PendingWrite> {
     const { engine, stateMachine, applier, raft } = replicator;
     const { decoded, shape } = write;
     const isSingle = replicator.isSingleNode();
-    if (isSingle && this.#expiry.backlog !== undefined) return this.#checkInOrder(write, earlier);
+    if (isSingle ? this.#expiry.backlog !== undefined : this.#isReplayingAlone)
+      return this.#checkInOrder(write, earlier);
     if (shape === undefined || this.#isCheap(decoded, shape))
       return isSingle ? engine.checkReadable(stateMachine.reads(decoded)) : undefined;
     const isBusy = earlier !== undefined || replicator.proposals.pending;
@@ -130,6 +132,12 @@ export class Preflight<W extends PendingWrite> {
       await earlier;
       await this.#reconsider(decodeCommand(write.bytes), shape, this.#deadlineOf(write))(refusal, mayPass);
     });
+  }
+
+  /** Whether this node is the only voter, and cannot tell yet which keys have expired while it was down. */
+  get #isReplayingAlone(): boolean {
+    const { applier, raft } = this.#replicator;
+    return applier.appliedTerm !== raft.term && isSoleVoter(applier.appliedConfiguration, raft.id);
   }
 
   /** Whether the command cannot exceed the limit on what one write may read, whichever keys it names. */
@@ -146,6 +154,7 @@ export class Preflight<W extends PendingWrite> {
     const { shape } = write;
     const command = decodeCommand(new Uint8Array(write.bytes));
     await earlier;
+    if (this.#isReplayingAlone) await this.#awaitEarlierWrites(this.#deadlineOf(write));
     if (replicator.isSingleNode() && expiry.backlog !== undefined) {
       const { keys, headers = [], ranges } = stateMachine.reads(command);
       await (ranges.length > 0 ? expiry.backlog : expiry.expireIfDue([...keys, ...headers]));
