@@ -88,7 +88,7 @@ interface AddressShare extends MemoryUsage {
   /** Number of waiting reads, from proven readers and from other clients. */
   readonly waiting: { known: number; others: number };
   /** The response admitted from the queue and now being built. Other large responses wait for it. */
-  admitted: Reservation | undefined;
+  admitted: ResponseHold | undefined;
   /** Sequence number of the last response to this address, for round-robin order. */
   lastServed: number;
 }
@@ -98,14 +98,14 @@ export class ResponseBudget {
   readonly #log: ResponseBudgetOptions['log'];
   readonly #total: MemoryUsage;
   readonly #shares = new ChurnMap<string, AddressShare>();
-  readonly #waiting = new Set<Reservation>();
+  readonly #waiting = new Set<ResponseHold>();
   #tickets = 0;
   /** What the connections hold within `MIN_ALLOWANCE_BYTES` each. */
   #assuredBytes = 0;
   /** @internal The part of the total that responses hold while they are built. The rest is unread output. */
   reservedBytes = 0;
   /** @internal The read that goes first. */
-  foremost: Reservation | undefined;
+  foremost: ResponseHold | undefined;
   /** Connections with a backlog of unread output. */
   readonly #backlogged = new LinkedMap<ConnectionBudget, true>();
   #stuckTimer: TimerHandle | undefined;
@@ -214,7 +214,7 @@ export class ResponseBudget {
   }
 
   /** @internal Whether a response may hold `bytes` in total. `isFirst`: it heads its address's queue. */
-  mayHold(hold: Reservation, bytes: number, isFirst: boolean): boolean {
+  mayHold(hold: ResponseHold, bytes: number, isFirst: boolean): boolean {
     const { connection } = hold;
     const { share } = connection;
     const otherBytes = (all: { readonly heldBytes: number }): number => all.heldBytes - hold.bytes;
@@ -232,7 +232,7 @@ export class ResponseBudget {
   }
 
   /** Whether `bytes` would take the room that the foremost read needs next, and could otherwise have. */
-  #isInTheWay(hold: Reservation, bytes: number, smallBytes: number): boolean {
+  #isInTheWay(hold: ResponseHold, bytes: number, smallBytes: number): boolean {
     const { foremost } = this;
     if (foremost === undefined || foremost === hold) return false;
     const waitsForOutput =
@@ -259,7 +259,7 @@ export class ResponseBudget {
   }
 
   /** @internal Resolves once `bytes` are reserved for the response. */
-  wait(hold: Reservation, bytes: number, deadlineMs: number): Promise<void> {
+  wait(hold: ResponseHold, bytes: number, deadlineMs: number): Promise<void> {
     return new Promise((resolve, reject) => {
       const expire = (): void => hold.abort(noMemoryError());
       const timer = Number.isFinite(deadlineMs)
@@ -310,10 +310,10 @@ export class ResponseBudget {
     this.#admitting = true;
     this.#ports.timers.afterIo(() => {
       this.#admitting = false;
-      const wasServed = ({ waiter }: Reservation): number =>
+      const wasServed = ({ waiter }: ResponseHold): number =>
         Number(waiter?.hasDeadline === this.#lastHadDeadline);
       const nowMs = this.nowMs();
-      const isLate = ({ waiter }: Reservation): number => Number(nowMs > (waiter?.halfTimeMs ?? nowMs));
+      const isLate = ({ waiter }: ResponseHold): number => Number(nowMs > (waiter?.halfTimeMs ?? nowMs));
       const inOrder = [...this.#waiting].toSorted(
         (a, b) =>
           Number(b === this.foremost) - Number(a === this.foremost) ||
@@ -398,7 +398,7 @@ export class ConnectionBudget implements ResponseMemory {
   /** What the kernel had yet to send at the last look, and the last progress that was known then. */
   #lastLook: { readonly unsentBytes: number; progressMs: number } | undefined;
   readonly #budget: ResponseBudget;
-  readonly #holds = new Set<Reservation>();
+  readonly #holds = new Set<ResponseHold>();
   #outputBytes = 0;
   #closed = false;
 
@@ -442,7 +442,7 @@ export class ConnectionBudget implements ResponseMemory {
 
   /** Hundreds of long responses would otherwise advance round-robin, page by page, and all end late. */
   forPages(): ResponseMemory {
-    let last: Reservation | undefined;
+    let last: ResponseHold | undefined;
     return new PageMemory(this, () => {
       const ticket = last?.ticket ?? 0;
       last = this.#begin(false);
@@ -519,8 +519,8 @@ export class ConnectionBudget implements ResponseMemory {
     return this.#begin(false);
   }
 
-  #begin(mayOverdraw: boolean): Reservation {
-    const hold = new Reservation(this.#budget, this, mayOverdraw);
+  #begin(mayOverdraw: boolean): ResponseHold {
+    const hold = new ResponseHold(this.#budget, this, mayOverdraw);
     this.#holds.add(hold);
     return hold;
   }
@@ -539,7 +539,7 @@ export class ConnectionBudget implements ResponseMemory {
   }
 
   /** @internal */
-  removeHold(hold: Reservation): void {
+  removeHold(hold: ResponseHold): void {
     this.#holds.delete(hold);
   }
 }
@@ -564,7 +564,7 @@ class PageMemory implements ResponseMemory {
 }
 
 /** The memory reservation of a response being built. */
-class Reservation implements ResponseReservation {
+class ResponseHold implements ResponseReservation {
   readonly connection: ConnectionBudget;
   bytes = 0;
   /** Position in the wait queue, or 0 if the response has never waited. */

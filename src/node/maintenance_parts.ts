@@ -103,8 +103,8 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
       ...{ engine, stateMachine, clock, storeClock, history, health, propose },
       isEmbedded,
       graceMs: isEmbedded ? 0 : replicator.electionTimeoutMs,
-      isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),
-      soleVoterTerm: () => (replicator.isSingleNode() ? raft.term : undefined),
+      hasNoPeers: () => hasNoPeers(raft.status().configuration, raft.id),
+      soleVoterTerm: () => (replicator.leadsAlone() ? raft.term : undefined),
       settledIndex: () =>
         raft.role === 'leader' && applier.appliedIndex === raft.lastIndex ? raft.lastIndex : undefined,
       lowestPin: () => Math.min(pinnedRevisions.lowest(), watches.lowestNeeded()),

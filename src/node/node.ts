@@ -208,7 +208,7 @@ export class KvorumNode {
       maxQueuedBytes: config.server.maxQueuedBytes,
       timers: options.guardedTimers ?? ports.timers,
       pendingInstall: replicator.pendingInstall,
-      isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),
+      hasNoPeers: () => hasNoPeers(raft.status().configuration, raft.id),
       isCurrent: () => raft.leader !== 0 && replicator.health.policy.reportsProgress,
       onFailure: replicator.fail,
     });
@@ -657,7 +657,7 @@ export class KvorumNode {
     // No key has changed since the store was opened, so there is no new history to compact.
     if (stateMachine.revision === this.#replayedRevision) return;
     const mayWrite = this.#replicator.health.policy.expectsRoom && !stateMachine.alarms.has('corrupt');
-    if (mayWrite && this.#replicator.isSingleNode()) await this.#background.duties.compactHistory();
+    if (mayWrite && this.#replicator.leadsAlone()) await this.#background.duties.compactHistory();
   }
 
   /**

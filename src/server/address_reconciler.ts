@@ -54,9 +54,9 @@ export class AddressReconciler {
    */
   async start(): Promise<void> {
     const members = this.#members();
-    const isSingleNode = members.length === 1 && members[0]?.id === this.#id;
+    const isOnlyMember = members.length === 1 && members[0]?.id === this.#id;
     const first = this.#reconcile();
-    if (isSingleNode) await first;
+    if (isOnlyMember) await first;
   }
 
   /** REQUIRES: called before the node is stopped. */
@@ -97,9 +97,9 @@ export class AddressReconciler {
     const members = response?.members ?? this.#members();
     const recorded = members.find(({ id }) => id === this.#id);
     if (this.#stopped || recorded === undefined) return;
-    const isSingleNode = members.length === 1;
-    const now = isSingleNode ? addresses : advertisedAddresses(addresses, recorded);
-    if (isSingleNode ? isEqual(recorded, now) : await this.#isSame(recorded, now)) {
+    const isOnlyMember = members.length === 1;
+    const now = isOnlyMember ? addresses : advertisedAddresses(addresses, recorded);
+    if (isOnlyMember ? isEqual(recorded, now) : await this.#isSame(recorded, now)) {
       if (!hasLeader) this.#warnNoLeader(recorded);
       else this.#options.logger.debug("this node's addresses match the member list", { ...now });
       return;
@@ -107,7 +107,7 @@ export class AddressReconciler {
     const voters = response?.members.filter(({ role }) => role === 'voter') ?? [];
     const isSoleVoter = voters.length === 1 && voters[0]?.id === this.#id;
     const hasConcreteHost = !isWildcard(now.peerAddress) && !isWildcard(now.clientAddress);
-    if (!isSoleVoter || !(isSingleNode || hasConcreteHost))
+    if (!isSoleVoter || !(isOnlyMember || hasConcreteHost))
       return this.#warnDifferent(recorded, now, hasLeader);
     await service.memberUpdate(this.#id, now, { identity: INTERNAL_IDENTITY, timeoutMs: UPDATE_TIMEOUT_MS });
     const { peerAddress, clientAddress } = recorded;

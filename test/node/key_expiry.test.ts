@@ -34,7 +34,7 @@ test('deletes an expired key once the alarm that blocked its deletion is cleared
     },
     stateMachine,
     storeClock: { nowMs: () => nowMs },
-    isSingleNode: () => false,
+    hasNoPeers: () => false,
     propose: async (command: Uint8Array) => {
       proposed++;
       assert.equal(decodeCommand(command), { type: 'expire', keys: [key] });

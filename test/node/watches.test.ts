@@ -35,7 +35,7 @@ class Lab {
         afterIo: (run) => void setImmediate(run),
       },
       pendingInstall: () => this.pendingInstall,
-      isSingleNode: () => true,
+      hasNoPeers: () => true,
       onFailure: (error) => {
         this.failure = error;
       },

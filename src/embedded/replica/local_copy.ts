@@ -97,7 +97,7 @@ export class LocalCopy {
       config: config.node,
       timers: ports.timers,
       pendingInstall: () => (this.blocked ? this.#until(() => !this.blocked) : undefined),
-      isSingleNode: () => true,
+      hasNoPeers: () => true,
       onFailure: this.end,
     });
   }

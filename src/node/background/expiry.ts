@@ -47,7 +47,7 @@ export interface KeyExpiryOptions {
    * Whether this is a single node. Such a node must not log the expiry of a corrupt key: it could not apply
    * that entry, and has no peer to repair from.
    */
-  readonly isSingleNode: () => boolean;
+  readonly hasNoPeers: () => boolean;
   readonly propose: (command: Uint8Array) => Promise<CommandResult>;
   readonly warn: (message: string, error: unknown) => void;
 }
@@ -242,14 +242,14 @@ export class KeyExpiry implements ExpiryBacklog {
 
   /** Deletes one batch of keys that have expired by `nowMs`. Returns true if there may be more. */
   async #expireBatch(nowMs: number): Promise<boolean> {
-    const { stateMachine, propose, isSingleNode } = this.#options;
+    const { stateMachine, propose, hasNoPeers } = this.#options;
     // Once all due keys are deleted, later scans of the index of expiry times can start at `watermarkMs`. No
     // earlier row can still appear, because a future write always expires after the time of the last applied
     // entry.
     const watermarkMs = Math.min(nowMs, stateMachine.timeMs);
     const page = await this.#dueRows(nowMs, MAX_EXPIRED_PER_COMMAND);
     const due = page.records.flatMap((record) => parseExpiryRow(record.key)?.key ?? []);
-    const keys = isSingleNode() ? await this.#readableKeys(due) : due;
+    const keys = hasNoPeers() ? await this.#readableKeys(due) : due;
     if (keys.length > 0) {
       const { type } = await propose(encodeCommand({ type: 'expire', keys }));
       // The `expire` command failed because an alarm was raised after it was proposed. Its keys are tried
@@ -371,8 +371,8 @@ export class LeaseExpiry {
    * next restart.
    */
   async #readable(lease: Lease): Promise<boolean> {
-    const { engine, stateMachine, isSingleNode, warn } = this.#options;
-    if (lease.keys === 0 || !isSingleNode()) return true;
+    const { engine, stateMachine, hasNoPeers, warn } = this.#options;
+    if (lease.keys === 0 || !hasNoPeers()) return true;
     if (this.#damaged.has(lease.id)) return false;
     try {
       const request = stateMachine.reads({ type: 'leaseExpire', leases: [lease.id] });

@@ -160,10 +160,10 @@ export class Housekeeping {
    * log segments can be freed for reuse.
    */
   get isDueEarly(): boolean {
-    return this.#isSingleNode && (this.#options.engine.durable?.index ?? 0) !== this.#durableIndex;
+    return this.#keepsLogForNobody && (this.#options.engine.durable?.index ?? 0) !== this.#durableIndex;
   }
 
-  get #isSingleNode(): boolean {
+  get #keepsLogForNobody(): boolean {
     const { applier, hasReplicas } = this.#options;
     return applier.appliedConfiguration.members.length <= 1 && hasReplicas?.() !== true;
   }
@@ -180,7 +180,7 @@ export class Housekeeping {
    */
   get canShrink(): boolean {
     const { engine, log, applier, health } = this.#options;
-    if (!this.#isSingleNode || !health.policy.spendsSpace) return false;
+    if (!this.#keepsLogForNobody || !health.policy.spendsSpace) return false;
     if (this.#mayDropLog || this.#hasSpentSegment) return true;
     const durableIndex = engine.durable?.index ?? 0;
     const bytes = log.bytesAfter(durableIndex) + engine.history.unflushedBytes;
@@ -198,7 +198,7 @@ export class Housekeeping {
     return (
       bytes > config.memtableSizeBytes / SLOW_MEMTABLE_DIVISOR &&
       bytes > engine.stats().tree.sizeBytes / SLOW_TREE_DIVISOR &&
-      this.#isSingleNode &&
+      this.#keepsLogForNobody &&
       this.#options.health.policy.spendsSpace
     );
   }
@@ -335,7 +335,7 @@ export class Housekeeping {
    */
   #retainedFrom(): number {
     const { applier, health } = this.#options;
-    if (this.#isSingleNode || health.policy.freesSpace) {
+    if (this.#keepsLogForNobody || health.policy.freesSpace) {
       this.#samples.dropOld();
       return applier.appliedIndex;
     }

@@ -191,8 +191,8 @@ export class Repair {
   reportCorruption(error: unknown, stuck: boolean): void {
     if (this.#closed) return;
     const { raft, applier, logger } = this.#replicator;
-    const isSingleNode = hasNoPeers(raft.status().configuration, raft.id);
-    if (isSingleNode && stuck)
+    const isOnlyMember = hasNoPeers(raft.status().configuration, raft.id);
+    if (isOnlyMember && stuck)
       return this.#replicator.fail(error instanceof KvError ? withSalvageAdvice(error) : error);
     // `stuck` means that corruption interrupted the applying of the next entry. That entry may be partly
     // applied, so the repairing snapshot must cover it too. The exception is a node that has lost all its
@@ -208,7 +208,7 @@ export class Repair {
     if (this.#running) return;
     this.#replicator.health.note({ isDamaged: true });
     logger.error(
-      isSingleNode
+      isOnlyMember
         ? 'corrupt data file: reads of the corrupt part fail, other reads continue; there is no peer to repair it from'
         : 'corrupt data file: repairing the store with a snapshot from a peer',
       { error },

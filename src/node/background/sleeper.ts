@@ -26,7 +26,7 @@ const MAX_WATCHED_SLEEP_MS = 2_000;
 type Host = Uses<
   | 'applier'
   | 'health'
-  | 'isSingleNode'
+  | 'leadsAlone'
   | 'log'
   | 'proposals'
   | 'raft'
@@ -58,7 +58,7 @@ export function sleeperOf(replicator: Host, gauge: SpaceGauge, watches: Watches,
     isIdle() {
       const hasWritten = applier.appliedIndex !== seenIndex;
       seenIndex = applier.appliedIndex;
-      if (hasWritten || !replicator.isSingleNode() || needsPolling()) return false;
+      if (hasWritten || !replicator.leadsAlone() || needsPolling()) return false;
       return hasNoPeers(raft.status().configuration, raft.id);
     },
     sleepMs() {

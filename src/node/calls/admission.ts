@@ -34,7 +34,7 @@ export interface Place {
   hasLeft?: true;
 }
 
-export class Admission implements Line {
+export class WaitingWrites implements Line {
   /** The number of waiting writes, by what they wait for. */
   readonly counts: Record<Awaited, number> = { feature: 0, space: 0, reads: 0, memory: 0 };
   last: Place | undefined;

@@ -43,7 +43,7 @@ import type { ExpiryBacklog } from '../background/expiry.ts';
 import type { HistoryLimits } from '../background/history_limits.ts';
 import type { Uses } from '../replication/replicator.ts';
 import { FEATURES, usesAtomicWrites } from '../upgrade/features.ts';
-import { Admission, type Awaited, type Place } from './admission.ts';
+import { type Awaited, type Place, WaitingWrites } from './admission.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
@@ -71,7 +71,7 @@ type Host = Uses<
   | 'encodeAsCluster'
   | 'engine'
   | 'health'
-  | 'isSingleNode'
+  | 'leadsAlone'
   | 'log'
   | 'logRoom'
   | 'pendingInstall'
@@ -121,7 +121,7 @@ export class CommandSubmitter {
   readonly #preflight: Preflight<Submission>;
   readonly #eviction: SessionEviction;
   readonly #plainPuts: PlainPuts;
-  readonly admission: Admission;
+  readonly admission: WaitingWrites;
   readonly memory: WriteMemory<Submission>;
   readonly operationHeap = new OperationHeap();
 
@@ -132,7 +132,7 @@ export class CommandSubmitter {
     this.#preflight = new Preflight(replicator, options.expiry, (write) => this.#fixDeadline(write));
     this.#eviction = new SessionEviction(replicator);
     this.#plainPuts = new PlainPuts(replicator);
-    this.admission = new Admission(replicator.proposals);
+    this.admission = new WaitingWrites(replicator.proposals);
     this.memory = new WriteMemory(replicator, this.admission, options.gate);
   }
 
@@ -153,7 +153,7 @@ export class CommandSubmitter {
     }
   }
 
-  /** The one decision for the short path: no step of the general path could delay, change or refuse this put. */
+  /** The one decision for the short path: no step of the general one could delay or refuse this put. */
   #needsNoStep(bytes: Uint8Array, command: Command): command is WriteCommand {
     const { engine, health } = this.#replicator;
     const { gate, expiry } = this.#options;
@@ -164,7 +164,7 @@ export class CommandSubmitter {
       health.policy.growingWrites === 'admit' &&
       this.admission.waitingBytes === 0 &&
       engine.checksGroups &&
-      this.#replicator.isSingleNode() &&
+      this.#replicator.leadsAlone() &&
       expiry.backlog === undefined
     );
   }
@@ -318,7 +318,7 @@ export class CommandSubmitter {
     // uses `allows`, because it caches a refusal instead of querying all members each time.
     const operation = decoded.type === 'write' ? decoded.operation : undefined;
     const hasFallback = operation?.type === 'increment' && !(operation.keepTtl && operation.ttlMs > 0);
-    if (!hasFallback && this.#replicator.isSingleNode()) return features.require('atomicWrites');
+    if (!hasFallback && this.#replicator.leadsAlone()) return features.require('atomicWrites');
     if (await features.allows('atomicWrites', false)) return;
     throw new KvError(
       'UNSUPPORTED',
@@ -561,7 +561,7 @@ export class CommandSubmitter {
     if (decoded.type !== 'write' || decoded.id.session !== 0) this.#eviction.makeRoomFor(decoded);
     if (shape !== undefined || this.#options.expiry.backlog !== undefined)
       return this.#preflight.check(submission, place?.earlier);
-    return this.#replicator.isSingleNode() ? engine.checkReadable(stateMachine.reads(decoded)) : undefined;
+    return this.#replicator.leadsAlone() ? engine.checkReadable(stateMachine.reads(decoded)) : undefined;
   }
 
   async #proposeInOrder(held: Submission, place: Place, reading: Promise<unknown> | undefined) {

@@ -93,7 +93,7 @@ type Host = Uses<
   | 'applier'
   | 'engine'
   | 'health'
-  | 'isSingleNode'
+  | 'leadsAlone'
   | 'pendingInstall'
   | 'proposals'
   | 'raft'

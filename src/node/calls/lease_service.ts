@@ -38,7 +38,7 @@ const PAGE_BYTES = 1024 * 1024;
 const CHECK_PAGE_KEYS = 4;
 
 type Host = Uses<
-  'engine' | 'isSingleNode' | 'pendingInstall' | 'raft' | 'readyLoop' | 'stateMachine' | 'storeClock'
+  'engine' | 'leadsAlone' | 'pendingInstall' | 'raft' | 'readyLoop' | 'stateMachine' | 'storeClock'
 >;
 
 interface LeaseServiceOptions {
@@ -78,7 +78,7 @@ export class NodeLeaseService implements LeaseService {
       });
     // On a single node, pass a read barrier before renewing. The barrier revokes the leases that expired
     // while the machine was suspended, so that a keep-alive cannot revive one of them.
-    if (this.#replicator.isSingleNode()) await barrier(options);
+    if (this.#replicator.leadsAlone()) await barrier(options);
     const ttlMs = await this.#renewals.renew(lease, deadline(options));
     return { revision: stateMachine.revision, ttlMs };
   }
@@ -89,7 +89,7 @@ export class NodeLeaseService implements LeaseService {
    */
   async renewAll(leases: readonly bigint[], timeoutMs: number): Promise<readonly number[]> {
     this.#replicator.checkOpen();
-    if (this.#replicator.isSingleNode()) await this.#options.barrier();
+    if (this.#replicator.leadsAlone()) await this.#options.barrier();
     return this.#renewals.renewAll(leases, this.#replicator.deadline({ timeoutMs }));
   }
 

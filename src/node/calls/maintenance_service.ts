@@ -56,7 +56,7 @@ type Host = Uses<
   | 'encodeAsCluster'
   | 'engine'
   | 'health'
-  | 'isSingleNode'
+  | 'leadsAlone'
   | 'pendingInstall'
   | 'pinnedRevisions'
   | 'raft'

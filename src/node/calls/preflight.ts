@@ -41,7 +41,7 @@ type Host = Uses<
   | 'applier'
   | 'awaitOwnLog'
   | 'engine'
-  | 'isSingleNode'
+  | 'leadsAlone'
   | 'pendingInstall'
   | 'proposals'
   | 'raft'
@@ -118,7 +118,7 @@ export class Preflight<W extends PendingWrite> {
     const replicator = this.#replicator;
     const { engine, stateMachine, applier, raft } = replicator;
     const { decoded, shape } = write;
-    const isSingle = replicator.isSingleNode();
+    const isSingle = replicator.leadsAlone();
     if (isSingle ? this.#expiry.backlog !== undefined : this.#isReplayingAlone)
       return this.#checkInOrder(write, earlier);
     if (shape === undefined || this.#isCheap(decoded, shape))
@@ -155,7 +155,7 @@ export class Preflight<W extends PendingWrite> {
     const command = decodeCommand(new Uint8Array(write.bytes));
     await earlier;
     if (this.#isReplayingAlone) await this.#awaitEarlierWrites(this.#deadlineOf(write));
-    if (replicator.isSingleNode() && expiry.backlog !== undefined) {
+    if (replicator.leadsAlone() && expiry.backlog !== undefined) {
       const { keys, headers = [], ranges } = stateMachine.reads(command);
       await (ranges.length > 0 ? expiry.backlog : expiry.expireIfDue([...keys, ...headers]));
       replicator.checkOpen();
@@ -200,7 +200,7 @@ export class Preflight<W extends PendingWrite> {
       replicator.checkOpen();
       // In a cluster, let the write through despite corrupt data: the engine has reported the damage, and
       // this node repairs itself from a peer before it applies the write.
-      if (isCorruptionError(error) && !replicator.isSingleNode()) return undefined;
+      if (isCorruptionError(error) && !replicator.leadsAlone()) return undefined;
       throw error;
     };
     try {

@@ -29,7 +29,7 @@ import {
 } from '../../service/service.ts';
 import type { WriteTicket } from '../../service/session_order.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
-import type { Admission, Line } from './admission.ts';
+import type { Line, WaitingWrites } from './admission.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { LARGE_PUT_BYTES, type WriteCost, WriteCosts } from './write_costs.ts';
 
@@ -67,7 +67,7 @@ type Proceed<W> = (write: W) => MaybePromise<CommandResult>;
 
 export class WriteMemory<W extends CostedWrite> {
   readonly #host: Host;
-  readonly #admission: Admission;
+  readonly #admission: WaitingWrites;
   readonly #gate: Pick<AuthGate, 'mayAccess'>;
   readonly #costs: WriteCosts;
   readonly #pools: Readonly<Record<'small' | 'large' | 'peer', ByteSemaphore>>;
@@ -77,7 +77,7 @@ export class WriteMemory<W extends CostedWrite> {
    */
   readonly #lines = new Map<object | Source, Line>();
 
-  constructor(host: Host, admission: Admission, gate: Pick<AuthGate, 'mayAccess'>) {
+  constructor(host: Host, admission: WaitingWrites, gate: Pick<AuthGate, 'mayAccess'>) {
     this.#host = host;
     this.#admission = admission;
     this.#gate = gate;

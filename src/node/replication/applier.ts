@@ -13,7 +13,7 @@
  * - An entry cannot be skipped, so corrupt data pauses the applier and any other failure stops the node.
  */
 
-import { isCorruptionError } from '../../foundation/errors.ts';
+import { brokenInvariant, isCorruptionError } from '../../foundation/errors.ts';
 import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
 import type { Clock, Timers } from '../../foundation/ports.ts';
 import { nextTurn } from '../../foundation/turns.ts';
@@ -378,7 +378,9 @@ export class Applier {
 
   #checkIsNext({ index }: Entry): void {
     if (index !== this.#index + 1)
-      throw new Error(`cannot apply entry ${index} after applied index ${this.#index}: out of sequence`);
+      throw brokenInvariant(
+        `cannot apply entry ${index} after applied index ${this.#index}: out of sequence`,
+      );
   }
 
   #advanceTo({ index, term, data }: Entry): void {

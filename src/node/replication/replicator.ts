@@ -216,7 +216,7 @@ export class Replicator {
    * Whether this node is the only voter, leads, and has applied an entry of its current term. Such a node has
    * applied every acknowledged write, so its linearizable reads need no ReadIndex.
    */
-  isSingleNode(): boolean {
+  leadsAlone(): boolean {
     const { raft, applier } = this;
     const { voters, votersOutgoing } = applier.appliedConfiguration;
     return (

@@ -42,7 +42,7 @@ import { ReadMemory } from './read_memory.ts';
 type Host = Uses<
   | 'clockCheck'
   | 'engine'
-  | 'isSingleNode'
+  | 'leadsAlone'
   | 'pendingInstall'
   | 'pinnedRevisions'
   | 'raft'
@@ -263,7 +263,7 @@ export class KeyReads {
   #awaitConsistency(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     if (request.level === 'eventual') return undefined;
     if (request.level === 'linearizable') {
-      if (this.#replicator.isSingleNode()) return this.#replicator.readyLoop.yieldIfNeeded();
+      if (this.#replicator.leadsAlone()) return this.#replicator.readyLoop.yieldIfNeeded();
       return this.#readIndex(options);
     }
     if (this.#replicator.raft.leader === 0)
@@ -275,7 +275,7 @@ export class KeyReads {
     const wasPaused =
       pauseCount !== this.#confirmedPauses ||
       this.#replicator.readyLoop.wasPausedFor(this.#replicator.electionTimeoutMs);
-    if (!wasPaused || this.#replicator.isSingleNode()) return this.#awaitMinRevision(request, options);
+    if (!wasPaused || this.#replicator.leadsAlone()) return this.#awaitMinRevision(request, options);
     // This process has paused for longer than an election timeout. It may have been cut off from the cluster
     // meanwhile without noticing, because old messages still arrive from its socket buffers. So request a
     // read index, which confirms contact with a quorum, before serving the sequential read.
@@ -390,7 +390,7 @@ export class KeyReads {
     // the deletion needs a quorum, and sequential and eventual reads must work without one. So there, only a
     // linearizable read on the leader waits.
     return (
-      this.#replicator.isSingleNode() ||
+      this.#replicator.leadsAlone() ||
       (request.level === 'linearizable' && this.#replicator.raft.role === 'leader')
     );
   }

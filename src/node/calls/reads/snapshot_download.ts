@@ -23,7 +23,7 @@ import type { Uses } from '../../replication/replicator.ts';
 
 const CHUNK_BYTES = 256 * 1024;
 
-type Host = Uses<'engine' | 'health' | 'isSingleNode' | 'raft' | 'snapshots' | 'waiters'>;
+type Host = Uses<'engine' | 'health' | 'leadsAlone' | 'raft' | 'snapshots' | 'waiters'>;
 
 /** @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT, OVERLOADED; CANCELLED if the client leaves */
 export async function startDownload(host: Host, options: CallOptions | undefined): Promise<SnapshotStream> {
@@ -75,7 +75,7 @@ function waitLimit({ timers, clock, deadline }: Host, options: CallOptions): Wai
  */
 async function claimSnapshot(host: Host): ReturnType<Host['snapshots']['claim']> {
   const { snapshots, raft, engine, health, waiters } = host;
-  if (host.isSingleNode()) return snapshots.claim();
+  if (host.leadsAlone()) return snapshots.claim();
   const isStuck = (): boolean =>
     (raft.standsAside && health.condition.pace === 'stalled') ||
     (raft.role !== 'leader' && engine.noSpace && lacksSpace(health.condition));

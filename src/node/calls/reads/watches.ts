@@ -71,7 +71,7 @@ interface WatchesOptions {
   /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
   readonly pendingInstall: () => Promise<void> | undefined;
   /** Whether this is a single node, so no peer has an intact copy of corrupt data. */
-  readonly isSingleNode: () => boolean;
+  readonly hasNoPeers: () => boolean;
   /** Whether progress notifications may be sent at the moment. Default: always. */
   readonly isCurrent?: () => boolean;
   readonly onFailure: (error: unknown) => void;
@@ -294,7 +294,7 @@ export class Watches {
    * UNAVAILABLE, so that the client resumes the watch on another node. A single node returns `cause` itself.
    */
   #corruptHistoryError(cause: KvError): KvError {
-    if (this.#options.isSingleNode()) return cause;
+    if (this.#options.hasNoPeers()) return cause;
     return new KvError(
       'UNAVAILABLE',
       `history is corrupt on this node (${cause.message}): resume the watch on another node`,

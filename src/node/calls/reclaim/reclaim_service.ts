@@ -75,7 +75,7 @@ type Host = Uses<
   | 'applier'
   | 'engine'
   | 'health'
-  | 'isSingleNode'
+  | 'leadsAlone'
   | 'log'
   | 'pendingInstall'
   | 'raft'
@@ -135,7 +135,7 @@ export class ReclaimService {
   async #dropExpired(call: CallOptions | undefined): Promise<void> {
     const { stateMachine, raft, health } = this.#replicator;
     const { duties, submitter, barrier } = this.#parts;
-    if (this.#replicator.isSingleNode()) {
+    if (this.#replicator.leadsAlone()) {
       await duties.expireAllDue(raft.term);
       // If this node's storage is corrupt, do not wait for the expired keys to be deleted, because the node
       // cannot delete keys that it cannot read. The reclaim still frees what it can, and reports the damaged
