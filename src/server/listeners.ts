@@ -26,7 +26,8 @@ import type { Metrics, MetricsRegistry, Sample } from '../foundation/observabili
 import { prometheusText } from '../foundation/observability/metrics/registry.ts';
 import { requestBytes } from '../foundation/settings/memory_budget.ts';
 import type { Service } from '../service/service.ts';
-import { clientHeap, type StoreMemory } from '../storage/process_memory.ts';
+import { clientHeap } from '../storage/heap_account.ts';
+import type { StoreMemory } from '../storage/process_memory.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { NetworkOptions } from './peer_transports.ts';
 import type { ClientTls } from './security/client_tls.ts';

@@ -47,7 +47,8 @@ import { QuotaRateLimiter } from '../service/limits/quota_rate_limiter.ts';
 import { type Middleware, withMiddleware } from '../service/pipeline.ts';
 import { refuseEmptyPath } from '../storage/disk/foreign_directory.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
-import { callHeap, heapShareBytes, processMemory } from '../storage/process_memory.ts';
+import { heapShareBytes, parsedHeap, workerHeap } from '../storage/heap_account.ts';
+import { processMemory } from '../storage/process_memory.ts';
 import { maxCommandItems } from '../wire/bytes/request_size.ts';
 import type { MemberAddRequest } from '../wire/messages/messages.ts';
 import { AddressReconciler } from './address_reconciler.ts';
@@ -399,7 +400,8 @@ async function startNodeAndListeners(
   memory.track('heap_sessions', heapShareBytes('sessions'), () => stateMachine.sessions.heapBytes);
   const { operationHeap } = node.parts.writes;
   memory.track('heap_writes', operationHeap.limitBytes, () => operationHeap.heldBytes);
-  memory.track('heap_calls', callHeap.limitBytes, () => callHeap.heldBytes);
+  const callBytes = workerHeap.limitBytes + parsedHeap.limitBytes;
+  memory.track('heap_calls', callBytes, () => workerHeap.heldBytes + parsedHeap.heldBytes);
   const parts = {
     service,
     memory,

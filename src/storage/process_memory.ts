@@ -17,7 +17,6 @@ import {
   BASE_CACHE_BYTES,
   CACHE_STEP_BYTES,
   defaultBudgetBytes,
-  HEAP_SHARES,
   LIMIT_BYTES_PER_THREAD,
   MAX_CACHE_BYTES,
   type MemoryPlan,
@@ -50,21 +49,6 @@ export function processMemory(): ProcessMemory {
     },
   };
 }
-
-export const heapLimitBytes = (): number => memoryLimit().heapBytes;
-
-export function heapShareBytes(share: keyof typeof HEAP_SHARES): number {
-  const { heapBytes, lastingHeapBytes } = memoryLimit();
-  return Math.floor(
-    (share === 'clients' || share === 'watches' ? lastingHeapBytes : heapBytes) * HEAP_SHARES[share],
-  );
-}
-
-/** The heap that running calls have reserved, in all stores. */
-export const callHeap = { limitBytes: heapShareBytes('calls'), heldBytes: 0 };
-
-/** The heap that watches and connections have reserved, in all stores. */
-export const clientHeap = { limitBytes: heapShareBytes('clients'), heldBytes: 0 };
 
 export const memoryPlanOf = (config: StorageConfig, memory = processMemory()): MemoryPlan =>
   planMemory(config.memoryBytes ?? defaultBudgetBytes(memory.limitBytes));

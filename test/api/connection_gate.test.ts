@@ -15,7 +15,7 @@ import { http1Server } from '../../src/api/http/http1.ts';
 import { restApi } from '../../src/api/rest/rest_api.ts';
 import { addressLimitKey } from '../../src/foundation/address.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { clientHeap } from '../../src/storage/process_memory.ts';
+import { clientHeap } from '../../src/storage/heap_account.ts';
 import { SocketWriter } from '../../src/wire/bytes/socket_writer.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';

@@ -5,7 +5,7 @@ import { connect as connectHttp2 } from 'node:http2';
 import { connect as connectTcp } from 'node:net';
 import * as assert from 'uvu/assert';
 import { NodeAuthService } from '../../src/node/calls/auth_service.ts';
-import { callHeap, clientHeap } from '../../src/storage/process_memory.ts';
+import { clientHeap, parsedHeap, workerHeap } from '../../src/storage/heap_account.ts';
 import { test } from '../support/suite.ts';
 import { eventually, turns, until } from '../support/waiting.ts';
 import { startTestServer, type TestServer } from './conformance/one_server.ts';
@@ -75,7 +75,7 @@ for (const [name, send] of Object.entries(CLIENTS))
         await turns(2);
       }
       await eventually('the call has ended', async () => (await held()).length === 0 || undefined);
-      assert.is(callHeap.heldBytes, 0);
+      assert.is(workerHeap.heldBytes + parsedHeap.heldBytes, 0);
     });
 
 test.run();

@@ -9,7 +9,8 @@ import * as assert from 'uvu/assert';
 import { CONNECTION_BYTES } from '../../src/api/admission/connection_gate.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
-import { clientHeap, heapLimitBytes, heapShareBytes } from '../../src/storage/process_memory.ts';
+import { clientHeap, heapShareBytes } from '../../src/storage/heap_account.ts';
+import { memoryLimit } from '../../src/storage/memory_limit.ts';
 import { writeHello, writeWatch } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { test } from '../support/suite.ts';
@@ -97,15 +98,15 @@ for (const [name, open] of Object.entries(CLIENTS))
       await until(async () => (await openCount()) === 0 && clientHeap.heldBytes <= idleBytes);
       assert.ok(used <= counted, `a watch takes ${used} bytes and counts as ${counted}`);
       // A limit of 512 MiB gives a heap of 259 MiB, in which earlier releases held 88,000 watches.
-      assert.ok(88_000 * counted <= (259 * 2 ** 20 * heapShareBytes('watches')) / heapLimitBytes());
+      assert.ok(88_000 * counted <= (259 * 2 ** 20 * heapShareBytes('watches')) / memoryLimit().heapBytes);
     });
 
 /** Runs `body` while watches have no room, but connections have. */
 async function whileFull(body: (makeRoom: () => void) => Promise<void>): Promise<void> {
   let takenBytes = heapShareBytes('watches');
-  clientHeap.heldBytes += takenBytes;
+  clientHeap.add(takenBytes);
   const makeRoom = (): void => {
-    clientHeap.heldBytes -= takenBytes;
+    clientHeap.add(-takenBytes);
     takenBytes = 0;
   };
   await body(makeRoom).finally(makeRoom);

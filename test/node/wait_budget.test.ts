@@ -2,6 +2,7 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { WaitBudget } from '../../src/node/queues/wait_budget.ts';
+import { HeapShare } from '../../src/storage/heap_account.ts';
 import { test } from '../support/suite.ts';
 
 const prefix = new Uint8Array(0);
@@ -19,7 +20,7 @@ function fill(budget: WaitBudget, holder: string, held?: number[]) {
 }
 
 test('leaves room for the next user, and gives memory back', () => {
-  const budget = new WaitBudget(64 * 8 * 1024);
+  const budget = new WaitBudget(new HeapShare(64 * 8 * 1024));
   const taken = ['ann', 'bob', 'cem'].map((user) => fill(budget, user));
   assert.equal(
     taken.map(({ length }) => length),
@@ -30,11 +31,13 @@ test('leaves room for the next user, and gives memory back', () => {
 });
 
 test('charges a call for the claims that it names', () => {
-  assert.is(fill(new WaitBudget(64 * 8 * 1024), 'ann', Array(3 * 1024).fill(1)).length, 8);
+  assert.is(fill(new WaitBudget(new HeapShare(64 * 8 * 1024)), 'ann', Array(3 * 1024).fill(1)).length, 8);
 });
 
 test('charges a call for the name of its queue', () => {
-  assert.throws(() => new WaitBudget(16 * 1024).take('ann', { prefix: new Uint8Array(9 * 1024) }));
+  assert.throws(() =>
+    new WaitBudget(new HeapShare(16 * 1024)).take('ann', { prefix: new Uint8Array(9 * 1024) }),
+  );
 });
 
 test.run();

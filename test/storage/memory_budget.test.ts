@@ -7,17 +7,14 @@ import { realPorts } from '../../src/foundation/real_ports.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { defaultBudgetBytes, planMemory } from '../../src/foundation/settings/memory_budget.ts';
 import { open } from '../../src/index.ts';
+import { holdOperations } from '../../src/node/calls/operation_heap.ts';
 import { WaitBudget } from '../../src/node/queues/wait_budget.ts';
 import { fitSizes } from '../../src/node/replication/fitted_sizes.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
+import { clientHeap, HeapShare, heapShareBytes } from '../../src/storage/heap_account.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
-import {
-  callHeap,
-  heapShareBytes,
-  largestMemtableBytes,
-  StoreMemory,
-} from '../../src/storage/process_memory.ts';
+import { largestMemtableBytes, StoreMemory } from '../../src/storage/process_memory.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { test } from '../support/suite.ts';
 import { SteppedPorts } from './stepped_ports.ts';
@@ -193,28 +190,36 @@ test('stalls writes when one overfilled memtable takes the memory of all frozen 
   await engine.close();
 });
 
-test('lets a request wait while workers and parsed values together exceed their heap', async () => {
-  const before = callHeap.heldBytes;
+test('refuses workers, values and operations that would exceed the heap together, but no lone call', async () => {
   const workers = new WaitBudget();
-  const request = { prefix: new Uint8Array(MIB), held: undefined };
-  const count = Math.floor((0.9 * heapShareBytes('waitingWorkers')) / MIB);
-  const releases = Array.from({ length: count }, (_, n) => workers.take(`worker ${n}`, request));
+  const work = () => workers.take('worker', { prefix: new Uint8Array(2 * MIB), held: undefined });
+  const operations = new HeapShare(heapShareBytes('pendingOperations'));
   const ends: (() => void)[] = [];
-  const parse = (bytes: number) =>
-    withHeapShare({ api: { ports: realPorts() }, options: {} }, '', (hold) => {
-      hold('value', bytes);
-      return new Promise<void>((resolve) => ends.push(resolve));
-    });
-  const calls = [parse(heapShareBytes('parsedValuesOfUser') - 2 * MIB), parse(MIB)];
-  const started: number[] = [];
-  for (const [n, call] of calls.entries()) {
-    await new Promise(setImmediate);
-    started.push(ends.length);
-    ends[n]!();
-    await call;
+  const pending = () => new Promise<void>((resolve) => ends.push(resolve));
+  const parse = (user: string) =>
+    withHeapShare(
+      { api: { ports: realPorts() }, options: { identity: { user, generation: 1 } } },
+      '',
+      (hold) => {
+        hold('value', 2 * MIB);
+        return pending();
+      },
+    );
+  const takenBytes = clientHeap.freeBytes - MIB;
+  clientHeap.add(takenBytes);
+  try {
+    assert.throws(work, /too many workers/);
+    const lone = [parse('ann'), holdOperations(operations, 2_048, pending)];
+    assert.is(await parse('bob').catch((error) => error.code), 'RATE_LIMITED');
+    assert.throws(() => holdOperations(operations, 17, pending), /heap_writes/);
+    assert.is(clientHeap.freeBytes, -3 * MIB);
+    for (const end of ends) end();
+    await Promise.all(lone);
+    assert.is(clientHeap.freeBytes, MIB);
+  } finally {
+    clientHeap.add(-takenBytes);
   }
-  for (const release of releases) release();
-  assert.equal([started, callHeap.heldBytes], [[1, 2], before]);
+  work()();
 });
 
 test.run();

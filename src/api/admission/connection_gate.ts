@@ -18,7 +18,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { ListenerConfig } from '../../foundation/settings/config.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { isSocket } from '../../foundation/streams/net_streams.ts';
-import { clientHeap } from '../../storage/process_memory.ts';
+import { clientHeap } from '../../storage/heap_account.ts';
 import { type Descriptors, processDescriptors } from './descriptors.ts';
 import { REFUSED_TIMEOUT_MS, type RefusalEncoder, sendRefusal } from './refusal.ts';
 import type { ClientLimit, RejectionLog } from './rejection_log.ts';
@@ -63,7 +63,7 @@ export class ClientHeap {
 
   /** Whether there is no room for a further call. */
   get isFull(): boolean {
-    return this.#calls >= ASSURED_CALLS && clientHeap.heldBytes >= clientHeap.limitBytes;
+    return this.#calls >= ASSURED_CALLS && clientHeap.freeBytes <= 0;
   }
 
   /** The error for a further call, if there is no room for it. */
@@ -84,7 +84,7 @@ export class ClientHeap {
   add(bytes: number): void {
     if (this.#isClosed) return;
     this.#heldBytes += bytes;
-    clientHeap.heldBytes += bytes;
+    clientHeap.add(bytes);
   }
 
   /** Returns whether the connection may keep output buffers of this size. Otherwise it must drop them. */
@@ -193,7 +193,7 @@ export class ConnectionGate {
     const graceCount = isSilent ? this.#graceCount : 0;
     if (isSocket(stream) && this.#spareDescriptors() + graceCount < 0)
       return ['descriptors', this.#descriptorMessage];
-    if (clientHeap.heldBytes + CONNECTION_BYTES * (1 - graceCount) > clientHeap.limitBytes)
+    if (CONNECTION_BYTES * (1 - graceCount) > clientHeap.freeBytes)
       return ['memory', `too many connections: ${heapMessage()}`];
     return undefined;
   }

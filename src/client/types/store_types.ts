@@ -583,8 +583,10 @@ export interface Store<In = Value, Out = Bytes, K = Uint8Array> extends AsyncDis
    * Acquires the named lock, waiting until it is free. The lock is held until it is released or lost.
    * @throws KvError TIMEOUT, CANCELLED, LEASE_EXPIRED
    * @example
-   * await using lock = await store.lock('invoices', { timeoutMs: 5_000 });
-   * console.log(lock.fence);
+   * {
+   *   await using lock = await store.lock('invoices', { timeoutMs: 5_000 });
+   *   console.log(lock.fence);
+   * }
    */
   lock(name: AnyKey, options?: ContendOptions): Promise<Lock>;
   /**

@@ -60,27 +60,6 @@ export const MAX_CACHE_BYTES = (3 / 4) * TABLE_MEMORY_BYTES;
 /** The version cache takes this much for each byte of the block cache, also of a configured one. */
 export const VERSION_CACHE_SHARE = 1 / 8;
 
-/** Shares of the JavaScript heap, whose limit V8 derives from the container's. */
-export const HEAP_SHARES = {
-  /** The results that sessions keep for retries. */
-  sessions: 1 / 6,
-  /** `waitingWorkers` and `parsedValues` of all stores together. Beyond it, requests wait to be parsed. */
-  calls: 1 / 2,
-  waitingWorkers: 1 / 3,
-  parsedValues: 3 / 8,
-  parsedValuesOfUser: 1 / 4,
-  /** The decoded operations of a store's pending transactions. */
-  pendingOperations: 1 / 4,
-  /**
-   * Watches and connections, which stay for as long as their clients like. Watches leave connections a part.
-   */
-  clients: 3 / 4,
-  watches: 11 / 16,
-  /** These two only cap one response, which is held for a moment. */
-  rangeRecords: 5 / 16,
-  previousValues: 1 / 8,
-} as const;
-
 export type MemoryPlan = Readonly<Record<keyof typeof SIZES, number>> & {
   readonly memoryBytes: number;
   /** What the other parts leave for cached blocks, filters and indexes. */

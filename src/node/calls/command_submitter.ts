@@ -35,6 +35,7 @@ import { NATS_CALLER } from '../../service/caller.ts';
 import { type Identity, INTERNAL_IDENTITY } from '../../service/identity.ts';
 import { type CallOptions, throwIfFailed } from '../../service/service.ts';
 import { orderOf, type TicketSource, type WriteTicket } from '../../service/session_order.ts';
+import { HeapShare, heapShareBytes } from '../../storage/heap_account.ts';
 import { maxCommandItems } from '../../wire/bytes/request_size.ts';
 import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
@@ -48,7 +49,7 @@ import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
-import { OperationHeap, UNCOUNTED_OPERATIONS } from './operation_heap.ts';
+import { holdOperations, UNCOUNTED_OPERATIONS } from './operation_heap.ts';
 import { PlainPuts } from './plain_puts.ts';
 import { Preflight } from './preflight.ts';
 import { SessionEviction } from './session_eviction.ts';
@@ -123,7 +124,7 @@ export class CommandSubmitter {
   readonly #plainPuts: PlainPuts;
   readonly admission: WaitingWrites;
   readonly memory: WriteMemory<Submission>;
-  readonly operationHeap = new OperationHeap();
+  readonly operationHeap = new HeapShare(heapShareBytes('pendingOperations'));
 
   constructor(replicator: Host, options: CommandSubmitterOptions) {
     this.#replicator = replicator;
@@ -251,7 +252,9 @@ export class CommandSubmitter {
     const operations = shape === undefined ? 0 : shape.keys + shape.ranges;
     if (operations <= UNCOUNTED_OPERATIONS || (source === 'caller' && call?.caller === undefined))
       return this.memory.admit(submission, source, proceed);
-    return this.operationHeap.hold(operations, () => this.memory.admit(submission, source, proceed));
+    return holdOperations(this.operationHeap, operations, () =>
+      this.memory.admit(submission, source, proceed),
+    );
   }
 
   readonly #submitAdmitted = (submission: Submission): MaybePromise<CommandResult> => {

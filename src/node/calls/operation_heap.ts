@@ -10,7 +10,7 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import { heapShareBytes } from '../../storage/process_memory.ts';
+import type { HeapShare } from '../../storage/heap_account.ts';
 
 const OPERATION_BYTES = 1024;
 /**
@@ -20,29 +20,25 @@ const OPERATION_BYTES = 1024;
  */
 export const UNCOUNTED_OPERATIONS = 16;
 
-export class OperationHeap {
-  limitBytes = heapShareBytes('pendingOperations');
-  heldBytes = 0;
-
-  /**
-   * Calls `submit`, and counts the transaction's operations towards `limitBytes` until it has its outcome.
-   * @throws KvError OVERLOADED if the operations of all pending transactions would together exceed
-   * `limitBytes`
-   */
-  hold<T>(operations: number, submit: () => MaybePromise<T>): MaybePromise<T> {
-    const bytes = operations * OPERATION_BYTES;
-    if (this.heldBytes > 0 && this.heldBytes + bytes > this.limitBytes)
-      throw new KvError(
-        'OVERLOADED',
-        `too many operations in pending transactions (heap_writes, ${this.limitBytes} bytes); try again`,
-      );
-    const outcome = submit();
-    if (!(outcome instanceof Promise)) return outcome;
-    this.heldBytes += bytes;
-    const release = (): void => {
-      this.heldBytes -= bytes;
-    };
-    outcome.then(release, release);
-    return outcome;
-  }
+/**
+ * Calls `submit`, and reserves the heap of the transaction's operations until it has its outcome.
+ * @throws KvError OVERLOADED
+ */
+export function holdOperations<T>(
+  heap: HeapShare,
+  count: number,
+  submit: () => MaybePromise<T>,
+): MaybePromise<T> {
+  const bytes = count * OPERATION_BYTES;
+  if (heap.heldBytes > 0 && bytes > heap.freeBytes)
+    throw new KvError(
+      'OVERLOADED',
+      `too many operations in pending transactions (heap_writes, ${heap.limitBytes} bytes); try again`,
+    );
+  const outcome = submit();
+  if (!(outcome instanceof Promise)) return outcome;
+  heap.add(bytes);
+  const release = (): void => heap.add(-bytes);
+  outcome.then(release, release);
+  return outcome;
 }

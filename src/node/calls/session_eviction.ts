@@ -16,7 +16,7 @@ import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { MAX_SESSION_RESULTS } from '../../kv/model/limits.ts';
 import type { SessionUsage } from '../../kv/sessions.ts';
-import { heapShareBytes } from '../../storage/process_memory.ts';
+import { heapShareBytes } from '../../storage/heap_account.ts';
 import type { Uses } from '../replication/replicator.ts';
 
 /**

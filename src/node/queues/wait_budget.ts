@@ -10,7 +10,7 @@
  */
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { callHeap, heapShareBytes } from '../../storage/process_memory.ts';
+import { type HeapShare, workerHeap } from '../../storage/heap_account.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 
 /**
@@ -22,10 +22,10 @@ const FENCE_HEAP_BYTES = 8;
 
 export class WaitBudget {
   readonly #heldBy = new ChurnMap<string, number>();
-  #freeBytes: number;
+  readonly #heap: HeapShare;
 
-  constructor(maxBytes = heapShareBytes('waitingWorkers')) {
-    this.#freeBytes = maxBytes;
+  constructor(heap = workerHeap) {
+    this.#heap = heap;
   }
 
   /**
@@ -34,7 +34,7 @@ export class WaitBudget {
    */
   take(holder: string, { prefix, held }: Pick<WorkRequest, 'prefix' | 'held'>): () => void {
     const bytes = CALL_HEAP_BYTES + prefix.length + FENCE_HEAP_BYTES * (held?.length ?? 0);
-    if ((this.#heldBy.get(holder) ?? 0) + bytes > this.#freeBytes)
+    if ((this.#heldBy.get(holder) ?? 0) + bytes > this.#heap.freeBytes)
       throw new KvError(
         'OVERLOADED',
         'too many workers wait for jobs: use fewer, or give the node more heap',
@@ -47,7 +47,6 @@ export class WaitBudget {
     const total = (this.#heldBy.get(holder) ?? 0) + bytes;
     if (total === 0) this.#heldBy.delete(holder);
     else this.#heldBy.set(holder, total);
-    this.#freeBytes -= bytes;
-    callHeap.heldBytes += bytes;
+    this.#heap.add(bytes);
   }
 }

@@ -4,12 +4,12 @@ import * as assert from 'uvu/assert';
 import { withHeapShare } from '../../../src/api/rest/routing/heap_share.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { tryParseJson } from '../../../src/foundation/stored_json.ts';
-import { heapLimitBytes } from '../../../src/storage/process_memory.ts';
+import { memoryLimit } from '../../../src/storage/memory_limit.ts';
 import { countJsonParts, isJsonByTokens } from '../../../src/wire/bytes/json_outline.ts';
 import { spanOfField } from '../../../src/wire/bytes/json_scanner.ts';
 import { test } from '../../support/suite.ts';
 
-const USER_BYTES = Math.floor(heapLimitBytes() / 4);
+const USER_BYTES = Math.floor(memoryLimit().heapBytes / 4);
 const api = { ports: realPorts() };
 const callOf = (user: string) => ({ api, options: { identity: { user, generation: 1, expiresAtMs: 0 } } });
 const outcomeOf = (user: string, bytes: number): Promise<string> =>

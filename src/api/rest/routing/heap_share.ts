@@ -4,7 +4,7 @@
  * Invariants:
  * - The requests of one user hold at most a quarter of the heap, and those of all users half as much again,
  *   so one user always leaves room for another.
- * - While these requests and the waiting workers exceed `callHeap`, a new request waits for one to end.
+ * - A request that is alone needs no room beside watches and workers.
  * - Small requests have a reserve beyond that, which only their own user can use up.
  */
 import { type PlainView, plainView } from '../../../client/plain_view.ts';
@@ -14,11 +14,10 @@ import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { TurnShare } from '../../../foundation/turns.ts';
 import type { CallOptions } from '../../../service/service.ts';
-import { callHeap, heapShareBytes } from '../../../storage/process_memory.ts';
+import { heapShareBytes, parsedHeap } from '../../../storage/heap_account.ts';
 import { countJsonParts } from '../../../wire/bytes/json_outline.ts';
 
 const USER_BYTES = heapShareBytes('parsedValuesOfUser');
-const ALL_BYTES = heapShareBytes('parsedValues');
 const SMALL_BYTES = 128 * 1024;
 const SMALL_RESERVE_BYTES = USER_BYTES / 8;
 const PART_HEAP_BYTES = 32;
@@ -33,8 +32,6 @@ interface UserShare {
 
 /** Of the users with a running request. Callers without a login count as one. */
 const shares = new Map<string, UserShare>();
-let heldBytes = 0;
-const waiting: (() => void)[] = [];
 
 /** Estimates what JSON takes once it is parsed. */
 export const parsedBytesOf = (json: Uint8Array): number =>
@@ -72,8 +69,6 @@ export async function withHeapShare<T>(
   remedy: string,
   work: (hold: Hold, turns: TurnShare) => Promise<T>,
 ): Promise<T> {
-  while (heldBytes > 0 && callHeap.heldBytes > callHeap.limitBytes)
-    await new Promise<void>((resolve) => waiting.push(resolve));
   const user = options.identity?.user ?? '';
   const share = shares.get(user) ?? { requests: 0, heldBytes: 0, turns: new WeakMap() };
   const turns = share.turns.get(ports) ?? new TurnShare(ports, { pausesIfLong: true });
@@ -89,7 +84,7 @@ export async function withHeapShare<T>(
     if (sizeBytes > USER_BYTES) throw tooLarge(sizeBytes, remedy);
     const fits =
       sizeBytes > SMALL_BYTES
-        ? userBytes <= USER_BYTES && heldBytes + moreBytes <= ALL_BYTES
+        ? userBytes <= USER_BYTES && (moreBytes <= parsedHeap.freeBytes || parsedHeap.heldBytes === ownBytes)
         : userBytes <= USER_BYTES + SMALL_RESERVE_BYTES;
     if (!fits)
       throw new KvError('RATE_LIMITED', "other large requests hold the node's heap: try again", {
@@ -98,17 +93,14 @@ export async function withHeapShare<T>(
     held.set(name, bytes);
     ownBytes = sizeBytes;
     share.heldBytes = userBytes;
-    heldBytes += moreBytes;
-    callHeap.heldBytes += moreBytes;
+    parsedHeap.add(moreBytes);
   };
   try {
     return await work(hold, turns);
   } finally {
     hasEnded = true;
-    heldBytes -= ownBytes;
-    callHeap.heldBytes -= ownBytes;
+    parsedHeap.add(-ownBytes);
     share.heldBytes -= ownBytes;
     if (--share.requests === 0) shares.delete(user);
-    for (const wake of waiting.splice(0)) wake();
   }
 }

@@ -24,7 +24,7 @@ import {
   type WatchHandle,
   type WatchSink,
 } from '../../../service/service.ts';
-import { clientHeap, heapShareBytes } from '../../../storage/process_memory.ts';
+import { clientHeap, heapShareBytes } from '../../../storage/heap_account.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import type { Recipient, WatchDeliveries } from './watch_deliveries.ts';
 
@@ -66,7 +66,7 @@ export function openWatch(
   // The heap limit for watches applies only to remote clients. A program that embeds the store manages its
   // own heap.
   const isClient = caller !== undefined || responseMemory !== undefined;
-  if (isClient && clientHeap.heldBytes + heapBytes > LIMIT_BYTES)
+  if (isClient && clientHeap.freeBytes - heapBytes < clientHeap.limitBytes - LIMIT_BYTES)
     throw new KvError(
       'OVERLOADED',
       `too many watches on this node: watches and connections may take ${LIMIT_BYTES} bytes of its heap (heap_clients); close some, use another node, or give this one more memory`,
@@ -119,7 +119,7 @@ export class OpenWatch implements WatcherSink, WatchHandle {
     this.fromRevision = hub.nextRevision(this.#id) ?? fromRevision;
     open.set(this.#id, this);
     this.#heapBytes = heapBytes;
-    clientHeap.heldBytes += heapBytes;
+    clientHeap.add(heapBytes);
   }
 
   resume(): void {
@@ -164,7 +164,7 @@ export class OpenWatch implements WatcherSink, WatchHandle {
   }
 
   protected release(): void {
-    if (this.host.open.delete(this.#id)) clientHeap.heldBytes -= this.#heapBytes;
+    if (this.host.open.delete(this.#id)) clientHeap.add(-this.#heapBytes);
   }
 }
 

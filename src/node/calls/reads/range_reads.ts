@@ -30,7 +30,7 @@ import {
 } from '../../../kv/ranges/range_collector.ts';
 import type { Bounds, RangeCounts } from '../../../kv/ranges/range_counts.ts';
 import type { CallOptions, ResponseMemory, ResponseReservation, Service } from '../../../service/service.ts';
-import { heapShareBytes } from '../../../storage/process_memory.ts';
+import { heapShareBytes } from '../../../storage/heap_account.ts';
 import type {
   RangePageRequest,
   RangePageResponse,

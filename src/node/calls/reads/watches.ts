@@ -26,7 +26,7 @@ import {
 import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
 import { LEFT_BEHIND, type WatchHandle, type WatchSink } from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
-import { heapShareBytes } from '../../../storage/process_memory.ts';
+import { heapShareBytes } from '../../../storage/heap_account.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import { previousTooLarge } from '../../../wire/messages/watch_revisions.ts';
 import type { StopReason } from '../../stop_reason.ts';
