@@ -60,6 +60,8 @@ const SUSPECT_MS = STUCK_MS / STUCK_CHECKS;
 const SMALL_FRACTION = 1 / 16;
 /** Fraction of an address's share available to large responses for clients not yet proven to read. */
 const UNPROVEN_FRACTION = 3 / 4;
+/** Two responses with a value of the greatest size, of which one may be Base64. */
+const TWO_VALUES_BYTES = 20 * 1024 * 1024;
 /** Accepting this much proves that a client reads, because it exceeds the OS socket buffers. */
 const PROVEN_READER_BYTES = 8 * 1024 * 1024;
 
@@ -72,7 +74,7 @@ const noMemoryError = lazy(
     ),
 );
 
-export interface ResponseBudgetOptions {
+interface ResponseBudgetOptions {
   readonly limitBytes: number;
   readonly ports: Ports;
   readonly log?: ((message: string, details?: Readonly<Record<string, unknown>>) => void) | undefined;
@@ -228,7 +230,9 @@ export class ResponseBudget {
     const fits = (all: MemoryUsage, limitBytes: number): boolean =>
       otherBytes(all) <= all.limitBytes * SMALL_FRACTION || otherBytes(all) + bytes <= limitBytes;
     const capBytes = connection.isKnownToRead ? share.limitBytes : share.limitBytes * UNPROVEN_FRACTION;
-    return fits(share, capBytes) && fits(this.#total, this.#total.limitBytes);
+    // One slow download of a large value must not keep its address from a second one.
+    const shareBytes = 2 * bytes > capBytes ? Math.max(capBytes, TWO_VALUES_BYTES) : capBytes;
+    return fits(share, shareBytes) && fits(this.#total, this.#total.limitBytes);
   }
 
   /** Whether `bytes` would take the room that the foremost read needs next, and could otherwise have. */
@@ -602,9 +606,10 @@ class ResponseHold implements ResponseReservation {
       this.#set(bytes);
       return undefined;
     }
+    // A response that has grown will go on. Request double, so that the read does not restart many times.
+    const isGrowing = this.bytes > 0 && bytes > MIN_ALLOWANCE_BYTES;
     this.#releaseBytes();
-    // A large response will keep growing. Request double, so that the read does not restart many times.
-    return this.#budget.wait(this, bytes > MIN_ALLOWANCE_BYTES ? 2 * bytes : bytes, deadlineMs);
+    return this.#budget.wait(this, isGrowing ? 2 * bytes : bytes, deadlineMs);
   }
 
   charge(bytes: number): void {

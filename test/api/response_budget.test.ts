@@ -2,9 +2,11 @@
  * Tests the response memory budget in virtual time: each client's share, waiting for capacity, and which
  * connections get closed.
  */
+
 import * as assert from 'uvu/assert';
 import { type ConnectionBudget, ResponseBudget } from '../../src/api/response_budget.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { defaultBudgetBytes, planMemory } from '../../src/foundation/settings/memory_budget.ts';
 import type { ResponseReservation } from '../../src/service/service.ts';
 import { test } from '../support/suite.ts';
 import { settled, TestTime } from '../support/test_time.ts';
@@ -81,6 +83,20 @@ test('allows a response above the memory budget when little else is buffered', a
   assert.is(budget.heldBytes, 101 * MIB);
   large.read();
   assert.is(budget.heldBytes, MIB);
+});
+
+test('serves a value of 8 MB beside its slow download from the same address, with the budget of 512 MiB', async () => {
+  const { connect } = setup(planMemory(defaultBudgetBytes(512 * MIB)).maxQueuedBytes);
+  connect('10.0.0.1').setOutput(8e6);
+  const [second, third] = [connect('10.0.0.1').begin(), connect('10.0.0.1').begin()];
+  assert.is(second.grow(8e6, DEADLINE_MS), undefined);
+  let isServed = false;
+  void third.grow(8e6, DEADLINE_MS)?.then(() => (isServed = true));
+  await settled();
+  assert.is(isServed, false, 'a third one waits');
+  second.release();
+  await settled();
+  assert.ok(isServed);
 });
 
 test('limits stalled clients to a share of the response budget, so others are still served', async () => {
