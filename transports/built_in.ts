@@ -22,7 +22,7 @@ import type { PeerTransport } from './peer_transport.ts';
 const BUILT_IN = Symbol.for('kvorum.builtInTransport');
 const NATS_CONNECT_TIMEOUT_MS = 10_000;
 
-export type TransportSettings = Readonly<Record<string, Readonly<Record<string, unknown>>>>;
+type TransportSettings = Readonly<Record<string, Readonly<Record<string, unknown>>>>;
 type BuiltIn = PeerTransport & { readonly settings: TransportSettings };
 
 const builtIn = (settings: TransportSettings, transport: PeerTransport): PeerTransport =>

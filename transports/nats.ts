@@ -22,7 +22,7 @@ import type { ConnectorEvents, PeerConnector, PeerIdentity, PeerSocket } from '.
  */
 const WINDOW_BYTES = 4 * 1024 * 1024;
 
-export interface NatsConnectorOptions {
+interface NatsConnectorOptions {
   readonly bus: Bus;
   readonly cluster: string;
   /** This node's name in subjects. */

@@ -23,7 +23,7 @@ export interface PeerCertificateRules {
   readonly allowedHostname?: string | undefined;
 }
 
-export interface PresentedCertificate {
+interface PresentedCertificate {
   /** Undefined if the peer presented no certificate. */
   readonly certificate: X509Certificate | undefined;
   /** The TLS verification error code. Undefined if the certificate is valid and from a trusted CA. */

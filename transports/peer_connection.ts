@@ -21,7 +21,7 @@ export const CLOSED_BY_PEER = 'closed by the peer';
 export const REPLACED = 'replaced by a newer connection';
 /** The renewal timed out. Frames in flight may be lost. */
 export const RENEWAL_TIMED_OUT = 'connection renewal timed out';
-export const TLS_REFUSED = 'the peer uses TLS, but peerTls.mode is off on this node';
+const TLS_REFUSED = 'the peer uses TLS, but peerTls.mode is off on this node';
 
 export interface PeerConnectionSettings {
   readonly ports: Ports;
@@ -32,7 +32,7 @@ export interface PeerConnectionSettings {
   readonly handshakeTimeoutMs: number;
 }
 
-export interface PeerConnectionEvents {
+interface PeerConnectionEvents {
   /** Receives each frame that arrives before `establish`. Throwing a KvError closes the connection. */
   handshake(payload: Uint8Array): void;
   /** Receives the payload of a data frame. Throwing a KvError closes the connection. */

@@ -21,11 +21,11 @@ import { ByteReader, ByteWriter } from '../src/wire/bytes/varint.ts';
 /** IDs from this value up are never assigned to members, so the probed node sees an unknown peer. */
 export const FIRST_PROBE_ID = 2 ** 52;
 
-export const PEER_PROTOCOL_VERSION = 1;
+const PEER_PROTOCOL_VERSION = 1;
 /** Maximum frame size before the handshake completes. */
 export const MAX_HANDSHAKE_BYTES = 512;
 
-export const KIND_HELLO = 1;
+const KIND_HELLO = 1;
 export const KIND_WELCOME = 2;
 export const KIND_REFUSAL = 3;
 export const KIND_PING = 4;

@@ -31,7 +31,7 @@ export interface SocketLayer {
 /** TCP keepalive stops firewalls from dropping idle connections, such as those between two followers. */
 export const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 30_000 } as const;
 
-export const plainSockets: SocketLayer = {
+const plainSockets: SocketLayer = {
   dial(address, ready) {
     return netConnect({ host: address.host, port: address.port, ...SOCKET_OPTIONS }, ready);
   },

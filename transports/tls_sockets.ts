@@ -22,7 +22,7 @@ import { checkPeerCertificate, type PeerCertificateRules } from './peer_certific
 import type { Refusal } from './peer_handshake.ts';
 import { type AcceptEvents, SOCKET_OPTIONS, type SocketLayer } from './tcp.ts';
 
-export interface TlsSocketsOptions {
+interface TlsSocketsOptions {
   readonly credentials: TlsCredentials;
   readonly rules: PeerCertificateRules;
   /** Whether to accept and dial plaintext connections for peers that do not use TLS yet. */

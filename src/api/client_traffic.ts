@@ -6,7 +6,7 @@
 import type { ByteStream, Listen } from '../foundation/streams/byte_stream.ts';
 
 /** kvorum: the binary protocol; http: etcd and REST; nats: the binary protocol over a NATS server. */
-export type ClientProtocol = 'kvorum' | 'http' | 'nats';
+type ClientProtocol = 'kvorum' | 'http' | 'nats';
 
 class ProtocolTraffic {
   accepted = 0;

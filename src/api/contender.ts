@@ -29,7 +29,7 @@ export const MAX_CONTENDERS = 4_096;
 const contenderCounts = new WeakMap<Ports, { waiting: number }>();
 
 /** How long a client waits. */
-export interface WaitLimits {
+interface WaitLimits {
   /** Aborts when the client disconnects or the node closes. */
   readonly signal: AbortSignal;
   /** Timeout for the whole call. Undefined means no timeout. */

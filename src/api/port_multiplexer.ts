@@ -15,7 +15,7 @@ import { HEAD_BYTES } from './admission/refusal.ts';
 const FIRST_LETTER = 0x41;
 const LAST_LETTER = 0x5a;
 
-export interface MultiplexOptions extends Pick<GateOptions, 'ports' | 'config' | 'rejections'> {
+interface MultiplexOptions extends Pick<GateOptions, 'ports' | 'config' | 'rejections'> {
   /** Receives the connections that do not use Kvorum's own protocol. */
   readonly others: (stream: ByteStream) => void;
   /** Default: listen on TCP. */

@@ -36,7 +36,7 @@ import { BatchQueue, watchBatches } from './watch_batches.ts';
 
 type ReadService = Pick<Service, 'get' | 'scan' | 'range' | 'watch'>;
 
-export interface ServiceChannelOptions {
+interface ServiceChannelOptions {
   /** Used to enforce timeouts that the service does not enforce itself. */
   readonly timers?: Timers | undefined;
   /** In whose name the calls are made. Without it they have full permissions, and no caller. */

@@ -32,7 +32,7 @@ interface ArchiveHealth {
   readonly problems: readonly string[];
 }
 
-export interface HealthOptions {
+interface HealthOptions {
   readonly nowMs: number;
   /** A greater lag is reported as a problem. */
   readonly maxLagMs: number;

@@ -13,7 +13,7 @@ const STEP_SHARE = 1 / 16;
 const BUSY_CHECK_MS = 5;
 const IDLE_CHECK_MS = 200;
 
-export interface BufferHeap {
+interface BufferHeap {
   /** The size of all buffers, alive or not yet collected. */
   bufferBytes(): number;
   collect(): void;
@@ -25,7 +25,7 @@ export function collectBuffers(heap: BufferHeap, limitBytes: number, after: Afte
   collectAbove(() => limitBytes * START_SHARE, heap.bufferBytes, heap.collect, limitBytes, after);
 }
 
-export interface ObjectHeap {
+interface ObjectHeap {
   /** What the heap may take of the real memory. */
   readonly limitBytes: number;
   /** The size of all objects, alive or not yet collected. */

@@ -37,7 +37,7 @@ const FIRST_KEY = {
   maxBytes: 1,
 };
 
-export interface StoreParts {
+interface StoreParts {
   /** REQUIRES: it needs no session. */
   readonly channel: Channel;
   /** Returns true while a call, a watch or work of the store's own is pending. */

@@ -48,7 +48,7 @@ export function formatAddress(host: string, port: number): string {
 }
 
 /** A parsed list of node endpoints. */
-export interface ParsedEndpoints {
+interface ParsedEndpoints {
   /** The addresses as HOST:PORT, without a scheme. */
   readonly addresses: readonly string[];
   /** True for https://, false for http://, and undefined if no endpoint has a scheme. */

@@ -8,14 +8,14 @@ const GROUP_WRITE = 0o020;
 const GROUP_READ = 0o040;
 const ROOT = 0;
 
-export interface FileAccess {
+interface FileAccess {
   readonly mode: number;
   readonly uid: number;
   readonly gid: number;
 }
 
 /** The effective user and groups of this process. */
-export interface ProcessOwner {
+interface ProcessOwner {
   readonly uid: number;
   readonly gids: readonly number[];
 }

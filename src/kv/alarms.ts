@@ -8,9 +8,12 @@
  * - Alarms are unique and sorted by (type, member).
  * - There are at most `MAX_ALARMS`.
  */
+
 import { compareKeys } from '../foundation/record.ts';
 import type { Alarm, AlarmType, Command, Operation, Refusal } from './model/command.ts';
 import { LEVEL_KEY } from './model/keyspace.ts';
+import { type Step, someStep } from './model/steps.ts';
+import { onlyReads } from './write_effects.ts';
 
 /** Affects the replicated state, so it must be equal on all nodes. */
 export const MAX_ALARMS = 1_000;
@@ -96,9 +99,9 @@ const DISK_FULL: Refusal = {
 export function cannotGrowStore(command: Command): boolean {
   switch (command.type) {
     case 'write':
-      return isDeletion(command.operation) || enablesExemptTxns(command.operation);
+      return !mayGrow(command.operation) || enablesExemptTxns(command.operation);
     case 'txn':
-      return command.isExempt ?? (command.success.every(isDeletion) && command.failure.every(isDeletion));
+      return command.isExempt ?? !someStep(command, mayGrow);
     case 'leaseGrant':
     case 'import':
       return false;
@@ -120,7 +123,7 @@ export function changesKeys(command: Command): boolean {
     case 'import':
       return true;
     case 'txn':
-      return !(command.success.every(isRead) && command.failure.every(isRead));
+      return !onlyReads(command);
     case 'asUser':
       return changesKeys(command.command);
     default:
@@ -133,14 +136,4 @@ function enablesExemptTxns(operation: Operation): boolean {
   return operation.type === 'put' && compareKeys(operation.key, LEVEL_KEY) === 0 && operation.value[0]! >= 3;
 }
 
-function isDeletion(operation: Operation): boolean {
-  if (operation.type === 'txn') {
-    return operation.success.every(isDeletion) && operation.failure.every(isDeletion);
-  }
-  return operation.type === 'delete' || operation.type === 'range';
-}
-
-function isRead(operation: Operation): boolean {
-  if (operation.type === 'txn') return operation.success.every(isRead) && operation.failure.every(isRead);
-  return operation.type === 'range';
-}
+const mayGrow = ({ type }: Step): boolean => type !== 'delete' && type !== 'range';

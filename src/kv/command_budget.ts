@@ -13,11 +13,12 @@ import { KvError } from '../foundation/errors.ts';
 import type { ReadMeter } from '../foundation/record.ts';
 import type { Command, Operation, PlainCommand, RangeOp, TxnBody } from './model/command.ts';
 import { EMPTY_BYTES } from './model/limits.ts';
+import { type Step, someStep } from './model/steps.ts';
 import { needsFullScan, needsNoValues } from './ranges/range_collector.ts';
 import { type KeyValue, PutSizeIndex } from './ranges/txn_ranges.ts';
 import { findWriteConflict } from './transactions.ts';
 
-export interface BudgetLimits {
+interface BudgetLimits {
   readonly maxVisitedKeys: number;
   readonly maxReadBytes: number;
   readonly maxDeleteRangeKeys: number;
@@ -74,16 +75,13 @@ export interface CommandShape {
 
 /** Returns undefined for a command that reads at most one key or one lease's keys. */
 export function shapeOf(command: Command): CommandShape | undefined {
-  const txn = txnOf(command);
-  if (txn === undefined) return undefined;
-  const shape = {
-    keys: 0,
-    ranges: 0,
-    hasLimitedRange: false,
-    hasLimitedGet: false,
-    hasPastGet: false,
-  };
-  addTxn(txn, shape);
+  if (txnOf(command) === undefined) return undefined;
+  const shape = { keys: 0, ranges: 0, hasLimitedRange: false, hasLimitedGet: false, hasPastGet: false };
+  someStep(
+    command,
+    (step) => addStep(step, shape),
+    ({ end, target }) => (end === undefined && target !== 'unchangedSince' ? shape.keys++ : shape.ranges++),
+  );
   return shape;
 }
 
@@ -114,18 +112,8 @@ export function txnOf(command: Command): TxnBody | undefined {
   return command.type === 'txn' ? command : undefined;
 }
 
-function addTxn({ compares, success, failure }: TxnBody, shape: CommandShape): void {
-  for (const { end, target } of compares) {
-    if (end === undefined && target !== 'unchangedSince') shape.keys++;
-    else shape.ranges++;
-  }
-  for (const operation of success) addOperation(operation, shape);
-  for (const operation of failure) addOperation(operation, shape);
-}
-
-function addOperation(operation: Operation, shape: CommandShape): void {
-  if (operation.type === 'txn') addTxn(operation, shape);
-  else if (operation.type !== 'range' && operation.type !== 'delete') shape.keys++;
+function addStep(operation: Step, shape: CommandShape): void {
+  if (operation.type !== 'range' && operation.type !== 'delete') shape.keys++;
   else if (operation.end === undefined) {
     shape.keys++;
     if (operation.type === 'range' && operation.limit > 0) shape.hasLimitedGet = true;
@@ -161,16 +149,11 @@ function wholeGetsIn<T extends TxnBody>(txn: T): T {
 export function chargeOwnWrites(command: Command, budget: CommandBudget): void {
   const puts: KeyValue[] = [];
   const ranges: RangeOp[] = [];
-  const collect = ({ success, failure }: TxnBody): void => {
-    for (const operation of [...success, ...failure]) {
-      if (operation.type === 'txn') collect(operation);
-      else if (operation.type === 'put') puts.push(operation);
-      else if (operation.type === 'increment') puts.push({ key: operation.key, value: EMPTY_BYTES });
-      else if (operation.type === 'range' && operation.end !== undefined) ranges.push(operation);
-    }
-  };
-  const txn = txnOf(command);
-  if (txn !== undefined) collect(txn);
+  someStep(command, (step) => {
+    if (step.type === 'put') puts.push(step);
+    else if (step.type === 'increment') puts.push({ key: step.key, value: EMPTY_BYTES });
+    else if (step.type === 'range' && step.end !== undefined) ranges.push(step);
+  });
   if (puts.length === 0 || ranges.length === 0) return;
   const index = new PutSizeIndex(puts);
   for (const range of ranges) {

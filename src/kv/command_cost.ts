@@ -2,10 +2,10 @@
  * Lists the stored data that a command makes a node hold: the values that it reads, rewrites or returns, and
  * the keys that it deletes. A command of a few bytes may hold megabytes, so the node looks up these sizes
  * before it logs the command (node/calls/write_costs.ts).
- *
- * Invariant: the list covers both branches, because earlier writes may change which one runs.
  */
-import type { Command, Operation, TxnBody } from './model/command.ts';
+
+import type { Command } from './model/command.ts';
+import { type Step, someStep } from './model/steps.ts';
 import { needsFullScan, needsNoValues } from './ranges/range_collector.ts';
 
 /** One key, or the range up to `end`. */
@@ -24,32 +24,18 @@ export interface DataUse {
   readonly order?: 'ascend' | 'descend' | undefined;
 }
 
-const NO_USES: readonly DataUse[] = [];
-
 export function dataUsesOf(command: Command): readonly DataUse[] {
-  if (command.type === 'asUser') return dataUsesOf(command.command);
-  if (command.type === 'txn') return addTxn(command, []);
-  if (command.type !== 'write') return NO_USES;
-  const use = useOf(command.operation);
-  return use === undefined ? NO_USES : [use];
-}
-
-function addTxn({ compares, success, failure }: TxnBody, uses: DataUse[]): DataUse[] {
-  for (const { target, key, end } of compares)
-    if (target === 'value') uses.push(newest(key, end, false, false));
-  for (const branch of [success, failure]) {
-    for (const operation of branch) {
-      if (operation.type === 'txn') addTxn(operation, uses);
-      else {
-        const use = useOf(operation);
-        if (use !== undefined) uses.push(use);
-      }
-    }
-  }
+  const uses: DataUse[] = [];
+  const add = (use: DataUse | undefined): unknown => use && uses.push(use);
+  someStep(
+    command,
+    (step) => add(useOf(step)),
+    ({ target, key, end }) => target === 'value' && add(newest(key, end, false, false)),
+  );
   return uses;
 }
 
-function useOf(operation: Exclude<Operation, TxnBody>): DataUse | undefined {
+function useOf(operation: Step): DataUse | undefined {
   const { key } = operation;
   switch (operation.type) {
     case 'put': {
@@ -84,17 +70,4 @@ function newest(
   isReturned: boolean,
 ): DataUse {
   return { key, end, revision: 0, hasValues: true, isWritten, isReturned, limit: 0 };
-}
-
-/** Calls `visit` for each put of a command, in all branches. */
-export function forEachPut(command: Command, visit: (key: Uint8Array, valueBytes: number) => void): void {
-  const visitOne = (one: Operation): void => {
-    if (one.type === 'put') visit(one.key, one.value.length);
-    if (one.type !== 'txn') return;
-    for (const operation of one.success) visitOne(operation);
-    for (const operation of one.failure) visitOne(operation);
-  };
-  if (command.type === 'asUser') forEachPut(command.command, visit);
-  else if (command.type === 'write') visitOne(command.operation);
-  else if (command.type === 'txn') visitOne(command);
 }

@@ -9,6 +9,8 @@
  * - All checks precede the first write.
  * - Records in results and events are copies.
  */
+
+import { brokenInvariant } from '../foundation/errors.ts';
 import { compareKeys, copyWithLength, keyAfter, liveRecord } from '../foundation/record.ts';
 import type { KeyVersion, KvEngine, LoadRange, LoadRequest } from '../storage/engine/engine_port.ts';
 import { AlarmTable } from './alarms.ts';
@@ -46,6 +48,7 @@ import { leaseIndexLoads, leaseRows } from './model/lease_rows.ts';
 import type { LeasesState } from './model/lease_state.ts';
 import { legacyEntryLimits, MAX_WRITE_AMPLIFICATION_BYTES, type StateMachineLimits } from './model/limits.ts';
 import { keyWithRevision } from './model/revision_keys.ts';
+import { someStep } from './model/steps.ts';
 import { type QuotaState, QuotaTable } from './quotas.ts';
 import { needsFullScan, needsNoValues, scansReverse } from './ranges/range_collector.ts';
 import { compareEnd, FIRST_COMPARED_KEYS, readsHeader } from './ranges/txn_ranges.ts';
@@ -184,6 +187,7 @@ export class StateMachine {
     }
     try {
       const result = this.execute(context, command);
+      if (this.writer.revision < before) throw brokenInvariant(`the revision goes back from ${before}`);
       if (this.writer.revision !== before) this.times.record(this.writer.timeMs, this.writer.revision);
       return result;
     } catch (error) {
@@ -591,22 +595,10 @@ function addWritten(operation: WriteCommand['operation'], { keys, headers }: Mut
  * of the lease (auth_check.ts).
  */
 function withLeases(request: LoadRequest, command: PlainCommand): LoadRequest {
-  const leases =
-    command.type === 'write'
-      ? leasesOf([command.operation])
-      : command.type === 'txn'
-        ? leasesOf([...command.success, ...command.failure])
-        : [];
-  if (leases.length === 0) return request;
-  return { ...request, ranges: [...request.ranges, ...[...new Set(leases)].map(rowsOfLease)] };
-}
-
-/** Returns the lease IDs of all puts, including those in nested transactions. */
-function leasesOf(operations: readonly Operation[]): bigint[] {
-  return operations.flatMap((one) => {
-    if (one.type === 'txn') return leasesOf([...one.success, ...one.failure]);
-    return one.type === 'put' && one.lease !== 0n ? [one.lease] : [];
-  });
+  const leases = new Set<bigint>();
+  someStep(command, (step) => step.type === 'put' && step.lease !== 0n && leases.add(step.lease));
+  if (leases.size === 0) return request;
+  return { ...request, ranges: [...request.ranges, ...[...leases].map(rowsOfLease)] };
 }
 
 function rowsOfLease(lease: bigint): LoadRange {

@@ -1,6 +1,8 @@
 /** Tells whether a command can change the store, and whether it has. An error must not claim more. */
+
 import { KvError } from '../foundation/errors.ts';
 import type { Command, CommandResult, Operation, WriteId } from './model/command.ts';
+import { someStep } from './model/steps.ts';
 
 /** Returns undefined for a command without a session. */
 export function writeIdOf(command: Command): WriteId | undefined {
@@ -11,12 +13,7 @@ export function writeIdOf(command: Command): WriteId | undefined {
 /** Whether a command is a transaction without a write in any branch. */
 export function onlyReads(command: Command): boolean {
   if (command.type === 'asUser') return onlyReads(command.command);
-  return command.type === 'txn' && isRead(command);
-}
-
-function isRead(operation: Operation): boolean {
-  if (operation.type !== 'txn') return operation.type === 'range';
-  return operation.success.every(isRead) && operation.failure.every(isRead);
+  return command.type === 'txn' && !someStep(command, ({ type }) => type !== 'range');
 }
 
 /** Whether a result shows that its command has changed nothing. */

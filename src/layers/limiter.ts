@@ -10,6 +10,7 @@
  * - Comparisons still see a counter that has expired but is not yet deleted, whereas an increment restarts it
  *   from 0. A counter of 0 or less therefore counts as missing, and the call that produced it is repeated.
  */
+
 import { internalsOf } from '../client/internals.ts';
 import { checkKey, flatKey, storedKeyOf } from '../client/requests/key_range.ts';
 import { KnownOptions } from '../client/requests/known_options.ts';
@@ -23,6 +24,7 @@ import type { AnyKey, CallOptions, Store } from '../client/types/store_types.ts'
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import type { StoredRecord } from '../foundation/record.ts';
 import type { Compare, Operation, TxnCommand } from '../kv/model/command.ts';
+import { plainPut } from '../kv/model/steps.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { PLAIN_SELECTION } from '../wire/commands/selection_codec.ts';
 import { spentCountersOf } from './spent_counters.ts';
@@ -147,16 +149,7 @@ function spendCommand(key: Uint8Array, cost: number, maxUsed: number, ttlMs: num
   ];
   const canFit = maxUsed >= 0;
   const value = Buffer.from(String(canFit ? FULL - cost : FULL));
-  const begin = {
-    type: 'put',
-    key,
-    value,
-    ttlMs,
-    lease: 0n,
-    prevKv: false,
-    ignoreValue: false,
-    ignoreLease: false,
-  } as const;
+  const begin = plainPut(key, value, ttlMs);
   const read = { ...PLAIN_SELECTION, type: 'range', key, end: undefined, revision: 0 } as const;
   return {
     type: 'txn',

@@ -69,7 +69,11 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
   const warn = (message: string, fields: Record<string, unknown>): void => logger.warn(message, fields);
 
   const hold = new ArchiveHold({
-    ...{ disk, path, clock, spareBytes, warn },
+    disk,
+    path,
+    clock,
+    spareBytes,
+    warn,
     maxBytes: config.backup.retainLogBytes,
     logBytes: () => log.sizeBytes(),
   });
@@ -81,7 +85,9 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
   );
   replicator.metrics.push(hold.metrics, () => memberHealthMetrics(replacement.memberConditions()));
   return {
-    ...{ hold, history, replacement },
+    hold,
+    history,
+    replacement,
     monitor: new Monitor(replicator, {
       watches,
       fetchStatus: (id) => forwarding.statusOf(id, deadline()),
@@ -90,7 +96,12 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
     alarms: alarmDuties(replicator, services.maintenance),
     pinReports: new PinReports(replicator, rpc),
     housekeeping: new Housekeeping({
-      ...{ engine, log, applier, clock, health, spareBytes },
+      engine,
+      log,
+      applier,
+      clock,
+      health,
+      spareBytes,
       config: config.storage,
       archivedUpTo: () => hold.retainAfterIndex(),
       hasReplicas: () => hold.hasReplicas,
@@ -100,7 +111,13 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
       onFailure: services.onHousekeepingFailure,
     }),
     duties: new LeaderDuties({
-      ...{ engine, stateMachine, clock, storeClock, history, health, propose },
+      engine,
+      stateMachine,
+      clock,
+      storeClock,
+      history,
+      health,
+      propose,
       isEmbedded,
       graceMs: isEmbedded ? 0 : replicator.electionTimeoutMs,
       hasNoPeers: () => hasNoPeers(raft.status().configuration, raft.id),
@@ -111,7 +128,10 @@ export function makeMaintenanceParts(replicator: Replicator, services: Services)
       warn: (message, error) => warn(message, { error }),
     }),
     quotas: new QuotaCounter({
-      ...{ engine, stateMachine, pinnedRevisions, propose },
+      engine,
+      stateMachine,
+      pinnedRevisions,
+      propose,
       timers: replicator.timers,
       pendingInstall: replicator.pendingInstall,
       isLeader: () => raft.role === 'leader' && !readyLoop.failed,
@@ -124,7 +144,11 @@ function makeSpaceGauge(replicator: Replicator): SpaceGauge {
   const { disk, path } = replicator.options;
   const { storage } = config;
   return new SpaceGauge({
-    ...{ disk, path, ports, health, applier },
+    disk,
+    path,
+    ports,
+    health,
+    applier,
     gate: engine.spaceGate,
     isInstalling: () => replicator.snapshots.installing,
     maxBytes: disk.isReadOnly ? 0 : 2 * largestMemtableBytes(storage) + storage.tableSizeBytes,

@@ -213,7 +213,9 @@ export class KvorumNode {
       onFailure: replicator.fail,
     });
     const background = makeMaintenanceParts(replicator, {
-      ...{ rpc, forwarding, membership },
+      rpc,
+      forwarding,
+      membership,
       watches: this.#watches,
       maintenance: () => maintenance,
       onHousekeepingFailure: (error) => this.#housekeepingFailed(error),
@@ -257,7 +259,9 @@ export class KvorumNode {
       return new Service(replicator, {
         rpc,
         submitter,
-        ...{ gauge, hold, duties },
+        gauge,
+        hold,
+        duties,
         barrier: (call) => keyReads.readBarrier(call),
       });
     });

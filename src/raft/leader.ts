@@ -11,6 +11,7 @@
  * votes. A sole voter elects itself without that step. Its messages therefore wait until the first entry of
  * its term is durable, so that a crash cannot produce two different logs for one term.
  */
+
 import { brokenInvariant } from '../foundation/errors.ts';
 import {
   configurationProblem,
@@ -36,7 +37,7 @@ import {
   sendTimeoutNowIfReady,
   tickTransfer,
 } from './roles.ts';
-import { Progress, REPLICATE } from './state/progress.ts';
+import { isCaughtUp, Progress, REPLICATE } from './state/progress.ts';
 import type { RaftState } from './state/state.ts';
 import {
   type Configuration,
@@ -212,9 +213,6 @@ function hasActiveQuorum(state: RaftState): boolean {
   return active === 1;
 }
 
-/** A learner within this many entries of the leader's last index counts as caught up. */
-const READY_WITHIN_ENTRIES = 1024;
-
 type Rejection = ProposeResult & { readonly ok: false };
 
 /**
@@ -296,7 +294,8 @@ function withPromotedLearner(state: RaftState, id: NodeId): Configuration | Reje
   const old = state.configuration;
   if (!old.learners.includes(id)) return invalidChange(`node ${id} is not a learner`);
   const progress = state.progress.get(id);
-  if (progress === undefined || !isCaughtUp(state, progress)) return { ok: false, reason: 'learnerNotReady' };
+  if (progress === undefined || !mayBePromoted(state, progress))
+    return { ok: false, reason: 'learnerNotReady' };
   return {
     ...old,
     voters: [...old.voters, id].sort((a, b) => a - b),
@@ -316,14 +315,12 @@ function withReplacedVoter(
 }
 
 /**
- * A learner is caught up if all entries have been sent to it, or it has acknowledged nearly all. A lagging
- * new voter would hold up commits (thesis 4.2.1).
+ * A learner may vote if all entries have been sent to it, or it has caught up. A lagging new voter would
+ * hold up commits (thesis 4.2.1).
  */
-function isCaughtUp(state: RaftState, progress: Progress): boolean {
+function mayBePromoted(state: RaftState, progress: Progress): boolean {
   if (progress.state !== REPLICATE || !progress.recentlyActive) return false;
-  return (
-    progress.next > state.view.lastIndex || state.view.lastIndex - progress.match <= READY_WITHIN_ENTRIES
-  );
+  return progress.next > state.view.lastIndex || isCaughtUp(progress.match, state.view.lastIndex);
 }
 
 function withoutMember(old: Configuration, id: NodeId): Configuration | Rejection {

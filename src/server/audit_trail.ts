@@ -35,7 +35,7 @@ export interface AuditTrail {
   close(): Promise<void>;
 }
 
-export interface AuditTrailOptions {
+interface AuditTrailOptions {
   readonly ports: Ports;
   readonly logger: Logger;
   readonly nodeId: number;

@@ -45,7 +45,7 @@ export interface ApiOptions {
   readonly etcdListenIfFree?: string | undefined;
 }
 
-export interface ListenerParts {
+interface ListenerParts {
   readonly service: Service;
   /** The registry served at `/metrics`. The APIs add their own families to it. */
   readonly metrics: MetricsRegistry;

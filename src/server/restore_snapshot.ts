@@ -32,8 +32,13 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
   if (statSync(file, { throwIfNoEntry: false })?.isDirectory())
     throw invalidArgument(`${file} is a directory, not a snapshot: an archive needs "kvorum restore"`);
   await restoreDirectory({
-    ...{ disk: new NodeDisk(), ports: realPorts(), config: parseConfig(config) },
-    ...{ file: resolve(file), path: resolve(path), nodeId: MEMBER.id, members: [MEMBER] },
+    disk: new NodeDisk(),
+    ports: realPorts(),
+    config: parseConfig(config),
+    file: resolve(file),
+    path: resolve(path),
+    nodeId: MEMBER.id,
+    members: [MEMBER],
     bumpRevision: DEFAULT_BUMP_REVISION,
   });
 }

@@ -9,7 +9,7 @@
  */
 import type { NodeStatus } from '../wire/messages/messages.ts';
 
-export interface BackupProgress {
+interface BackupProgress {
   readonly archived: number;
   readonly silentMs: number;
 }

@@ -12,7 +12,7 @@ import type { NodeStatus, WatchBatch } from '../wire/messages/messages.ts';
 import type { Middleware, ServiceCall } from './pipeline.ts';
 import type { Service, WatchSink } from './service.ts';
 
-export const ACTIVITIES = ['reads', 'writes', 'watchEvents', 'failures'] as const;
+const ACTIVITIES = ['reads', 'writes', 'watchEvents', 'failures'] as const;
 export type ActivityKind = (typeof ACTIVITIES)[number];
 export type TimedKind = 'reads' | 'writes';
 

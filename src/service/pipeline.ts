@@ -71,7 +71,7 @@ export interface Middleware {
   end?(call: ServiceCall, tookMs: number, error: unknown, answer: unknown): void;
 }
 
-export interface PipelineOptions {
+interface PipelineOptions {
   /** The result of `maxCommandItems` for this node's limits. */
   readonly maxItems?: number;
   /** Receives what an `end` hook throws. Default: a process warning. */

@@ -17,7 +17,7 @@ export interface RunOutcome {
   readonly trace?: readonly TraceEvent[] | undefined;
 }
 
-export interface FailureFilesOptions {
+interface FailureFilesOptions {
   readonly run: FailingRun;
   readonly failure: FailureSeen | undefined;
   readonly rerun: (run: FailingRun, record: boolean) => Promise<RunOutcome>;

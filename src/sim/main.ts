@@ -50,7 +50,7 @@ const SEEDS_BETWEEN_COLLECTIONS = 4;
 /** Time limit for shrinking. */
 const SHRINK_TIMEOUT_MS = 600_000;
 
-export interface SimArgs {
+interface SimArgs {
   readonly seed: number;
   readonly seeds: number;
   readonly jobs: number;

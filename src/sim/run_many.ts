@@ -31,7 +31,7 @@ export interface SeedReport {
   readonly text: string;
 }
 
-export interface RunManyOptions {
+interface RunManyOptions {
   /** Command-line arguments for the workers, in addition to their seed range. */
   readonly args: readonly string[];
   readonly seed: number;

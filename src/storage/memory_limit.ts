@@ -42,7 +42,7 @@ export interface Machine {
   read(path: string): string;
 }
 
-export interface MemoryLimit {
+interface MemoryLimit {
   /** The least of the machine's memory and the limits of the control groups. */
   readonly limitBytes: number;
   /** V8's limit, or less if V8 has sized its heap for more memory than there is. */

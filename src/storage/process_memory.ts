@@ -84,7 +84,7 @@ type Part =
   | 'heap_writes'
   | 'heap_clients';
 
-export interface PartUsage {
+interface PartUsage {
   readonly part: Part;
   readonly heldBytes: number;
   readonly limitBytes: number;

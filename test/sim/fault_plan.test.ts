@@ -11,7 +11,6 @@ import {
   formatFaultPlan,
   NO_FAULTS,
   parseFaultPlan,
-  withoutSteps,
 } from '../../src/sim/faults/fault_plan.ts';
 import { BROKER_KINDS } from '../../src/sim/faults/network_faults.ts';
 import { test } from '../support/suite.ts';
@@ -87,14 +86,6 @@ test('most fault plans use all requested fault kinds, and some use a subset', ()
     sizes[new Set(randomPlan(seed, 3, ['crash', 'drop', 'stop']).steps.map(({ kind }) => kind)).size]!++;
   assert.ok(sizes[3]! > 80, `all of them: ${sizes[3]}`);
   assert.ok(sizes[1]! > 10, `a single one: ${sizes[1]}`);
-});
-
-test('removes steps from a fault plan one at a time', () => {
-  const plan = randomPlan(3);
-  const [first, second] = plan.steps;
-  const rest = withoutSteps(plan, new Set([first!.id]));
-  assert.is(rest.steps.length, plan.steps.length - 1);
-  assert.is(rest.steps[0], second);
 });
 
 test('rejects an invalid fault plan file with the reason', () => {

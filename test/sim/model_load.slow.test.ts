@@ -16,7 +16,7 @@ import { type RunResult, runSeed } from '../../src/sim/run.ts';
 import { test } from '../support/suite.ts';
 
 const run: RunResult = await runSeed({
-  seed: 4,
+  seed: 6,
   ops: 800,
   // Locks and quotas have their own tests.
   parts: LOAD_PARTS.filter(

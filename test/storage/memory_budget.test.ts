@@ -198,7 +198,7 @@ test('refuses workers, values and operations that would exceed the heap together
   const pending = () => new Promise<void>((resolve) => ends.push(resolve));
   const parse = (user: string) =>
     withHeapShare(
-      { api: { ports: realPorts() }, options: { identity: { user, generation: 1 } } },
+      { api: { ports: realPorts() }, options: { identity: { user, generation: 1, expiresAtMs: 0 } } },
       '',
       (hold) => {
         hold('value', 2 * MIB);

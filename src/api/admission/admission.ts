@@ -24,7 +24,7 @@ const MAX_SWEEP_MS = 1_000;
 /** A listener with a budget of its own has room for this many requests of the greatest size. */
 const OWN_REQUESTS = 8;
 
-export interface AdmissionOptions {
+interface AdmissionOptions {
   readonly config: GateOptions['config'] & Pick<ListenerConfig, 'maxQueuedBytes' | 'idleTimeoutMs'>;
   readonly ports: Ports;
   readonly log?: LogRejection | undefined;

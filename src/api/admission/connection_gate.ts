@@ -29,7 +29,7 @@ const ASSURED_CONNECTIONS = 8;
 /** The heap of an idle connection, with the objects of one call. */
 export const CONNECTION_BYTES = 8 * 1024;
 /** A running call holds about this much heap, beside its request. */
-export const CALL_BYTES = 1_536;
+const CALL_BYTES = 1_536;
 /** A connection may run this many calls even when the clients' heap is used up. */
 const ASSURED_CALLS = 2;
 /** The output buffers that all connections keep for their next write, as a share of the clients' heap. */

@@ -17,7 +17,7 @@ const MAX_RESERVE = 1_024;
 /** A measurement lists every descriptor, so it is repeated after this long, or a millisecond for each. */
 const MIN_MEASURE_MS = 1_000;
 
-export interface FileCounts {
+interface FileCounts {
   /** Each returns undefined if the platform does not tell. */
   limit(): number | undefined;
   open(): number | undefined;

@@ -81,7 +81,7 @@ export interface RequestSource {
   readonly pausedBytes?: number | undefined;
 }
 
-export interface RequestLimits {
+interface RequestLimits {
   readonly limitBytes: number;
   /** The part for large requests in progress. Further ones wait. Without it, none does. */
   readonly inProgressBytes?: number;

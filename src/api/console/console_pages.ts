@@ -11,7 +11,7 @@ import { messageOf } from '../../foundation/errors.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import type { HttpHandler, HttpHead, HttpResponse } from '../http/exchange.ts';
 
-export interface ConsoleOptions {
+interface ConsoleOptions {
   readonly mode: Config['server']['console'];
   /** Whether only this machine can connect. */
   readonly isLocal: boolean;

@@ -43,7 +43,7 @@ const OPERATION_OVERHEAD_BYTES = 32;
  */
 const STREAMS_PER_REQUEST = 16;
 
-export interface EtcdApiOptions extends ApiOptions {
+interface EtcdApiOptions extends ApiOptions {
   /** Creates the HTTP/1.1 server. Without it, the listener serves only HTTP/2. */
   readonly http1?: ((options: Http1Options) => Http1) | undefined;
   /** Middleware that adds HTTP routes beyond etcd's. It passes unmatched requests to `others`. */

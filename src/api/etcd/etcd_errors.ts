@@ -75,7 +75,7 @@ export const ETCD_ERRORS = {
   BadLeaderTransferee: [FAILED_PRECONDITION, 'etcdserver: bad leader transferee'],
 } as const satisfies Record<string, readonly [Code, string]>;
 
-export type EtcdErrorName = keyof typeof ETCD_ERRORS;
+type EtcdErrorName = keyof typeof ETCD_ERRORS;
 
 /**
  * Each is made once: it only travels as a status, and its stack would cost more than all else in a refusal.

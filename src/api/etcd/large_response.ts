@@ -25,7 +25,7 @@ import { type AnyMessageType, asGeneric } from './protobuf/message_type.ts';
 /** The length prefix of a gRPC message has 32 bits. */
 export const MAX_MESSAGE_BYTES = 2 ** 32 - 1;
 
-export interface LargeResponseOptions {
+interface LargeResponseOptions {
   /** The message without its list. */
   readonly head: object;
   /** The name of the list field. */

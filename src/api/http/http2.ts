@@ -15,7 +15,7 @@ import {
   RETRY_SOON,
 } from './request_limits.ts';
 
-export interface Http2GatewayOptions extends BodyLimits {
+interface Http2GatewayOptions extends BodyLimits {
   readonly handler: HttpHandler;
   readonly ids: RequestIds;
   readonly timers: Timers;

@@ -25,6 +25,7 @@ import {
   type RouteDependencies,
   type Shape,
 } from '../rest/routing/route.ts';
+import { renameTtlMs } from '../rest/routing/ttl_names.ts';
 import { type ParsedRequest, runRoute, type UnparsedRequest } from '../rest/run_route.ts';
 import { MAX_CREDIT_BYTES, openWatch } from '../tcp/streams.ts';
 import {
@@ -218,6 +219,7 @@ function parse(route: Route, message: BusMessage, head: UnparsedRequest['head'])
       ? parseFields(message, [...inPath, ...inQuery, ...(route.bytes === undefined ? [] : VALUE_FIELDS)])
       : new Map<string, string>();
   const body = route.body === undefined ? decodeValue(params) : bodyOf(message, inPath, params);
+  renameTtlMs(params, true);
   checkRequired(route, params);
   const pick = (names: readonly string[]) => [...params].filter(([name]) => names.includes(name));
   const defaults = Object.entries(DEFAULTS).filter(([name]) => inQuery.includes(name));
@@ -239,8 +241,6 @@ function parse(route: Route, message: BusMessage, head: UnparsedRequest['head'])
  * @throws KvError INVALID_ARGUMENT
  */
 function checkRequired({ method, parameters: { path, query } }: Route, fields: Fields): void {
-  if (fields.has('ttl') && fields.has('ttlMs'))
-    throw invalidArgument('specify either ttl or ttlMs, not both');
   const lacksKey = method !== 'GET' && 'key' in query && !fields.has('key') && !fields.has('keyBase64');
   const missing = lacksKey ? 'key' : (firstMissing(path, fields) ?? firstMissing(query, fields));
   if (missing !== undefined) throw invalidArgument(`missing field "${missing}"`);
@@ -249,8 +249,7 @@ function checkRequired({ method, parameters: { path, query } }: Route, fields: F
 function firstMissing(shape: Shape, fields: Fields): string | undefined {
   for (const name in shape) {
     const schema = shape[name];
-    if (fields.has(name) || (name === 'ttl' && fields.has('ttlMs')) || schema instanceof z.ZodOptional)
-      continue;
+    if (fields.has(name) || schema instanceof z.ZodOptional) continue;
     if (!schema?.safeParse(undefined).success) return name;
   }
   return undefined;

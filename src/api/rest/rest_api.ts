@@ -11,7 +11,7 @@ import { runRoute } from './run_route.ts';
 const PREFIX = '/v1/';
 const TABLE = new RouteTable(ROUTES);
 
-export interface RestOptions extends Omit<RouteDependencies, 'counters'> {
+interface RestOptions extends Omit<RouteDependencies, 'counters'> {
   /** Handles requests outside `/v1/`. */
   readonly others: HttpHandler;
   /** Logs an internal error. */

@@ -175,7 +175,7 @@ export function issueForClient(directory: string, name: string, days: number | u
   });
 }
 
-export interface Revoked {
+interface Revoked {
   readonly list: string;
   /** All entries of the list. */
   readonly count: number;

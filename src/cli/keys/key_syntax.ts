@@ -31,7 +31,7 @@ export const TEXT_OPTION = ['--no-tuple', 'keys are text, even if they look like
 /** The first parts of the tuples of collections and queues. Other JSON arrays may well be text keys. */
 const LAYERS: readonly unknown[] = ['collection', 'queue'];
 
-export type KeyParser = (input: string) => AnyKey;
+type KeyParser = (input: string) => AnyKey;
 /** Tells whether a command would find something under this reading of a key. */
 export type Finder = (key: AnyKey, isPrefix: boolean) => Promise<boolean>;
 
@@ -41,7 +41,7 @@ export type Finder = (key: AnyKey, isPrefix: boolean) => Promise<boolean>;
  */
 export type KeyUse = 'reads' | 'changes' | 'creates' | 'governs';
 
-export interface TypedKeys {
+interface TypedKeys {
   readonly use?: KeyUse;
   readonly keys?: readonly (string | undefined)[];
   /** Prefixes, and the bounds of ranges. */

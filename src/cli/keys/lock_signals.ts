@@ -18,7 +18,7 @@ import { ignoredByCaller } from './ignored_signals.ts';
 
 type Signal = NodeJS.Signals;
 
-export interface SignalRule {
+interface SignalRule {
   /**
    * - `end`: however the command exits after it, its remaining work is ended.
    * - `notify`: a command that handles it may go on, and leave processes behind, as if it had not come.

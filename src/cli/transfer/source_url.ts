@@ -23,7 +23,7 @@ interface UrlForm {
   readonly hasDatabase: boolean;
 }
 
-export interface SourceAddress {
+interface SourceAddress {
   /** An IPv6 address is in brackets. */
   readonly host: string;
   readonly port: number;

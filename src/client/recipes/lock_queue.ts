@@ -10,10 +10,12 @@
  * - Removing an entry compares its create revision, so a later entry under the same key is never deleted.
  * - The create revision is the fencing token, since it increases with every holder.
  */
+
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../foundation/record.ts';
-import type { Compare, Operation, PutOp, TxnBody, TxnResult } from '../../kv/model/command.ts';
+import type { Compare, Operation, TxnBody, TxnResult } from '../../kv/model/command.ts';
 import { storedKey, userKey } from '../../kv/model/keyspace.ts';
+import { plainPut } from '../../kv/model/steps.ts';
 import { PLAIN_SELECTION } from '../../wire/commands/selection_codec.ts';
 import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
 
@@ -91,7 +93,7 @@ export async function enqueue(
   const key = queueEntryKey(queue, lease);
   const { succeeded, revision, results } = await store.txn({
     compares: [createRevisionEquals(key, 0)],
-    success: [leasedPut(key, value, lease)],
+    success: [plainPut(key, value, 0, lease)],
     failure: [getOperation(key)],
   });
   if (succeeded) return { place: { key, createRevision: revision, lease }, before: undefined };
@@ -121,7 +123,7 @@ async function enqueueIfFree(
   try {
     const { succeeded, revision, results } = await store.txn({
       compares: [{ ...createRevisionEquals(queue.start, 0), end: queue.end }],
-      success: [leasedPut(key, value, lease)],
+      success: [plainPut(key, value, 0, lease)],
       failure: [getOperation(key), getOperation(queue.start, queue.end)],
     });
     if (succeeded) return { place: { key, createRevision: revision, lease }, before: undefined };
@@ -226,7 +228,7 @@ export async function setEntryValue(
 ): Promise<{ readonly done: boolean; readonly revision: number }> {
   const { succeeded, revision } = await store.txn({
     compares: [createRevisionEquals(key, createRevision), leaseEquals(key, lease)],
-    success: [leasedPut(key, value, lease)],
+    success: [plainPut(key, value, 0, lease)],
     failure: [],
   });
   return { done: succeeded, revision };
@@ -335,11 +337,6 @@ function createRevisionEquals(key: Uint8Array, createRevision: number): Compare 
 
 function leaseEquals(key: Uint8Array, lease: bigint): Compare {
   return { target: 'lease', result: '=', key, end: undefined, value: NO_BYTES, lease, number: 0 };
-}
-
-function leasedPut(key: Uint8Array, value: Uint8Array, lease: bigint): PutOp {
-  const defaults = { prevKv: false, ignoreValue: false, ignoreLease: false };
-  return { type: 'put', key, value, ttlMs: 0, lease, ...defaults };
 }
 
 function getOperation(key: Uint8Array, end?: Uint8Array): Operation {

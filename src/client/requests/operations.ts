@@ -12,6 +12,7 @@ import { isBytes } from '../../foundation/is_object.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import type { CommandResult, DeleteOp, IncrementOp, PutOp, TouchOp } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
+import { plainPut } from '../../kv/model/steps.ts';
 import { checkLeaseId } from '../../wire/commands/lease_codec.ts';
 import type { AnyLease } from '../types/lease_types.ts';
 import type {
@@ -203,16 +204,7 @@ export function putOperation<In>(
   const value = valueBytes(input.value, form, limits);
   const ttlMs = checkTtl(input.ttlMs);
   const lease = checkedLease(input.lease);
-  const put = {
-    type: 'put',
-    key,
-    value,
-    ttlMs,
-    lease,
-    prevKv: false,
-    ignoreValue: false,
-    ignoreLease: false,
-  } as const;
+  const put = plainPut(key, value, ttlMs, lease);
   // A key that ends in its revision is new, so it has no expiry to keep.
   if (input.appendRevision) return { ...put, appendRevision: true };
   return input.keepTtl ? { ...put, keepTtl: true } : put;

@@ -25,7 +25,7 @@ const RETRY_MS = 1_000;
 /** How long a holder of the lock may take to create its socket. */
 const SOCKET_WAIT_MS = 2_000;
 
-export interface ParticipantOptions extends OwnerOptions {
+interface ParticipantOptions extends OwnerOptions {
   readonly takesOver: boolean;
 }
 

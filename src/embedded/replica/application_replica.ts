@@ -39,7 +39,7 @@ const OWN_WRITE_MS = 500;
 const FAILING_SECONDS = 3;
 const SILENT_SECONDS = 15;
 
-export interface ApplicationReplicaOptions extends CopyOptions {
+interface ApplicationReplicaOptions extends CopyOptions {
   /** A connected client. The caller closes it after the replica. */
   readonly cluster: ClusterClient;
   readonly maxStaleMs: number;

@@ -43,7 +43,7 @@ export interface DirectoryOptions {
 }
 
 /** The cluster's identity and history, as of a read barrier. */
-export interface ClusterHistory {
+interface ClusterHistory {
   readonly clusterId: string;
   readonly lineage: Lineage;
 }

@@ -23,7 +23,7 @@ interface Slot {
   readonly port: MessagePort;
 }
 
-export interface ReaderHubOptions {
+interface ReaderHubOptions {
   readonly publisher: MemtablePublisher;
   readonly service: ReaderService;
   readonly timers: Timers;

@@ -37,7 +37,7 @@ export function fieldsOf(error: unknown): object | undefined {
     : { name: String(error.name), ...Object.fromEntries(plain) };
 }
 
-export interface PlainKvError {
+interface PlainKvError {
   readonly code: ErrorCode;
   readonly message: string;
   readonly maybeApplied: boolean;

@@ -7,7 +7,7 @@
  * overtake each other, and those outside queue groups may arrive twice.
  */
 
-export interface BusHeaders {
+interface BusHeaders {
   /** Status code. 0 means no error. */
   readonly code: number;
   keys(): string[];

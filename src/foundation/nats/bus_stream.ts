@@ -31,7 +31,7 @@ const MAX_DATA_BYTES = 256 * 1024;
 /** While the bus's window is full, a stream may still send this much for each flush, such as a renewal. */
 const ASSURED_BYTES = 4 * 1024;
 
-export interface BusStreamOptions {
+interface BusStreamOptions {
   readonly id: number;
   /** The peer's address, if the bus authenticates it. */
   readonly remoteAddress: string | undefined;

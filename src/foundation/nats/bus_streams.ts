@@ -29,7 +29,7 @@ import {
 /** All streams together may have this much that the server has not yet read. */
 const BUS_WINDOW_BYTES = 8 * 1024 * 1024;
 
-export interface StreamRoute {
+interface StreamRoute {
   /** The peer's subject. */
   to: string;
   /** The local subject. */

@@ -28,7 +28,7 @@ export const ANY_NODE = natsAddress('any');
 
 export const addressOfNode = (id: number): string => natsAddress(String(id));
 
-export interface NatsDialer {
+interface NatsDialer {
   readonly dial: Dial;
   close(): void;
 }

@@ -19,7 +19,7 @@ import type { Bus, BusMessage, BusSubscription, PublishOptions } from './bus.ts'
 import { connectToNats, type Library } from './nats_connection.ts';
 import type { NatsOptions } from './nats_options.ts';
 
-export interface NatsBusOptions extends NatsOptions {
+interface NatsBusOptions extends NatsOptions {
   /** The connection name that the NATS server displays. */
   readonly name: string;
   readonly ports: Ports;

@@ -21,7 +21,7 @@ const TIMES = [
  * Parses a size, duration or integer, depending on the setting's name. Returns non-numeric text unchanged.
  * @throws KvError INVALID_ARGUMENT for an invalid duration
  */
-export function parseAmount(name: string, text: string): number | string {
+function parseAmount(name: string, text: string): number | string {
   const [, digits, unit] = name.includes('Bytes') ? (SIZE.exec(text.trim()) ?? []) : [];
   // All size units are powers of 1,024, so M, MB and MiB are equal.
   if (digits !== undefined)

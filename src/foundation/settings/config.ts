@@ -28,8 +28,6 @@ const MAX_PROBLEMS = 25;
 export type Config = { [Name in keyof typeof SECTIONS]: SectionValues<(typeof SECTIONS)[Name]> };
 export type Limits = Config['limits'];
 export type StorageConfig = Config['storage'];
-export type RaftConfig = Config['raft'];
-export type MembershipConfig = Config['membership'];
 export type ListenerConfig = Config['server'];
 export type NodeConfig = Config['node'];
 /**

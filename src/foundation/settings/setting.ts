@@ -7,7 +7,7 @@
 import * as z from 'zod';
 import { AMPLE_BUDGET_BYTES, type MemoryPlan, planMemory } from './memory_budget.ts';
 
-export type SettingValue = string | number | boolean;
+type SettingValue = string | number | boolean;
 
 export interface Setting<Value extends SettingValue = SettingValue> {
   readonly type: 'integer' | 'string' | 'boolean';
@@ -27,7 +27,7 @@ export interface Setting<Value extends SettingValue = SettingValue> {
   buildSchema(): z.ZodType<Value>;
 }
 
-export type DefaultedSetting<Value extends SettingValue> = Setting<Value> & { readonly defaultValue: Value };
+type DefaultedSetting<Value extends SettingValue> = Setting<Value> & { readonly defaultValue: Value };
 export type Section = Readonly<Record<string, Setting>>;
 
 type ValueOf<One> = One extends Setting<infer Value> ? Value : never;

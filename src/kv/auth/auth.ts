@@ -400,7 +400,7 @@ interface CoveredRange {
   end: Uint8Array;
 }
 
-export interface KeysOrRange {
+interface KeysOrRange {
   readonly key: Uint8Array;
   /** If set, selects the range [key, end). Otherwise selects only `key`. */
   readonly end: Uint8Array | undefined;

@@ -24,6 +24,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { fieldsOf } from '../../foundation/is_object.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
+import { plainPut } from '../../kv/model/steps.ts';
 import {
   type Computable,
   detailOf,
@@ -145,16 +146,7 @@ export class Plan {
   }
 
   put(key: string, value: Uint8Array, { ttlMs, lease }: Life = LASTING, keepTtl = false): void {
-    const put = {
-      type: 'put',
-      key: bytesOf(key),
-      value,
-      ttlMs,
-      lease,
-      prevKv: false,
-      ignoreValue: false,
-      ignoreLease: false,
-    } as const;
+    const put = plainPut(bytesOf(key), value, ttlMs, lease);
     this.#writes.set(key, keepTtl ? { ...put, keepTtl } : put);
   }
 

@@ -85,7 +85,7 @@ interface TruncatableLog extends RollableLog {
   cut(index: number): Promise<void> | undefined | void;
 }
 
-export interface HousekeepingOptions {
+interface HousekeepingOptions {
   readonly engine: Engine;
   readonly log: TruncatableLog;
   readonly applier: Applier;

@@ -38,7 +38,7 @@ const PIN_GRACE_MS = 5_000;
  */
 const CATCH_UP_PAUSE_MS = 5_000;
 
-export interface LeaderDutiesOptions extends OverdueExpiryOptions {
+interface LeaderDutiesOptions extends OverdueExpiryOptions {
   /** Returns the applied index if this node leads and has applied its whole log. */
   readonly settledIndex: () => number | undefined;
   readonly history: HistoryLimits;

@@ -26,7 +26,7 @@ import type { Member, NodeId } from '../../raft/types.ts';
 import { type Condition, isHealthy } from '../../service/condition.ts';
 import type { MemberHealth } from '../../service/member_metrics.ts';
 import type { PeerFacts } from '../condition/facts.ts';
-import { isCaughtUp } from '../condition/successor.ts';
+import { followsClosely } from '../condition/successor.ts';
 import type { Uses } from '../replication/replicator.ts';
 
 /** A member must be silent for longer than this to count as unresponsive. */
@@ -119,7 +119,7 @@ export class MemberReplacement {
   #working(ids: readonly NodeId[]): PeerFacts[] {
     const { facts } = this.#host.health;
     return facts.peers.filter(
-      (peer) => ids.includes(peer.id) && !this.#isSilent(peer) && isCaughtUp(facts, peer),
+      (peer) => ids.includes(peer.id) && !this.#isSilent(peer) && followsClosely(facts, peer),
     );
   }
 

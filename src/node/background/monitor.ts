@@ -167,14 +167,22 @@ export class Monitor {
       const { atMs = Number.NEGATIVE_INFINITY, report } = this.#polls.get(id)?.answer ?? {};
       const ageMs = clock.monotonicMs() - atMs;
       return {
-        ...{ id, match, state, isActive: recentlyActive, silentMs: goesOn && !recentlyActive ? silentMs : 0 },
+        id,
+        match,
+        state,
+        isActive: recentlyActive,
+        silentMs: goesOn && !recentlyActive ? silentMs : 0,
         report: report && ageMs <= STALE_MS ? { ...report, ageMs } : undefined,
       };
     };
     const peers = configuration.members.flatMap(({ id }) => (id === raft.id ? [] : peerOf(id)));
     for (const id of this.#polls.keys()) if (!peers.some((peer) => peer.id === id)) this.#polls.delete(id);
     return {
-      ...{ isLeader, lastIndex, configuration, peers, isEmptied: engine.isDiscarded },
+      isLeader,
+      lastIndex,
+      configuration,
+      peers,
+      isEmptied: engine.isDiscarded,
       ...(goesOn
         ? { tenureMs: health.facts.tenureMs + elapsedMs }
         : { tenureMs: 0, handOvers: 0, handOverAtMs: 0 }),

@@ -11,7 +11,7 @@
 
 import * as z from 'zod';
 import { ByteSemaphore } from '../../foundation/byte_semaphore.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { brokenInvariant, KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import type { Alarm, AlarmCommand, CommandResult } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
@@ -250,8 +250,7 @@ export class MaintenanceService {
 
 function alarmsOf(result: CommandResult): AlarmsResponse {
   const { type, revision } = throwIfFailed(result);
-  if (result.type !== 'alarms')
-    throw new KvError('INTERNAL', `unexpected result type for an alarm command: ${type}`);
+  if (result.type !== 'alarms') throw brokenInvariant(`an alarm command has a result of type ${type}`);
   return { revision, alarms: result.alarms };
 }
 

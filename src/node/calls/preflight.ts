@@ -49,7 +49,7 @@ type Host = Uses<
   | 'storeClock'
 >;
 
-export interface PendingWrite {
+interface PendingWrite {
   /**
    * The encoded command. It stays valid during an asynchronous check, whereas `decoded` may refer to buffers
    * that the caller reuses.

@@ -26,7 +26,7 @@ const MAX_POLL_MS = 50;
 type Host = Uses<'raft' | 'readyLoop'>;
 
 /** A set of voters without a working majority, and which of them are at fault. */
-export interface Shortfall {
+interface Shortfall {
   readonly voters: readonly NodeId[];
   readonly silent: readonly NodeId[];
   /** The voters that answer heartbeats, but have not stored enough of the leader's log. */

@@ -11,23 +11,18 @@
  * - Estimates include a large put from the call of `expect` until the put is applied, even if its caller has
  *   stopped waiting.
  */
+
 import { KvError } from '../../foundation/errors.ts';
-import {
-  compareKeys,
-  keyAfter,
-  type MaybePromise,
-  type RecordHeader,
-  type ScanPage,
-  valueLengthOf,
-} from '../../foundation/record.ts';
+import { compareKeys, type MaybePromise, type RecordHeader, valueLengthOf } from '../../foundation/record.ts';
 import type { Limits } from '../../foundation/settings/config.ts';
-import { nextTurn } from '../../foundation/turns.ts';
 import { CommandBudget } from '../../kv/command_budget.ts';
-import { type DataUse, dataUsesOf, forEachPut } from '../../kv/command_cost.ts';
+import { type DataUse, dataUsesOf } from '../../kv/command_cost.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { hashKey } from '../../kv/model/keyspace.ts';
 import { RECORD_OVERHEAD_BYTES } from '../../kv/model/limits.ts';
+import { someStep } from '../../kv/model/steps.ts';
 import { writeIdOf } from '../../kv/write_effects.ts';
+import { readPages, yielding } from '../../storage/engine/prefetch.ts';
 import { MAX_ENTRY_COST_BYTES } from '../replication/proposals.ts';
 import type { Uses } from '../replication/replicator.ts';
 
@@ -135,8 +130,9 @@ export class WriteCosts {
    */
   expect(command: Command): readonly LargePut[] {
     const puts: LargePut[] = [];
-    forEachPut(command, (key, valueBytes) => {
-      if (valueBytes <= LARGE_PUT_BYTES) return;
+    someStep(command, (step) => {
+      if (step.type !== 'put' || step.value.length <= LARGE_PUT_BYTES) return;
+      const [key, valueBytes] = [step.key, step.value.length];
       const [put, hash] = [{ key: new Uint8Array(key), valueBytes }, hashKey(key)];
       puts.push(put);
       this.#puts.set(hash, (this.#puts.get(hash) ?? new Set()).add(put));
@@ -275,27 +271,26 @@ export class WriteCosts {
     }
     const reverse = use.order === 'descend';
     let keysLeft = use.order === undefined ? config.limits.maxDeleteRangeKeys : use.limit + LOOKAHEAD_KEYS;
-    const scan = (start: Uint8Array, end: Uint8Array | undefined): Promise<void> | undefined => {
-      const take = ({ records, more }: ScanPage): Promise<void> | undefined => {
-        for (const record of records) add(record);
-        keysLeft -= records.length;
-        const last = more && keysLeft > 0 ? records.at(-1)?.key : undefined;
-        if (last === undefined) return undefined;
-        // The range has more than one page of keys, and its exact size does not matter. Stop scanning, and
-        // add the highest cost that one log entry may have, so that the write gets an entry of its own.
-        if (!use.isReturned || sizes.sumBytes > config.limits.maxCommandBytes) {
-          cost.heldBytes += MAX_ENTRY_COST_BYTES;
-          return undefined;
-        }
-        const rest = reverse ? ([start, new Uint8Array(last)] as const) : ([keyAfter(last), end] as const);
-        return nextTurn(timers).then(() => scan(rest[0], rest[1]));
-      };
-      const limit = Math.min(keysLeft, PAGE.keys);
-      const bounds = { start, end, revision, reverse, limit, maxBytes: PAGE.bytes };
-      const page = engine.scan({ ...bounds, keysOnly: true, lengths: true, meter: budget });
-      return page instanceof Promise ? page.then(take) : take(page);
+    const nextLimit = (): number => Math.min(keysLeft, PAGE.keys);
+    const bounds = {
+      start: use.key,
+      end: use.end,
+      revision,
+      reverse,
+      limit: nextLimit(),
+      maxBytes: PAGE.bytes,
     };
-    return scan(use.key, use.end);
+    const request = { ...bounds, keysOnly: true, lengths: true, meter: budget };
+    return readPages(yielding(engine, timers, nextLimit), request, (records, rest) => {
+      for (const record of records) add(record);
+      keysLeft -= records.length;
+      if (rest === undefined || keysLeft <= 0) return false;
+      if (use.isReturned && sizes.sumBytes <= config.limits.maxCommandBytes) return true;
+      // The range has more than one page of keys, and its exact size does not matter. Stop scanning, and add
+      // the highest cost that one log entry may have, so that the write gets an entry of its own.
+      cost.heldBytes += MAX_ENTRY_COST_BYTES;
+      return false;
+    });
   }
 
   /**

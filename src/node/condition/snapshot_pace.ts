@@ -53,7 +53,7 @@ const MAX_IDLE_MS = 5_000;
 const FORGET_MS = 60_000;
 const UNLIMITED = Number.POSITIVE_INFINITY;
 
-export interface PaceFacts {
+interface PaceFacts {
   readonly elapsedMs: number;
   /** The followers. Empty unless this node is the leader. */
   readonly peers: readonly PeerFacts[];
@@ -71,8 +71,8 @@ export interface PaceFacts {
 /** The progress of a follower, tracked from the moment at which it needs a snapshot. */
 class Rescue {
   match = 0;
-  isCaughtUp = false;
-  caughtUpMs = 0;
+  hasKeptUp = false;
+  keptUpMs = 0;
   /** Whether the follower's data was deleted or corrupt, not just old, while it waited for the snapshot. */
   lackedData = false;
   needsHelp = false;
@@ -88,8 +88,8 @@ export class SnapshotPace {
 
   /** Returns the bytes that may be written per millisecond until the next update, or Infinity. */
   update(facts: PaceFacts): number {
-    for (const [id, { caughtUpMs }] of this.#rescues)
-      if (caughtUpMs >= FORGET_MS || !facts.peers.some((peer) => peer.id === id)) this.#rescues.delete(id);
+    for (const [id, { keptUpMs }] of this.#rescues)
+      if (keptUpMs >= FORGET_MS || !facts.peers.some((peer) => peer.id === id)) this.#rescues.delete(id);
     const rates = facts.peers.map((peer) => this.#rateFor(peer, facts));
     this.#lastCommit = facts.commit;
     return Math.max(MIN_BYTES_PER_MS, Math.min(...rates));
@@ -101,14 +101,14 @@ export class SnapshotPace {
     const lacksData = data === 'missing' || data === 'repairing';
     const needsSnapshot = state === 'snapshot' || lacksData;
     const known = this.#rescues.get(id);
-    if (needsSnapshot && known?.isCaughtUp !== false)
+    if (needsSnapshot && known?.hasKeptUp !== false)
       this.#rescues.set(id, Object.assign(new Rescue(), { helpedMs: known?.helpedMs ?? 0 }));
     const rescue = this.#rescues.get(id);
     if (rescue === undefined) return UNLIMITED;
 
     const keepsUp = !needsSnapshot && match >= this.#lastCommit;
-    rescue.caughtUpMs = keepsUp ? rescue.caughtUpMs + elapsedMs : 0;
-    rescue.isCaughtUp ||= keepsUp;
+    rescue.keptUpMs = keepsUp ? rescue.keptUpMs + elapsedMs : 0;
+    rescue.hasKeptUp ||= keepsUp;
     if (needsSnapshot && data !== undefined) rescue.lackedData = lacksData;
     const takenBytes = needsSnapshot ? facts.sentBytes : logBytesAfter(rescue.match) - logBytesAfter(match);
     rescue.match = match;
@@ -118,7 +118,7 @@ export class SnapshotPace {
       rescue.bytesPerMs = (bytesPerMs + (rescue.bytesPerMs || bytesPerMs)) / 2;
       rescue.idleMs = 0;
     }
-    if (rescue.isCaughtUp || rescue.bytesPerMs === 0 || rescue.idleMs > MAX_IDLE_MS) return UNLIMITED;
+    if (rescue.hasKeptUp || rescue.bytesPerMs === 0 || rescue.idleMs > MAX_IDLE_MS) return UNLIMITED;
 
     const share = facts.spareBytes / (SPACE_FACTOR * Math.max(1, unsentBytes + logBytesAfter(match)));
     const canFinish =

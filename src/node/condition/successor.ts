@@ -5,11 +5,9 @@
  * For example, `successors(facts)` puts a healthy, caught-up voter before one with a full disk, even if the
  * second has the higher priority.
  */
+import { isCaughtUp } from '../../raft/state/progress.ts';
 import { isHealthy } from '../../service/condition.ts';
 import type { Facts, PeerFacts } from './facts.ts';
-
-/** A peer that lacks at most this many entries counts as caught up, as when Raft promotes a learner. */
-const MAX_LAG_ENTRIES = 1_024;
 
 /**
  * How fit a voter is to lead next, best first. A `ready` voter is healthy and could take over without delay.
@@ -17,20 +15,19 @@ const MAX_LAG_ENTRIES = 1_024;
  */
 const FITNESS = ['ready', 'healthy', 'unknown', 'troubled'] as const;
 
-export interface Successor extends PeerFacts {
+interface Successor extends PeerFacts {
   readonly fitness: (typeof FITNESS)[number];
 }
 
-/** Whether a peer is close enough to the end of the leader's log not to delay commits. */
-export const isCaughtUp = ({ lastIndex }: Facts, { match, state }: PeerFacts): boolean =>
-  state === 'replicate' && lastIndex - match <= MAX_LAG_ENTRIES;
+export const followsClosely = ({ lastIndex }: Facts, { match, state }: PeerFacts): boolean =>
+  state === 'replicate' && isCaughtUp(match, lastIndex);
 
 function fitnessOf(facts: Facts, peer: PeerFacts): Successor['fitness'] {
   const { report } = peer;
   if (report === undefined) return 'unknown';
   if (!isHealthy(report.condition)) return 'troubled';
-  const hasApplied = report.commitIndex - report.appliedIndex <= MAX_LAG_ENTRIES;
-  return peer.isActive && isCaughtUp(facts, peer) && hasApplied ? 'ready' : 'healthy';
+  const hasApplied = isCaughtUp(report.appliedIndex, report.commitIndex);
+  return peer.isActive && followsClosely(facts, peer) && hasApplied ? 'ready' : 'healthy';
 }
 
 /** Returns the other voters by fitness, then by priority, and then by the length of their logs. */

@@ -168,7 +168,7 @@ export class SpaceGauge {
   async #measure(reserveBytes: number): Promise<SpaceReading> {
     const { disk, path, ports, applier, demand, health } = this.#options;
     const before = applier.appliedBytes;
-    const freeBytes = await freeBytesOf(disk, path);
+    const freeBytes = await disk.spaceLeftBytes(path);
     const atMs = ports.clock.monotonicMs();
     const space = { atMs, freeBytes, reserveBytes, isReserveSpent: this.#isSpent, ...demand() };
     health.note({ space });
@@ -196,7 +196,7 @@ export class SpaceGauge {
     this.#isSpent = sizeBytes === 0;
     // Releases before 0.7.0 filled the file with zeros, which reserve nothing on a disk that compresses. Such
     // a file is deleted, to be written again, once there is enough free space.
-    if (!sizeBytes || !isZeros || (await freeBytesOf(disk, path)) < FREE_FACTOR * sizeBytes)
+    if (!sizeBytes || !isZeros || (await disk.spaceLeftBytes(path)) < FREE_FACTOR * sizeBytes)
       return sizeBytes ?? 0;
     await this.#remove();
     return 0;
@@ -240,9 +240,6 @@ export class SpaceGauge {
     this.#bytes = target;
   }
 }
-
-/** Returns the free space, in bytes, on the disk that holds `path`. */
-export const freeBytesOf = (disk: Disk, path: string): Promise<number> => disk.spaceLeftBytes(path);
 
 /**
  * Empties the reserve file, to give a starting node or an offline command space on a full disk. Returns false

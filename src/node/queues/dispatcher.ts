@@ -59,7 +59,7 @@ const NO_RULES = {};
 
 type Host = Uses<'awaitOwnLog' | 'pendingInstall'>;
 
-export interface DispatcherOptions {
+interface DispatcherOptions {
   readonly replicator: Host;
   readonly watches: Watches;
   /** Resolves when a quorum has confirmed that this node leads. */

@@ -38,7 +38,7 @@ const AWAY_MS = 1_500;
  * leader delays writes again if the follower falls behind, which it may while it still has old entries to
  * apply.
  */
-const CAUGHT_UP_MS = 10_000;
+const IN_WINDOW_MS = 10_000;
 /**
  * The leader gives up delaying writes for a follower if that follower's lag has not fallen to a new low for
  * this long.
@@ -49,7 +49,7 @@ interface CatchUpThrottleOptions {
   readonly raft: Pick<RaftCore, 'term' | 'commitIndex'>;
   readonly log: { bytesAfter(index: number): number };
   /** A follower that lacks no more committed bytes than this is caught up. */
-  readonly caughtUpBytes: number;
+  readonly windowBytes: number;
 }
 
 /** The progress of a follower that was away and is catching up, as of the last `update`. */
@@ -57,7 +57,7 @@ interface CatchUp {
   match: number;
   lagBytes: number;
   lowestLagBytes: number;
-  caughtUpMs: number;
+  inWindowMs: number;
   futileMs: number;
 }
 
@@ -125,19 +125,19 @@ export class CatchUpThrottle {
     const { id, match, silentMs, state } = peer;
     if (!this.#known.includes(id) || silentMs >= AWAY_MS || state === 'snapshot') {
       const lowestLagBytes = Number.POSITIVE_INFINITY;
-      this.#returning.set(id, { match, lagBytes, lowestLagBytes, caughtUpMs: 0, futileMs: 0 });
+      this.#returning.set(id, { match, lagBytes, lowestLagBytes, inWindowMs: 0, futileMs: 0 });
       return false;
     }
     const catchUp = this.#returning.get(id);
     if (catchUp === undefined) return false;
-    const isCaughtUp = lagBytes <= this.#options.caughtUpBytes;
+    const isInWindow = lagBytes <= this.#options.windowBytes;
     const isSlow = match > catchUp.match && catchUp.lagBytes - lagBytes < writtenBytes;
-    if (isCaughtUp) catchUp.caughtUpMs += elapsedMs;
+    if (isInWindow) catchUp.inWindowMs += elapsedMs;
     else catchUp.futileMs = lagBytes < catchUp.lowestLagBytes ? 0 : catchUp.futileMs + elapsedMs;
     catchUp.lowestLagBytes = Math.min(catchUp.lowestLagBytes, lagBytes);
     catchUp.match = match;
     catchUp.lagBytes = lagBytes;
-    if (catchUp.caughtUpMs >= CAUGHT_UP_MS || catchUp.futileMs >= PATIENCE_MS) this.#returning.delete(id);
-    return isSlow && !isCaughtUp;
+    if (catchUp.inWindowMs >= IN_WINDOW_MS || catchUp.futileMs >= PATIENCE_MS) this.#returning.delete(id);
+    return isSlow && !isInWindow;
   }
 }

@@ -13,7 +13,6 @@
 import type { Config, StorageConfig } from '../../foundation/settings/config.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { bytesOfFilesIn, fileBytes } from '../../storage/disk/file_sizes.ts';
-import { freeBytesOf } from '../directory/space_gauge.ts';
 
 const MIB = 1024 * 1024;
 const MIN_UNITS_PER_DISK = 32;
@@ -54,7 +53,7 @@ export function largestUnitBytes(storage: StorageConfig): number {
 async function freeBytesAt(disk: Disk, path: string): Promise<number> {
   for (let at = path; ; at = parentOf(at)) {
     try {
-      return await freeBytesOf(disk, at);
+      return await disk.spaceLeftBytes(at);
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
       // If the directory is missing, try its parent. After any other error, treat the disk as unlimited: the

@@ -162,7 +162,7 @@ export class Replicator {
     this.catchUpThrottle = new CatchUpThrottle({
       raft: this.raft,
       log,
-      caughtUpBytes: config.raft.maxInflightBytes,
+      windowBytes: config.raft.maxInflightBytes,
     });
     this.metrics.push(() => {
       const { delayMs } = this.catchUpThrottle;

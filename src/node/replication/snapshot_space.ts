@@ -26,7 +26,6 @@ import type { IncomingSnapshot, SnapshotKey } from '../../storage/snapshot/incom
 import { removeSnapshotFiles, snapshotFileBytes } from '../../storage/snapshot/snapshot_files.ts';
 import { backUpAppliedState } from '../directory/applied_state_backup.ts';
 import { damagedTrees } from '../directory/damaged_storage.ts';
-import { freeBytesOf } from '../directory/space_gauge.ts';
 import type { SnapshotHost } from './snapshot_host.ts';
 
 /** Tables are estimated at this multiple of the snapshot's size, because they add filters and indexes. */
@@ -354,7 +353,7 @@ export class SnapshotSpace {
 
   #freeBytes(): Promise<number> {
     const { disk, path } = this.#host.options;
-    return freeBytesOf(disk, path);
+    return disk.spaceLeftBytes(path);
   }
 
   #refuse(shortage: SnapshotShortage, reasons?: readonly string[]): KvError {

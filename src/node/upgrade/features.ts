@@ -10,10 +10,12 @@
  *
  * Invariant: a feature is never removed from the table, and its feature level never changes.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
-import type { Command, Operation } from '../../kv/model/command.ts';
+import type { Command, Compare } from '../../kv/model/command.ts';
 import { LEVEL_KEY } from '../../kv/model/keyspace.ts';
+import { plainPut, type Step, someStep } from '../../kv/model/steps.ts';
 import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -72,20 +74,12 @@ export const featureSpec = (feature: Feature): FeatureSpec => FEATURES[feature];
 
 /** Returns whether a client's command needs the feature `atomicWrites`, in any branch of a transaction. */
 export function usesAtomicWrites(command: Command): boolean {
-  if (command.type === 'write') return isAtomicWrite(command.operation);
-  return command.type === 'txn' && isAtomicWrite(command);
+  return command.type !== 'asUser' && someStep(command, isAtomicWrite, isUnchangedSince);
 }
 
-function isAtomicWrite(operation: Operation): boolean {
-  if (operation.type === 'put') return operation.keepTtl === true || operation.appendRevision === true;
-  if (operation.type === 'txn')
-    return (
-      operation.compares.some(({ target }) => target === 'unchangedSince') ||
-      operation.success.some(isAtomicWrite) ||
-      operation.failure.some(isAtomicWrite)
-    );
-  return operation.type === 'increment';
-}
+const isUnchangedSince = ({ target }: Compare): boolean => target === 'unchangedSince';
+const isAtomicWrite = (step: Step): boolean =>
+  step.type === 'put' ? step.keepTtl === true || step.appendRevision === true : step.type === 'increment';
 
 /**
  * Returns the command that stores the active feature level in the replicated state, under one key in the
@@ -99,8 +93,7 @@ function isAtomicWrite(operation: Operation): boolean {
  */
 export function levelCommand(level: number): Command & { readonly type: 'write' } {
   const value = new ByteWriter(8).varint(level).finish();
-  const noOptions = { ttlMs: 0, lease: 0n, prevKv: false, ignoreValue: false, ignoreLease: false };
-  return { type: 'write', id: NO_WRITE_ID, operation: { type: 'put', key: LEVEL_KEY, value, ...noOptions } };
+  return { type: 'write', id: NO_WRITE_ID, operation: plainPut(LEVEL_KEY, value) };
 }
 
 /**

@@ -18,6 +18,9 @@ export const PROBE = 0;
 export const REPLICATE = 1;
 export const SNAPSHOT = 2;
 type ProgressState = typeof PROBE | typeof REPLICATE | typeof SNAPSHOT;
+/** Whether a member that has reached `index` is close enough to `lastIndex` not to delay the cluster. */
+export const isCaughtUp = (index: number, lastIndex: number): boolean => lastIndex - index <= 1_024;
+
 export const PROGRESS_STATE_NAMES = ['probe', 'replicate', 'snapshot'] as const;
 
 /** The last index and size of each unacknowledged append, oldest first. */

@@ -114,7 +114,7 @@ export function addStateMetrics(
   );
 }
 
-export interface QuotaWithUsage {
+interface QuotaWithUsage {
   readonly maxBytes: number;
   readonly maxKeys: number;
   readonly bytes: number;

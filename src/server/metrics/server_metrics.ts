@@ -19,7 +19,7 @@ import { addQueueMetrics } from './queue_metrics.ts';
 import { addMemberMetrics, addPeerMetrics, addRaftMetrics } from './raft_metrics.ts';
 import { addStorageMetrics } from './storage_metrics.ts';
 
-export interface ServerMetrics {
+interface ServerMetrics {
   /** Other components register their families here. */
   readonly registry: MetricsRegistry;
   /** Middleware to install in the service pipeline. */

@@ -20,7 +20,7 @@ import { type Claim, claimOf, decodeClaim, encodeClaim, encodeProbe, UNKNOWN_CLU
 const ALL_NODES = '@all';
 const PING = '$SRV.PING.kvorum';
 
-export interface ClaimChannelOptions {
+interface ClaimChannelOptions {
   readonly bus: NatsBus;
   readonly cluster: string;
   readonly own: Pick<Claim, 'node' | 'run'>;

@@ -28,7 +28,7 @@ const HANDSHAKE_TIMEOUT_MS = 5_000;
 /** The ALPN protocols. gRPC clients require h2; native clients request none. */
 const ALPN_PROTOCOLS = ['h2', 'http/1.1'];
 
-export interface ClientTlsMode {
+interface ClientTlsMode {
   readonly mode: 'off' | 'both' | 'require';
   readonly clientCertificates: ClientCertificates;
 }

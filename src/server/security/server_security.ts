@@ -156,7 +156,7 @@ function missingSettingError(name: string, why: string): KvError {
 }
 
 /** The addresses that the node actually listens on. */
-export interface ListenAddresses {
+interface ListenAddresses {
   readonly clientListen: string;
   readonly peerListen: string | undefined;
 }

@@ -11,7 +11,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
 import { TokenBuckets } from './token_buckets.ts';
 
-export interface CallerRateLimiterOptions {
+interface CallerRateLimiterOptions {
   /** 0 means unlimited. */
   readonly userRequestsPerSecond: number;
   /** 0 means unlimited. */

@@ -22,7 +22,7 @@ import type { Middleware, ServiceCall } from '../pipeline.ts';
 import type { Service } from '../service.ts';
 import { TokenBuckets } from './token_buckets.ts';
 
-export interface FailedLoginsOptions {
+interface FailedLoginsOptions {
   /** The limit per user name and address. 0 means unlimited. */
   readonly failedLoginsPerMinute: number;
   /** The limit per address, across all user names. 0 means unlimited. */

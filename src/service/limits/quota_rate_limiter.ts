@@ -33,7 +33,7 @@ interface RateQuota {
 }
 
 /** The part of `ServiceCall` (service/pipeline.ts) that the limiter needs. */
-export interface RateLimitedCall {
+interface RateLimitedCall {
   readonly operation: string;
   /** The call's first argument. */
   readonly request: unknown;

@@ -13,7 +13,7 @@
 import type { NodeId } from '../../raft/types.ts';
 
 /** The recovery state of a damaged node. */
-export type DamageState =
+type DamageState =
   /** The disk is corrupt. The node has not noticed yet, or is repairing itself from a peer. */
   | 'damaged'
   /** The log lost acknowledged entries, which the node must detect at startup. */

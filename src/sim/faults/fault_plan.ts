@@ -194,10 +194,6 @@ export function formatFaultPlan(plan: FaultPlan): string {
     : `{"version":1,"steps":[\n${steps.join(',\n')}\n]}\n`;
 }
 
-export function withoutSteps(plan: FaultPlan, ids: ReadonlySet<number>): FaultPlan {
-  return { version: 1, steps: plan.steps.filter(({ id }) => !ids.has(id)) };
-}
-
 /** Returns a short description of a step, for timelines. */
 export function describeStep(step: FaultStep): string {
   const { id, atMs, kind, durationMs, ...rest } = step;

@@ -61,7 +61,7 @@ export function checkHistory(
 }
 
 /** Checks operations against a model, partition by partition. */
-export function checkModel(operations: readonly Operation[], model: Model, limits: Limits): CheckResult {
+function checkModel(operations: readonly Operation[], model: Model, limits: Limits): CheckResult {
   for (const operation of operations) model.check?.(operation);
   const partitions = partitionsOf(operations, model);
   const base = { model: model.name, operations: operations.length, partitions: partitions.length };
@@ -93,7 +93,7 @@ export function checkModel(operations: readonly Operation[], model: Model, limit
 }
 
 /** Checks one partition. If the verdict is `undecided`, `budget.exhausted` holds the reason. */
-export function checkPartition(operations: readonly Operation[], model: Model, budget: Budget): Verdict {
+function checkPartition(operations: readonly Operation[], model: Model, budget: Budget): Verdict {
   const compiled = compile(model, operations);
   const distinct = checkDistinct(compiled);
   budget.take(compiled.events.length >> 3);

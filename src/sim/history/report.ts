@@ -58,7 +58,7 @@ function describeProcess(operation: Operation): string {
 }
 
 /** Returns the default label of an operation, used if the model has no `describe`. */
-export function defaultLabel({ f, input, output }: Operation): string {
+function defaultLabel({ f, input, output }: Operation): string {
   const value = output ?? input;
   if (value === undefined) return f;
   if (f === TXN && isList(value)) return value.map(formatMicroOp).join(', ');

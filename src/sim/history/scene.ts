@@ -40,7 +40,7 @@ export interface Scene {
   readonly positions: number;
 }
 
-export interface SceneParts {
+interface SceneParts {
   readonly title: string;
   readonly sentences: readonly string[];
   readonly operations: readonly Operation[];

@@ -12,7 +12,7 @@ import type { NodeId } from '../../raft/types.ts';
 import type { Breach, Report } from './violation.ts';
 
 /** The part of a node's log interface that these checks use. */
-export interface LogView {
+interface LogView {
   firstIndex(): number;
   lastIndex(): number;
   /** undefined outside of [firstIndex - 1, lastIndex]. */

@@ -19,7 +19,7 @@ import type { CompareStep, OperationRecord, Step, WatcherRecord } from '../histo
 import type { Call } from './recorder.ts';
 import { valueToken } from './values.ts';
 
-export const MAX_UNRESOLVED_WRITES = 8;
+const MAX_UNRESOLVED_WRITES = 8;
 const REGISTERS = 6;
 const PLAIN_KEYS = 40;
 const TTL_KEYS = 10;
@@ -109,7 +109,7 @@ export interface WatchSpec {
   readonly prevKv?: boolean | undefined;
 }
 
-export interface ChoiceLimits {
+interface ChoiceLimits {
   readonly maxValueBytes: number;
   readonly maxKeyBytes: number;
 }

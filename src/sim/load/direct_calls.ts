@@ -2,6 +2,7 @@
  * Calls that bypass the Store API: leases, nested transactions, ranges with all options, and compaction. They
  * go over the Store's channel as raw commands, in a separate session.
  */
+
 import type { StoreCore } from '../../client/store_core.ts';
 import type { Channel } from '../../client/types/channel.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -15,6 +16,7 @@ import type {
   RangeSelection,
 } from '../../kv/model/command.ts';
 import { storedKey, userKey } from '../../kv/model/keyspace.ts';
+import { plainPut } from '../../kv/model/steps.ts';
 import type { Identity } from '../../service/identity.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
@@ -192,16 +194,7 @@ function putOf({
   ttlMs,
   lease,
 }: Extract<Step, { type: 'put' }>): Extract<Operation, { type: 'put' }> {
-  return {
-    type: 'put',
-    key: keyBytes(key),
-    value: valueBytes(value),
-    ttlMs,
-    lease: BigInt(lease ?? 0),
-    prevKv: false,
-    ignoreValue: false,
-    ignoreLease: false,
-  };
+  return plainPut(keyBytes(key), valueBytes(value), ttlMs, BigInt(lease ?? 0));
 }
 
 function txnOf({ compares, success, failure }: ModelTxn): {

@@ -21,7 +21,7 @@ import type { StreamFault } from '../machines/streams.ts';
 import { tracedChannel } from '../machines/traced_channel.ts';
 import type { ClientOptions, SimClient, World } from '../world.ts';
 
-export interface SimReplicaOptions extends ClientOptions {
+interface SimReplicaOptions extends ClientOptions {
   readonly maxStaleMs: number;
   /** Called when the open replica has installed a snapshot. */
   onInstalled(): void;

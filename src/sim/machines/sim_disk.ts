@@ -22,14 +22,14 @@ export interface DiskSpeed {
   readonly nameMs: readonly [number, number];
 }
 
-export const DEFAULT_DISK_SPEED: DiskSpeed = {
+const DEFAULT_DISK_SPEED: DiskSpeed = {
   readMs: [0.05, 0.4],
   writeMs: [0.02, 0.2],
   syncMs: [0.2, 2],
   nameMs: [0.02, 0.2],
 };
 
-export interface SimDiskOptions {
+interface SimDiskOptions {
   readonly lane: string;
   readonly random: SeededRandom;
   readonly trace: Trace;

@@ -44,7 +44,7 @@ export type NodeStateName = 'down' | 'starting' | 'up' | 'failed' | 'removed';
 /** Hashes cheaply and on this thread, because the timing of another thread is not deterministic. */
 const PASSWORDS = new ScryptPasswords({ logN: 1, onThisThread: true });
 
-export interface SimNodeOptions {
+interface SimNodeOptions {
   readonly member: Member;
   readonly config: SimConfig;
   readonly scheduler: Scheduler;

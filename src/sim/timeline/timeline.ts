@@ -13,9 +13,9 @@ import type { Lane, TraceEvent } from '../core/trace.ts';
 import { type MessageKind, messageKindOf } from './frame_text.ts';
 import { type CutSpan, LinkHistory } from './timeline_links.ts';
 
-export type LaneKind = 'faults' | 'node' | 'client' | 'world';
+type LaneKind = 'faults' | 'node' | 'client' | 'world';
 
-export type DeliveryStatus = 'delivered' | 'repeated' | 'lost' | 'under way';
+type DeliveryStatus = 'delivered' | 'repeated' | 'lost' | 'under way';
 
 export interface TimelineMessage {
   /** Sequence number of the send event. */
@@ -43,7 +43,7 @@ export interface TimelineCall {
 /** `down` means no process. `starting` means that the process has not logged a role yet. */
 export type NodeState = 'down' | 'starting' | 'follower' | 'preCandidate' | 'candidate' | 'leader' | 'paused';
 
-export interface NodeSpan {
+interface NodeSpan {
   readonly lane: Lane;
   readonly fromMs: number;
   readonly toMs: number;
@@ -52,7 +52,7 @@ export interface NodeSpan {
 }
 
 /** A fault with a beginning and an end. */
-export interface FaultSpan {
+interface FaultSpan {
   readonly lane: Lane;
   readonly fromMs: number;
   readonly toMs: number;
@@ -96,7 +96,7 @@ export function timelineOf(events: readonly TraceEvent[]): Timeline {
 }
 
 /** Classifies a lane by its name. */
-export function laneKindOf(lane: Lane): LaneKind {
+function laneKindOf(lane: Lane): LaneKind {
   if (lane === 'faults') return 'faults';
   if (/^node-\d+$/.test(lane)) return 'node';
   return lane === 'world' ? 'world' : 'client';

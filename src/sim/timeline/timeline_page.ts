@@ -16,7 +16,7 @@ import {
 } from './timeline_shapes.ts';
 
 /** The subset of the DOM element API that the script uses. */
-export interface PageElement {
+interface PageElement {
   textContent: string | null;
   className: string;
   type: string;
@@ -32,7 +32,7 @@ export interface PageElement {
   getContext(kind: string): Canvas;
 }
 
-export interface PageEvent {
+interface PageEvent {
   readonly offsetX: number;
   readonly offsetY: number;
   readonly deltaX: number;
@@ -42,7 +42,7 @@ export interface PageEvent {
   preventDefault(): void;
 }
 
-export interface Canvas {
+interface Canvas {
   fillStyle: string;
   strokeStyle: string;
   lineWidth: number;
@@ -58,13 +58,13 @@ export interface Canvas {
   stroke(): void;
 }
 
-export interface PageDocument {
+interface PageDocument {
   getElementById(id: string): PageElement;
   createElement(name: string): PageElement;
   readonly documentElement: PageElement;
 }
 
-export interface PageWindow {
+interface PageWindow {
   readonly devicePixelRatio: number;
   requestAnimationFrame(draw: () => void): void;
   addEventListener(type: string, listener: () => void): void;

@@ -64,7 +64,7 @@ export interface Shape {
   readonly text: string;
 }
 
-export interface PageLane {
+interface PageLane {
   readonly lane: number;
   readonly topPx: number;
   readonly heightPx: number;
@@ -95,7 +95,7 @@ export function axisTicks(fromMs: number, toMs: number): number[] {
 }
 
 /** The drawing context shared by the functions below. */
-export interface DrawContext {
+interface DrawContext {
   readonly data: PageData;
   readonly view: PageView;
   readonly byLane: ReadonlyMap<number, PageLane>;

@@ -493,7 +493,7 @@ function inSequence(steps: readonly (() => Reading)[]): Reading {
  * Scans page by page until the range ends or `take` returns false. `rest` is the part of the range after the
  * page, if there is one.
  */
-function readPages(
+export function readPages(
   source: Scanner,
   first: ScanRequest,
   take: (records: readonly StoredRecord[], rest: KeyRange | undefined) => boolean,
@@ -518,7 +518,7 @@ function readPages(
 }
 
 /** Reads the first page within the call, and each further one in its own turn of the event loop. */
-function yielding(source: Scanner, timers: Timers, nextLimit: () => number): Scanner {
+export function yielding(source: Scanner, timers: Timers, nextLimit: () => number): Scanner {
   let pages = 0;
   return {
     scan: (request) =>

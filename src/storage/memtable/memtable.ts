@@ -33,7 +33,7 @@ const MAX_UNLINKED_KEYS = 32768;
 
 const PUT_DONE = 0;
 
-export interface MemtableOptions {
+interface MemtableOptions {
   /** The size at which `full` becomes true, from 256 KiB to 1 GiB. Memory can grow beyond it. */
   readonly sizeBytes: number;
   /** Hard memory limit. Default: 1 GiB beyond the soft size. */

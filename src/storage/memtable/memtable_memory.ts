@@ -34,7 +34,7 @@ export const NODE_NEXT = -4;
 export const NODE_VERSIONS = 0;
 export const NODE_KEY_LENGTH = 8;
 export const NODE_KEY = 12;
-export const MAX_TOWER_BYTES = 48;
+const MAX_TOWER_BYTES = 48;
 
 export const VERSION_OLDER = 0;
 export const VERSION_VALUE_WORD = 4;

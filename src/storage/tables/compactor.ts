@@ -386,7 +386,7 @@ export class Compactor implements TreeSpace {
   }
 
   async #merge(merge: PlannedMerge, control: { cancelled: boolean }): Promise<void> {
-    const { disk, store, runner } = this.#options;
+    const { store, runner } = this.#options;
     const tables = this.#options.tables();
     const { tables: collected, movedBytes } = merge.collection;
     const { compactRevision } = store;
@@ -400,7 +400,7 @@ export class Compactor implements TreeSpace {
     const records = read.reduce((sum, info) => sum + info.recordCount, 0);
     const numbers = store.reserve(fileNumbersFor(plainBytes, records, tableSizeBytes) + 2 * cuts);
     const mayGrow = tables.compression === 'none' && plainBytes > totalFileBytes(read);
-    const isTight = mayGrow && (await disk.spaceLeftBytes(store.directory)) < GROWTH_HEADROOM * plainBytes;
+    const isTight = mayGrow && this.#freeBytes < GROWTH_HEADROOM * plainBytes;
     // Whoever asks for space may not have the store's settings, and must not get larger tables.
     const staysSmall = this.#garbage.isAwaited && plainBytes > COMPRESSED_RATIO * totalFileBytes(read);
     const compression = isTight || staysSmall ? 'lz4' : tables.compression;
@@ -494,6 +494,7 @@ export class Compactor implements TreeSpace {
     // The inputs of the last merge may be the room for this one.
     if (this.#garbage.need === 'short' || this.#garbage.isAwaited) await store.waitForDeletions();
     const freeBytes = await disk.spaceLeftBytes(store.directory);
+    this.#freeBytes = freeBytes;
     if (freeBytes < URGENT_SPACE_FACTOR * Math.max(tableSizeBytes, bytesOfTables(compaction.inputs.flat()))) {
       // Faster reads are not worth space that writes may need.
       if (compaction.reason === 'reads') return undefined;

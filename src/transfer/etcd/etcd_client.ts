@@ -30,7 +30,7 @@ const ERRORS: Readonly<Record<number, ErrorCode>> = {
   [CODE.CANCELLED]: 'UNAVAILABLE',
 };
 
-export interface EtcdAddress {
+interface EtcdAddress {
   /** HOST:PORT */
   readonly address: string;
   /** Undefined for a connection without TLS. */

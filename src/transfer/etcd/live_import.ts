@@ -46,7 +46,7 @@ const PAUSE_MS = 1_000;
 const QUIET_ATTEMPTS = 5;
 const MAX_REMEMBERED_LEASES = 1_000_000;
 
-export interface LiveImportOptions {
+interface LiveImportOptions {
   readonly etcd: EtcdClient;
   readonly store: Store;
   /** Stops the import, and leaves it unfinished. */
@@ -55,7 +55,7 @@ export interface LiveImportOptions {
   readonly onProgress: (revision: number) => void;
 }
 
-export interface ImportSummary {
+interface ImportSummary {
   readonly revision: number;
   readonly keys: number;
   readonly leases: number;

@@ -24,7 +24,7 @@ import { MAX_COLUMNS } from './row_splitter.ts';
 import { toRecordCell } from './table_cells.ts';
 import { CHUNK_BYTES } from './text_input.ts';
 
-export interface RowOptions {
+interface RowOptions {
   readonly format: Format;
   readonly collection: string;
   readonly keyColumn: KeyColumns;
@@ -32,7 +32,7 @@ export interface RowOptions {
 }
 
 /** What the rows do not say about their records. */
-export interface RowFindings {
+interface RowFindings {
   /** The columns of a table whose cells are JSON. */
   readonly jsonColumns: Set<string>;
   expiring: number;

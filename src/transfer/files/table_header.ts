@@ -6,7 +6,7 @@ import { invalidArgument } from '../../foundation/errors.ts';
 import { badLine, COLUMNS_HINT, listed, plainName, quoted } from '../record_parser.ts';
 import { RowSplitter } from './row_splitter.ts';
 
-export const DELIMITERS = [',', ';', '\t', '|'];
+const DELIMITERS = [',', ';', '\t', '|'];
 /** The name of a first column that has none, as pandas and R write it. */
 export const NAMELESS = '#1';
 const MAX_TITLE_LINES = 50;

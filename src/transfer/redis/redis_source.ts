@@ -16,7 +16,7 @@ import type { RecordSource, TransferRecord } from '../records.ts';
 import { AdapterKeys, type AdapterOptions } from './adapter_keys.ts';
 import { isRefusal, type RedisAddress, RedisConnection } from './redis_connection.ts';
 
-export interface RedisOptions extends RedisAddress, AdapterOptions {
+interface RedisOptions extends RedisAddress, AdapterOptions {
   readonly clock: Clock;
   /** A pattern of SCAN that selects the keys. */
   readonly match: string | undefined;

@@ -273,7 +273,7 @@ const QUEUE_START = stringParts(['queue']) + STRING_TAG;
 export const STATE_SECTIONS: readonly string[] = ['active', 'dead', 'delayed', 'ready'];
 const JOB_SECTIONS = [...STATE_SECTIONS, 'again', 'lapsed', 'notes', 'place', 'slot', 'value'];
 
-export interface JobKey {
+interface JobKey {
   readonly section: string;
   /** Equal for all keys of one job. */
   readonly job: string;

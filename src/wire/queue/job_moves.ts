@@ -5,9 +5,11 @@
  * - Every move compares the key that it leaves, so a repeated, late or stale one changes nothing.
  * - Clocks decide only when a job moves, never who owns it.
  */
+
 import { shortened } from '../../foundation/errors.ts';
 import type { Compare, DeleteOp, Operation, PutOp, TxnOp } from '../../kv/model/command.ts';
 import { EMPTY_BYTES } from '../../kv/model/limits.ts';
+import { plainPut } from '../../kv/model/steps.ts';
 import {
   type ActiveRecord,
   type Clocks,
@@ -107,16 +109,7 @@ export class JobMoves {
 
   #putBytes(parts: Parts, value: Uint8Array, ttlMs: number): PutOp {
     const key = this.#keys.key(parts);
-    return {
-      type: 'put',
-      key,
-      value,
-      ttlMs,
-      lease: 0n,
-      prevKv: false,
-      ignoreValue: false,
-      ignoreLease: false,
-    };
+    return plainPut(key, value, ttlMs);
   }
 
   remove(parts: Parts): DeleteOp {

@@ -28,7 +28,7 @@ const MAX_RUN_AGE_MS = 10 * 365 * 86_400_000;
 /** The leader parses a schedule's record at every run. */
 export const MAX_SCHEDULE_BYTES = 128 * 1024;
 
-export interface ScheduleRule {
+interface ScheduleRule {
   readonly everyMs?: number | undefined;
   readonly cron?: string | undefined;
   readonly timeZone?: string | undefined;
@@ -41,7 +41,7 @@ export interface ScheduleRule {
 type Gap = readonly [fromMs: number, toMs: number, isWhole?: boolean];
 
 /** Where a schedule stands. */
-export interface SchedulePosition {
+interface SchedulePosition {
   /** Absent once a pattern has no further run. */
   readonly nextRunMs?: number | undefined;
   /** When the last job that it added was due. */

@@ -144,8 +144,15 @@ export const oneWayToWarn: Rule = (file) =>
 const RESERVED: readonly [pattern: RegExp, places: readonly string[], instead: string][] = [
   [
     /\.spaceLeftBytes\(/g,
-    ['src/storage/', 'src/sim/', 'src/node/directory/space_gauge.ts'],
-    'ask src/node/directory/space_gauge.ts',
+    // Of the last two, one runs before the gauge exists, and the other just after it has deleted files.
+    [
+      'src/storage/',
+      'src/sim/',
+      'src/node/directory/space_gauge.ts',
+      'src/node/replication/fitted_sizes.ts',
+      'src/node/replication/snapshot_space.ts',
+    ],
+    'take the reading in health.facts.space',
   ],
   [
     /\bhealth [!=]== '[A-Z_]+'/g,

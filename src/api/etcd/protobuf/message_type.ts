@@ -27,7 +27,7 @@ import {
 /** Maximum message nesting depth. Each nested transaction uses two levels. */
 export const MAX_NESTING = 64;
 
-export type ScalarKind =
+type ScalarKind =
   | 'bytes'
   | 'string'
   | 'bool'
@@ -61,10 +61,10 @@ export interface Field<T> {
 }
 
 export type Fields = Readonly<Record<string, Field<unknown>>>;
-export type MessageOf<F extends Fields> = { [K in keyof F]: F[K] extends Field<infer T> ? T : never };
+type MessageOf<F extends Fields> = { [K in keyof F]: F[K] extends Field<infer T> ? T : never };
 
 /** The field table for message type T. */
-export type TableOf<T> = { readonly [K in keyof T]-?: Field<T[K]> };
+type TableOf<T> = { readonly [K in keyof T]-?: Field<T[K]> };
 
 /** An untyped message, for code that handles all message types. */
 export type GenericMessage = Record<string, unknown>;

@@ -61,7 +61,11 @@ function change<Query extends Shape = Record<never, z.ZodType>, Body = undefined
   const [method, path] = place.split(' ') as [Method, string];
   const used = Object.entries(PLACEHOLDERS).filter(([name]) => path.includes(`{${name}}`));
   return jsonRoute({
-    ...{ operationId, method, path, summary, ...input },
+    operationId,
+    method,
+    path,
+    summary,
+    ...input,
     inPath: Object.fromEntries(used) as typeof PLACEHOLDERS,
     answer: Changed,
     async handle(call) {

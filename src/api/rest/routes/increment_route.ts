@@ -12,8 +12,8 @@ import { decodeBase64 } from '../../base64.ts';
 import { REQUEST_ID } from '../../request_contexts.ts';
 import { write } from '../../write.ts';
 import { component, count, encoding } from '../routing/components.ts';
-import { OR_TTL, withTtlMs } from '../routing/parameters.ts';
 import { jsonRoute, type Route, type RouteDependencies } from '../routing/route.ts';
+import { OR_TTL, withTtlMs } from '../routing/ttl_names.ts';
 
 const Increment = component(
   'Increment',

@@ -2,6 +2,7 @@
  * REST routes for single keys, under `/v1/kv`. The body is the raw value. A `GET` without a key in the path
  * or query lists keys.
  */
+
 import * as z from 'zod';
 import { internalsOf } from '../../../client/internals.ts';
 import { edited } from '../../../client/plain_view.ts';
@@ -12,6 +13,7 @@ import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/re
 import { pauseIfLong } from '../../../foundation/turns.ts';
 import type { Operation, TxnResult } from '../../../kv/model/command.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
+import { plainPut } from '../../../kv/model/steps.ts';
 import { collectionKeyOf } from '../../../layers/collections/keys.ts';
 import type { Item } from '../../../layers/collections/loader.ts';
 import type { CallOptions } from '../../../service/service.ts';
@@ -357,14 +359,7 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
         const record = query.keepIndexes && !appendRevision && (await writeRecord(call, key, value, life));
         if (record) return record;
         const operation = {
-          type: 'put',
-          key,
-          value,
-          ttlMs,
-          lease: lease ?? 0n,
-          prevKv: false,
-          ignoreValue: false,
-          ignoreLease: false,
+          ...plainPut(key, value, ttlMs, lease),
           ...(appendRevision ? { appendRevision } : keepTtl && { keepTtl }),
         } as const;
         const { revision } = await (condition === undefined && lease === undefined

@@ -19,8 +19,9 @@ import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
 import { decodeBase64 } from '../../base64.ts';
 import { write } from '../../write.ts';
 import { component, count, Entry, encoding, entryJson, revision } from '../routing/components.ts';
-import { leaseId, OR_TTL, withTtlMs } from '../routing/parameters.ts';
+import { leaseId } from '../routing/parameters.ts';
 import { jsonRoute, type Route, type RoutedRequest } from '../routing/route.ts';
+import { OR_TTL, withTtlMs } from '../routing/ttl_names.ts';
 
 const ENCODED_FIELDS = ['key', 'value', 'prefix', 'start', 'end', 'gte', 'gt', 'lt', 'lte'].map(
   (name) => [name, `${name}Encoding`] as const,
@@ -37,18 +38,22 @@ const withOperationTtl = (input: unknown): unknown =>
 const KEY = { key: z.string(), keyEncoding: encoding };
 const PREVIOUS = { prevKv: flag.describe('Returns the previous key-value pair.') };
 const SELECTION = {
-  ...{
-    key: text,
-    keyEncoding: encoding,
-    prefix: text,
-    prefixEncoding: encoding,
-    start: text,
-    startEncoding: encoding,
-    end: text,
-    endEncoding: encoding,
-  },
-  ...{ gte: text, gteEncoding: encoding, gt: text, gtEncoding: encoding },
-  ...{ lt: text, ltEncoding: encoding, lte: text, lteEncoding: encoding },
+  key: text,
+  keyEncoding: encoding,
+  prefix: text,
+  prefixEncoding: encoding,
+  start: text,
+  startEncoding: encoding,
+  end: text,
+  endEncoding: encoding,
+  gte: text,
+  gteEncoding: encoding,
+  gt: text,
+  gtEncoding: encoding,
+  lt: text,
+  ltEncoding: encoding,
+  lte: text,
+  lteEncoding: encoding,
 };
 
 const EXPIRY = {
@@ -56,8 +61,11 @@ const EXPIRY = {
   keepTtl: flag.describe('An existing key keeps its expiry; ttlMs applies only to a new one.'),
 };
 const PLAIN_PUT = {
-  ...{ type: z.literal('put'), ...KEY },
-  ...{ value: text, valueEncoding: encoding, lease: leaseId.optional() },
+  type: z.literal('put'),
+  ...KEY,
+  value: text,
+  valueEncoding: encoding,
+  lease: leaseId.optional(),
   ...EXPIRY,
   appendRevision: flag.describe('Appends the revision of the write to the key, as 16 digits.'),
 };
@@ -68,18 +76,20 @@ const Compare = component(
   'Compare',
   z
     .looseObject({
-      ...{
-        key: text,
-        keyEncoding: encoding,
-        end: text,
-        endEncoding: encoding,
-        prefix: text,
-        prefixEncoding: encoding,
-      },
+      key: text,
+      keyEncoding: encoding,
+      end: text,
+      endEncoding: encoding,
+      prefix: text,
+      prefixEncoding: encoding,
       op: z.enum(RELATIONS).optional().describe('Default: ='),
       is: z.enum(RELATIONS).optional().meta({ deprecated: true, description: 'Deprecated: use `op`.' }),
-      ...{ value: text, valueEncoding: encoding, exists: flag },
-      ...{ version: number, modRevision: number, createRevision: number },
+      value: text,
+      valueEncoding: encoding,
+      exists: flag,
+      version: number,
+      modRevision: number,
+      createRevision: number,
       unchangedSince: number.describe('Holds if the keys are as they were at this revision.'),
       lease: z
         .string()
@@ -107,19 +117,21 @@ const Operation: z.ZodType<TxnOperation> = component(
           z.looseObject({ type: z.literal('deleteRange'), ...SELECTION, ...PREVIOUS }),
           z.looseObject({ type: z.literal('get'), ...KEY, revision: number }),
           z.looseObject({
-            ...{ type: z.literal('range'), ...SELECTION, revision: number },
-            ...{
-              limit: number,
-              reverse: flag,
-              keysOnly: flag,
-              withTotal: flag,
-              counted: flag.meta({ deprecated: true }),
-              countOnly: flag,
-            },
+            type: z.literal('range'),
+            ...SELECTION,
+            revision: number,
+            limit: number,
+            reverse: flag,
+            keysOnly: flag,
+            withTotal: flag,
+            counted: flag.meta({ deprecated: true }),
+            countOnly: flag,
             sortTarget: z.enum(['key', 'version', 'createRevision', 'modRevision', 'value']).optional(),
             sortOrder: z.enum(['ascend', 'descend']).optional(),
-            ...{ minModRevision: number, maxModRevision: number },
-            ...{ minCreateRevision: number, maxCreateRevision: number },
+            minModRevision: number,
+            maxModRevision: number,
+            minCreateRevision: number,
+            maxCreateRevision: number,
           }),
           z.looseObject({ type: z.literal('touch'), ...KEY, ttlMs }),
           z.looseObject({ type: z.literal('increment'), ...KEY, by: z.int().optional(), ...EXPIRY }),

@@ -5,7 +5,6 @@
 import * as z from 'zod';
 import { parseDurationMs } from '../../../foundation/durations.ts';
 import { invalidArgument } from '../../../foundation/errors.ts';
-import { fieldsOf } from '../../../foundation/is_object.ts';
 import { warnOfTimestamp } from '../../../foundation/mistaken_timestamp.ts';
 import { prefixEnd, storedKey, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
 import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
@@ -44,22 +43,6 @@ export function duration(name: string, minMs = 1) {
       return ms;
     })
     .meta({ description: 'A duration with a unit, or a number of milliseconds.', example: '30s' });
-}
-
-/** Describes a field `ttlMs` whose object passes through `withTtlMs`. */
-export const OR_TTL = 'Or give `ttl`, a duration such as `30s`.';
-
-/**
- * Accepts `ttl`, the name in query strings, for the field `ttlMs` of a JSON object. Returns any other input
- * unchanged, so that its schema and the rules for unknown fields judge it.
- * @throws KvError INVALID_ARGUMENT
- */
-export function withTtlMs(input: unknown): unknown {
-  const { ttl, ttlMs } = fieldsOf(input);
-  const isGiven = ttl !== 0 && (typeof ttl === 'string' || typeof ttl === 'number');
-  if (!isGiven || ttlMs !== undefined) return input;
-  const { ttl: _, ...others } = fieldsOf(input);
-  return { ...others, ttlMs: parseDurationMs('ttl', String(ttl)) };
 }
 
 /** A lease id in hexadecimal, as responses and the CLI print it. */

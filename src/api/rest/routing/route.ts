@@ -27,17 +27,16 @@ import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
 import { sendBody } from '../../http/body_writer.ts';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';
 import { jsonText } from '../../http/packed_text.ts';
-import { flag, wholeNumber } from './components.ts';
+import { flag } from './components.ts';
 import { jsonBody, largeJsonBody } from './json_body.ts';
 import { HttpProblem } from './problem.ts';
+import { renameTtlMs, TTL_MS_QUERY } from './ttl_names.ts';
 
 export const JSON_TYPE = 'application/json';
 export const BYTES_TYPE = 'application/octet-stream';
 
 /** Parameters of every route. */
 export const COMMON_QUERY = { strict: flag.describe('Rejects unknown parameters and fields.') };
-/** Every route with the parameter `ttl` takes the name that JSON bodies use too. */
-const TTL_MS_QUERY = { ttlMs: wholeNumber.optional().describe('Replaces `ttl`, in milliseconds.') };
 
 export type Method = 'GET' | 'HEAD' | 'PUT' | 'POST' | 'DELETE';
 /** Parameter schemas by name. Each parses a string from the request. */
@@ -178,19 +177,6 @@ export function route<
       return handle(inputs);
     },
   };
-}
-
-/**
- * Moves `ttlMs` to `ttl`, where the handlers read it. As in a body, a `ttlMs` of 0 counts as absent.
- * @throws KvError INVALID_ARGUMENT
- */
-function renameTtlMs(query: URLSearchParams, strict: boolean | undefined): void {
-  const text = query.get('ttlMs');
-  if (text === null) return;
-  if (strict && query.has('ttl')) throw invalidArgument('specify either ttl or ttlMs, not both');
-  if (text === '0') return;
-  if (query.has('ttl')) warnings.warnOnce('ttl', 'a request has both ttl and ttlMs, so ttlMs is ignored');
-  else query.set('ttl', String(parseParams(TTL_MS_QUERY, () => text).ttlMs));
 }
 
 /** Defines a route that sends the result of `handle` as JSON. */

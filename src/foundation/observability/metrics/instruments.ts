@@ -8,7 +8,7 @@
  */
 
 /** Records durations in seconds, or sizes in bytes. */
-export interface Observer {
+interface Observer {
   observe(value: number): void;
 }
 

@@ -21,7 +21,7 @@
  */
 import type { Histogram } from './instruments.ts';
 
-export type MetricType = 'counter' | 'gauge' | 'histogram';
+type MetricType = 'counter' | 'gauge' | 'histogram';
 export type Labels = Readonly<Record<string, string | number>>;
 
 export interface Sample<Value> {
@@ -32,7 +32,7 @@ export interface Sample<Value> {
 /** A single value, several labelled samples, or undefined if there is currently no value. */
 export type Reading<Value> = Value | Iterable<Sample<Value>> | undefined;
 
-export interface Family {
+interface Family {
   readonly name: string;
   /** A one-sentence description. */
   readonly help: string;

@@ -37,7 +37,7 @@ export interface KeyVersion {
   readonly source: string;
 }
 
-export interface HistorySources {
+interface HistorySources {
   readonly operations: readonly OperationRecord[];
   readonly watchers: readonly WatcherRecord[];
   /** All events of a settled node from revision `fromRevision` up to and including `toRevision`. */
@@ -304,7 +304,7 @@ export function lastCovered(watcher: WatcherRecord): number {
 }
 
 /** Returns the index of the first version after `revision`. */
-export function firstAbove(versions: readonly KeyVersion[], revision: number): number {
+function firstAbove(versions: readonly KeyVersion[], revision: number): number {
   let low = 0;
   let high = versions.length;
   while (low < high) {

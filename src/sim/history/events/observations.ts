@@ -115,7 +115,7 @@ export type CompareStep =
 export type Level = 'linearizable' | 'sequential' | 'eventual';
 
 /** `nested` and `range` calls are described by `NestedCall`. The other kinds need only their steps. */
-export type CallKind =
+type CallKind =
   | 'get'
   | 'scan'
   | 'put'

@@ -102,7 +102,7 @@ export interface Write {
   readonly value: string;
   readonly lease: string;
 }
-export interface ExecutedTxn {
+interface ExecutedTxn {
   readonly answer: ModelTxnResult;
   /** The last write to each key. */
   readonly writes: readonly Write[];
@@ -200,7 +200,7 @@ class TxnExecution {
 }
 
 /** Applies a range request's filters, sort order and limit to the entries. */
-export function applyRangeOptions(
+function applyRangeOptions(
   request: ModelRange,
   entries: readonly Entry[],
 ): { entries: readonly Entry[]; more: boolean; count: number } {

@@ -74,7 +74,7 @@ export interface ContentionRecord {
   readonly fences: ReadonlyMap<string, number>;
 }
 
-export interface ContentionFindings {
+interface ContentionFindings {
   readonly violations: readonly Violation[];
   /** How many acquisitions and leader observations were checked against the history. */
   readonly judged: number;

@@ -17,7 +17,7 @@ export interface ClaimSeen {
   ack: Outcome;
 }
 
-export interface JobRecord {
+interface JobRecord {
   /** The outcome of each payload's enqueue. */
   readonly enqueued: ReadonlyMap<string, Outcome>;
   readonly claims: readonly ClaimSeen[];

@@ -58,7 +58,7 @@ export interface Disturbance {
   readonly toMs: number;
 }
 
-export interface LeaseCheckOptions {
+interface LeaseCheckOptions {
   readonly clocks: ClockBounds;
   /** Two election timeouts plus the interval between the leader's expiry checks. */
   readonly graceMs: number;

@@ -25,7 +25,7 @@ import {
   type Write,
 } from '../events/reference_txn.ts';
 
-export interface NestedFindings {
+interface NestedFindings {
   readonly violations: readonly Violation[];
   /** The number of operations checked against the reference model. */
   readonly judged: number;

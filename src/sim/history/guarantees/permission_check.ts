@@ -45,7 +45,7 @@ interface RequiredAccess {
   readonly to: 'read' | 'write';
 }
 
-export interface PermissionFindings {
+interface PermissionFindings {
   readonly violations: readonly Violation[];
   readonly allowed: number;
   readonly refused: number;

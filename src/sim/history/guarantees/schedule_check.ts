@@ -63,7 +63,7 @@ export interface QuietPeriod {
   readonly shown: readonly (readonly [fromMs: number, toMs: number])[];
 }
 
-export interface ScheduleHistory {
+interface ScheduleHistory {
   readonly updates: readonly QueueUpdate[];
   /** By the payload, which is unique. */
   readonly writes: ReadonlyMap<unknown, ScheduleWrite>;

@@ -25,7 +25,7 @@ import {
 } from '../events/observations.ts';
 import { firstAtOrAbove } from '../events/revision_time_bounds.ts';
 
-export interface WatchCheckOptions {
+interface WatchCheckOptions {
   /** Whether a watcher reads from its own process, where a progress report may repeat a revision. */
   readonly isInProcess?: (name: string) => boolean;
   /** Watches that are still open must have received all events up to this revision. 0 disables the check. */

@@ -74,7 +74,7 @@ export function historyError(line: number | undefined, problem: string): KvError
  * Parses events from JSON Lines text, skipping blank lines. `lines[i]` is the line number of `events[i]`.
  * @throws KvError INVALID_ARGUMENT with details {line, problem}
  */
-export function parseEvents(text: string): { events: HistoryEvent[]; lines: number[] } {
+function parseEvents(text: string): { events: HistoryEvent[]; lines: number[] } {
   const events: HistoryEvent[] = [];
   const lines: number[] = [];
   let line = 0;

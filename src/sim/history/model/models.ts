@@ -78,7 +78,7 @@ function registerAction(operation: Operation): RegisterAction {
 }
 
 /** Returns a register's value after an action, or undefined if the action is impossible. */
-export function stepRegister(state: JsonValue, action: RegisterAction): JsonValue | undefined {
+function stepRegister(state: JsonValue, action: RegisterAction): JsonValue | undefined {
   switch (action.kind) {
     case 'read':
       return canonical(state) === canonical(action.value) ? state : undefined;

@@ -30,7 +30,7 @@ interface Links {
 }
 const INITIAL = -3;
 
-export type DistinctVerdict = 'linearizable' | 'not linearizable' | 'does not apply';
+type DistinctVerdict = 'linearizable' | 'not linearizable' | 'does not apply';
 
 export function checkDistinct(compiled: Compiled): DistinctVerdict {
   const { kind } = compiled;

@@ -16,7 +16,7 @@ const RECYCLED = '.recycled';
 const MAX_FILES = 4;
 const KEEP_MS = 5_000;
 
-export interface SegmentFilesOptions {
+interface SegmentFilesOptions {
   readonly disk: Disk;
   /** The log's directory. */
   readonly path: string;

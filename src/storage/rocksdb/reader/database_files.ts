@@ -18,7 +18,7 @@ import { readTable, type TableFile } from './table_file.ts';
 
 const PAGE_BYTES = 128 * 1024;
 
-export type RawRow = readonly [key: Buffer, value: Buffer];
+type RawRow = readonly [key: Buffer, value: Buffer];
 
 export interface DatabaseFiles {
   /** Yields the rows in key order, in pages that are not empty. @throws KvError CORRUPT; DiskError */

@@ -59,7 +59,7 @@ export interface RangeHead {
 }
 
 /** Both methods concern the block that the scratch area names. */
-export interface RangeBlocks {
+interface RangeBlocks {
   /** Returns the address of the payload, or 0 if a read could block and `isSync` is false. */
   load(isSync: boolean): number;
   damage(problem: string): Error;

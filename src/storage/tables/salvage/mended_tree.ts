@@ -53,7 +53,7 @@ const BLANK = {
 };
 
 /** The keys from `start` to before `end` may have lost their newest versions up to `largestRevision`. */
-export interface KeyGap {
+interface KeyGap {
   readonly start: Uint8Array;
   readonly end: Uint8Array;
   readonly largestRevision: number;
