@@ -32,6 +32,12 @@ const MISHAPS: Record<string, (path: string) => void> = {
     fs.cpSync(`${path}.old`, path, { recursive: true });
   },
   'the log is removed': (path) => fs.rmSync(`${path}/log`, { recursive: true }),
+  'a file of the log is replaced by a copy': (path) => {
+    for (const name of fs.readdirSync(`${path}/log`)) {
+      fs.copyFileSync(`${path}/log/${name}`, `${path}/copy`);
+      fs.renameSync(`${path}/copy`, `${path}/log/${name}`);
+    }
+  },
   'LOCK is replaced': (path) => {
     fs.writeFileSync(`${path}/other`, '');
     fs.renameSync(`${path}/other`, `${path}/LOCK`);
