@@ -24,7 +24,7 @@ Options of \`kvorum serve\` override environment variables, which override the f
 
 Sizes take units (\`64MB\`, \`64MiB\` and \`64M\` are all 64 × 1,024 × 1,024 bytes).
 Durations whose names end in \`Ms\` also take units (\`500ms\`, \`5s\`, \`10m\`, \`2h\`, \`7d\`; a bare number is milliseconds).
-Some default sizes are lower on a machine with [little memory](../operations/deploy.md#memory), and on a [small disk](../internals/decisions/0019_space_for_reclaiming.md) the store uses smaller files than configured.
+Some default sizes are lower on a machine with [little memory](../operations/memory.md#the-budget), and on a [small disk](../internals/decisions/0019_space_for_reclaiming.md) the store uses smaller files than configured.
 
 \`\`\`yaml
 # kvorum.yaml
