@@ -72,7 +72,7 @@ const BACKLOG_STOP_FACTOR = 256;
  */
 const BLOCKED_PRESSURE = 0.75;
 /** Ranges pay for every moment until their values are gathered, so those merges may run faster. */
-const GATHERING_URGENCY = 0.25;
+const GATHERING_URGENCY = 0.4;
 /** Merges are overdue with this share of garbage. A smaller tree counts as one full table. */
 const OVERDUE_SHARE = 1 / 3;
 

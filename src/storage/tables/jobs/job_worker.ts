@@ -27,12 +27,15 @@ import {
 
 /** Minimum size of a byte grant. One message per step would cost more than the step itself. */
 const MIN_GRANT_BYTES = 1024 * 1024;
+/** A busy store answers only every 10 ms or so. A long merge therefore asks for more, up to this. */
+const MAX_GRANT_BYTES = 4 * MIN_GRANT_BYTES;
 
 /** Worker-side proxy for the parent thread's `MergeControl`. */
 class MergeControlProxy implements MergeControl {
   cancelled = false;
   readonly #requestGrant: (bytes: number) => void;
   #creditBytes = 0;
+  #takenBytes = 0;
   #resolveGrant: (() => void) | undefined;
 
   constructor(requestGrant: (bytes: number) => void) {
@@ -41,8 +44,10 @@ class MergeControlProxy implements MergeControl {
 
   take(bytes: number): MaybePromise<void> {
     this.#creditBytes -= bytes;
+    this.#takenBytes += bytes;
     if (this.#creditBytes >= 0 || this.cancelled) return undefined;
-    const grantBytes = Math.max(MIN_GRANT_BYTES, -this.#creditBytes);
+    const wantedBytes = Math.min(MAX_GRANT_BYTES, this.#takenBytes / 2);
+    const grantBytes = Math.max(MIN_GRANT_BYTES, wantedBytes, -this.#creditBytes);
     this.#creditBytes += grantBytes;
     return new Promise<void>((resolve) => {
       this.#resolveGrant = resolve;
