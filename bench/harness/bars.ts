@@ -67,7 +67,7 @@ function startUp(name: string, required: number): Bar {
   return { of: kvorum(name), over, metric: 'opsPerSecond', is: 'at least', required };
 }
 
-/** Guards against regressions: each is a quarter below the ratio in docs/reference/performance.md. */
+/** Guards against regressions: each is about a quarter below a measured ratio. */
 const GUARDS: readonly Bar[] = [
   over('embedded scan', 'lmdb', 1.65),
   over('embedded load sorted', 'lmdb', 0.55),
