@@ -1,10 +1,12 @@
 /** Real nodes with little memory and few files, their NATS server, and the accounts that they keep. */
+
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { TcpChannel } from '../../../src/client/cluster/tcp_channel.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
+import { hasCode } from '../../../src/foundation/errors.ts';
 import { throwIfFailed } from '../../../src/service/service.ts';
 import { encodeCommand } from '../../../src/wire/commands/command_codec.ts';
 import { Scrape } from '../../server/scrape.ts';
@@ -150,6 +152,15 @@ export class LimitedCluster {
   async cleanUp(token?: string): Promise<void> {
     if (token !== undefined) await this.asRoot((root) => root.auth.disable(), token);
     await this.asRoot(async (store, { cluster }) => {
+      const channel = new TcpChannel(cluster, 'leader');
+      const closeSessions = async (): Promise<void> => {
+        await inBatches([...this.sessions], async (session) =>
+          throwIfFailed(await channel.write(encodeCommand({ type: 'closeSession', session }), {})),
+        );
+        this.sessions.clear();
+      };
+      // The deletes need a session, and a load may have taken all.
+      await closeSessions();
       const isOurs = (name: string): boolean => name !== 'root';
       await inBatches(await store.leases.list(), (id) =>
         // It may have expired since.
@@ -157,16 +168,17 @@ export class LimitedCluster {
           if ((await store.leases.timeToLive(id)) !== undefined) throw error;
         }),
       );
-      await inBatches(await store.upkeep.quotas(), ({ prefix }) => store.upkeep.removeQuota(prefix));
+      await inBatches(await store.upkeep.quotas(), ({ prefix }) =>
+        // A call that was on its way may have removed it since.
+        store.upkeep.removeQuota(prefix).catch((error: unknown) => {
+          if (!hasCode(error, 'NOT_FOUND')) throw error;
+        }),
+      );
       await inBatches((await store.auth.users()).filter(isOurs), (user) => store.auth.deleteUser(user));
       await inBatches((await store.auth.roles()).filter(isOurs), (role) => store.auth.deleteRole(role));
       await store.deleteRange({ prefix: OWN_PREFIX });
       await store.deleteRange({ prefix: ['queue', QUEUE] });
-      const channel = new TcpChannel(cluster, 'leader');
-      await inBatches([...this.sessions], async (session) =>
-        throwIfFailed(await channel.write(encodeCommand({ type: 'closeSession', session }), {})),
-      );
-      this.sessions.clear();
+      await closeSessions();
     });
   }
 
