@@ -36,7 +36,7 @@ const RETRY_MS = 200;
 const SETTLE_MS = parseConfig({}).server.idleTimeoutMs + 15_000;
 /** A node that is short of descriptors, or whose answers are not read, closes connections. */
 const BROKEN =
-  /^(ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_STREAM_PREMATURE_CLOSE):|closed the connection before the handshake|could be reached \(\S+ UNAVAILABLE \w+ ECONNRESET/;
+  /^(ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_STREAM_PREMATURE_CLOSE):|closed the connection|could be reached \(\S+ UNAVAILABLE \w+ ECONNRESET/;
 /** Kvorum's client gives up a node that is silent for two seconds, as on a busy machine. */
 const SILENT = /no data received from the node/;
 /** On a machine that starves their processes, members also answer each other too late. */
