@@ -1,12 +1,13 @@
 /**
- * The one call through which a listener takes on a client. `admit` counts the connection, and returns the
- * accounts for all that the client can make the node hold (docs/operations/memory.md):
+ * Decides whether a listener accepts a new connection, so that no client can exhaust the node's memory or
+ * descriptors. `admit` returns three accounts, which count the memory that the client makes the node hold
+ * (docs/operations/memory.md):
  *
- * | account    | counts                                       | file                  |
- * | ---------- | -------------------------------------------- | --------------------- |
- * | `heap`     | the connection and its running calls         | connection_gate.ts    |
- * | `requests` | requests that arrive, and large ones that run | request_budget.ts     |
- * | `answers`  | responses that are being built or are unread | ../response_budget.ts |
+ * | account    | counts                                            | file                  |
+ * | ---------- | ------------------------------------------------- | --------------------- |
+ * | `heap`     | the connection and its running calls              | connection_gate.ts    |
+ * | `requests` | requests that are being read; large ones that run | request_budget.ts     |
+ * | `answers`  | responses that are being built or are unread      | ../response_budget.ts |
  */
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';
@@ -21,14 +22,17 @@ import { RequestBudget } from './request_budget.ts';
 const HANDSHAKE_TIMEOUT_MS = 5_000;
 const CLOSE_TIMEOUT_MS = 5_000;
 const MAX_SWEEP_MS = 1_000;
-/** A listener with a budget of its own has room for this many requests of the greatest size. */
+/** A listener that is given no `requests` budget makes one for this many requests of the greatest size. */
 const OWN_REQUESTS = 8;
 
 interface AdmissionOptions {
   readonly config: GateOptions['config'] & Pick<ListenerConfig, 'maxQueuedBytes' | 'idleTimeoutMs'>;
   readonly ports: Ports;
   readonly log?: LogRejection | undefined;
-  /** A node's listeners share these four. Default: separate ones for this listener. */
+  /**
+   * A node passes the same four objects to all its listeners, so that the limits hold for their sum. By
+   * default a listener creates its own.
+   */
   readonly addresses?: AddressCounts | undefined;
   readonly rejections?: RejectionLog | undefined;
   readonly answers?: ResponseBudget | undefined;
@@ -55,7 +59,7 @@ export interface ApiOptions extends AdmissionOptions {
   readonly listen?: Listen | undefined;
 }
 
-/** The accounts of one connection. They are settled when it closes. */
+/** The accounts of one connection. Closing the connection releases what it holds in `heap` and `answers`. */
 export interface AdmittedClient {
   readonly heap: ClientHeap;
   readonly requests: RequestBudget;
@@ -86,7 +90,7 @@ export class Admission {
     this.closeTimeoutMs = options.closeTimeoutMs ?? CLOSE_TIMEOUT_MS;
   }
 
-  /** Returns undefined if the connection exceeds a limit. It is then told so, logged and closed. */
+  /** Returns undefined if the connection exceeds a limit. The gate then logs that, and closes it. */
   admit(stream: ByteStream): AdmittedClient | undefined {
     const heap = this.#gate.admit(stream);
     if (heap === undefined) return undefined;

@@ -1,14 +1,16 @@
 /**
- * Bounds the connections of one listener: their number, their number per address, and the descriptors and the
- * heap that the connections of the whole process hold.
+ * Limits the connections of one listener: in total, per address, and by the file descriptors and the heap
+ * that the whole process has left.
  *
- * A connection may pass two gates. The first counts it while it is silent, which means until its TLS
- * handshake or its first bytes. The second is that of its protocol, in which it can be told of a refusal.
+ * A connection may pass two gates. The first counts it while it is _silent_, which means until its TLS
+ * handshake or its first bytes. That gate closes a refused connection without a message, because the protocol
+ * is still unknown. The second gate belongs to the protocol, and sends the client the reason.
  *
  * Invariants:
- * - A listener may always have `ASSURED_CONNECTIONS`, so that a flood on one port leaves the others usable.
- * - Refused connections are bounded too, and close within `REFUSED_TIMEOUT_MS`.
- * - A connection returns all that it holds when it closes.
+ * - A lack of descriptors or heap never refuses a listener's first `ASSURED_CONNECTIONS`, so that a flood on
+ *   one port leaves the others usable.
+ * - Refused connections are limited in number too, and close within `REFUSED_TIMEOUT_MS`.
+ * - Closing a connection releases everything that was counted for it.
  */
 
 import { addressLimitKey } from '../../foundation/address.ts';
@@ -32,7 +34,7 @@ export const CONNECTION_BYTES = 8 * 1024;
 const CALL_BYTES = 1_536;
 /** A connection may run this many calls even when the clients' heap is used up. */
 const ASSURED_CALLS = 2;
-/** The output buffers that all connections keep for their next write, as a share of the clients' heap. */
+/** Connections keep their output buffers for reuse, together up to this share of the clients' heap. */
 const KEPT_BUFFER_SHARE = 1 / 8;
 let keptBufferBytes = 0;
 
@@ -44,9 +46,9 @@ export interface GateOptions {
   readonly config: Pick<ListenerConfig, 'maxConnections' | 'maxConnectionsPerAddress'>;
   readonly rejections: RejectionLog;
   readonly addresses?: AddressCounts | undefined;
-  /** For the first gate, which closes a connection that stays silent, and refuses one without a word. */
+  /** Set for the first gate, which also closes a connection that stays silent for `SILENT_TIMEOUT_MS`. */
   readonly isSilent?: boolean;
-  /** Default: the client speaks Kvorum's own protocol. */
+  /** Encodes a refusal in the client's protocol. Default: Kvorum's binary protocol. */
   readonly encodeRefusal?: RefusalEncoder | undefined;
   readonly descriptors?: Descriptors;
 }
@@ -61,7 +63,7 @@ export class ClientHeap {
   #bufferBytes = 0;
   #isClosed = false;
 
-  /** Whether there is no room for a further call. */
+  /** True if the clients' heap is used up, and this connection already runs its `ASSURED_CALLS`. */
   get isFull(): boolean {
     return this.#calls >= ASSURED_CALLS && clientHeap.freeBytes <= 0;
   }
@@ -108,7 +110,7 @@ export class ConnectionGate {
   readonly #options: GateOptions;
   readonly #addresses: AddressCounts;
   readonly #descriptors: Descriptors;
-  /** Each connection with the function that stops counting it, oldest first. */
+  /** Maps each counted connection to the function that stops counting it, oldest first. */
   readonly #open = new Map<ByteStream, () => void>();
   readonly #refused = new Set<ByteStream>();
 
@@ -118,7 +120,7 @@ export class ConnectionGate {
     this.#descriptors = options.descriptors ?? processDescriptors;
   }
 
-  /** Counts a connection until it closes or leaves. Returns undefined after refusing it. */
+  /** Counts a connection until it closes or `leave` is called. Returns undefined if it was refused. */
   admit(stream: ByteStream): ClientHeap | undefined {
     const { ports, rejections, isSilent } = this.#options;
     const { remoteAddress } = stream;
@@ -129,7 +131,8 @@ export class ConnectionGate {
     const [limit, reason] = this.#exceededLimit(stream, address) ?? [];
     if (limit !== undefined && reason !== undefined) {
       rejections.record(limit, reason, remoteAddress);
-      // Silent connections must not keep out one that may speak, so the oldest of them makes room.
+      // Out of descriptors or heap, the first gate closes its oldest connection and admits the new one.
+      // Otherwise connections that never send anything could keep all clients out.
       const [oldest] = isSilent && limit !== 'silent_connections' ? this.#open.keys() : [];
       if (oldest === undefined) return void this.#refuse(stream, new KvError('OVERLOADED', reason));
       this.leave(oldest);
@@ -148,13 +151,16 @@ export class ConnectionGate {
     return heap;
   }
 
-  /** Stops counting a connection, which goes on to the next gate. May be called again. */
+  /** Stops counting a connection, such as one that moves to the second gate. A second call does nothing. */
   leave(stream: ByteStream): void {
     this.#open.get(stream)?.();
     this.#open.delete(stream);
   }
 
-  /** Closes the newest connections if storage has grown into half of its reserve. Call it periodically. */
+  /**
+   * Closes the newest connections if half of the reserved descriptors are in use, as when storage has opened
+   * more files since they were admitted. Call it periodically.
+   */
   shed(): void {
     if (this.#open.size <= ASSURED_CONNECTIONS) return;
     const lackingCount = -this.#spareDescriptors();
@@ -189,7 +195,7 @@ export class ConnectionGate {
           ];
     }
     if (this.#open.size < ASSURED_CONNECTIONS) return undefined;
-    // The first gate lets a few more pass, so that the second can tell them why.
+    // The first gate admits a few connections beyond the limit, so that the second can send them a refusal.
     const graceCount = isSilent ? this.#graceCount : 0;
     if (isSocket(stream) && this.#spareDescriptors() + graceCount < 0)
       return ['descriptors', this.#descriptorMessage];
@@ -198,7 +204,7 @@ export class ConnectionGate {
     return undefined;
   }
 
-  /** The part of the reserve that connections may borrow until they are refused. */
+  /** How many reserved descriptors may serve connections that are only kept open to be refused. */
   get #graceCount(): number {
     return Math.floor(this.#descriptors.reserve / 4);
   }

@@ -4,7 +4,7 @@
  * With a limit of 1,024, clients may connect until 102 are left. The sockets of clients are counted as they
  * open and close. All other descriptors are measured, because an application may share the process.
  *
- * Only Linux tells the limit. Windows has none, and elsewhere clients are not bounded by it.
+ * The limit can be read only on Linux. Windows has none, and on other systems nothing is reserved.
  */
 
 import { countOpenFiles, openFileLimit } from '../../foundation/process_usage.ts';
@@ -14,11 +14,14 @@ import { isSocket } from '../../foundation/streams/net_streams.ts';
 const RESERVE_DIVISOR = 10;
 const MIN_RESERVE = 64;
 const MAX_RESERVE = 1_024;
-/** A measurement lists every descriptor, so it is repeated after this long, or a millisecond for each. */
+/**
+ * Measuring lists every open descriptor, which is slow. So it is repeated only after this long, or after a
+ * millisecond per descriptor if that is longer.
+ */
 const MIN_MEASURE_MS = 1_000;
 
 interface FileCounts {
-  /** Each returns undefined if the platform does not tell. */
+  /** The limit on open files, and their number. Each is undefined if the platform does not report it. */
   limit(): number | undefined;
   open(): number | undefined;
 }
@@ -57,9 +60,9 @@ export class Descriptors {
     this.#measuredAtMs = nowMs;
     this.limit = this.#counts.limit() ?? this.limit;
     if (this.limit === Number.POSITIVE_INFINITY) return;
-    // A socket closes its descriptor at once, and says so later.
+    // A destroyed socket has already closed its descriptor, although its event `close` comes later.
     for (const socket of this.#sockets) if (socket.destroyed) this.#sockets.delete(socket);
-    // The count fails only if it finds no descriptor for itself.
+    // Counting needs a descriptor itself, so a failure means that all are in use.
     this.#otherCount = Math.max(0, (this.#counts.open() ?? this.limit) - this.#sockets.size);
   }
 }

@@ -2,31 +2,37 @@
  * Shares a node's event loop among its connections. Without it, a thousand connections would start their
  * requests in one iteration of the loop, and the node would answer no ping and no peer for seconds.
  *
- * New requests may take `SHARE_MS` of an iteration. After that, their connections wait here, and later
- * iterations resume them one by one. Each waits in the lane of its expected cost, and all lanes get the same
- * time. So a get waits only for other cheap requests, and cheap requests cannot starve a large transaction.
+ * New requests may take `SHARE_MS` of an iteration: its _share_. After that, their connections wait here, and
+ * later iterations resume them one by one. A connection waits in one of five _lanes_, chosen by how long it
+ * is expected to run, and all lanes get the same time. So a get waits only for other cheap requests, and
+ * cheap requests cannot starve a large transaction.
  *
- * After a used-up share, the loop runs freely for a moment. A flush or a new connection needs dozens of
- * iterations, and would take seconds if each of them were long. The node would then refuse nearly all writes.
+ * When a share is used up, the loop runs some iterations without new requests. A flush or a new connection
+ * needs dozens of iterations, and would take seconds if each had a full share. Flushes would then fall
+ * behind, and the node would refuse nearly all writes.
  *
  * Invariants:
  * - No request starts ahead of the queue, so an iteration does not grow with the number of connections.
  * - A resumed connection may start at least one request.
- * - A node that keeps up reads the clock only once for `REQUESTS_PER_READING` requests.
+ * - While nothing is queued, the clock is read only once for `REQUESTS_PER_READING` requests.
  */
 import type { Ports, Timers } from '../../foundation/ports.ts';
 import { nextTurn } from '../../foundation/turns.ts';
 
 const SHARE_MS = 50;
-/** More than a flush needs. They take about a millisecond if the node has nothing else to do. */
+/**
+ * The iterations without new requests after a used-up share. They suffice for a flush, and take about a
+ * millisecond if the node has nothing else to do.
+ */
 const FREE_ITERATIONS = 64;
 const MAX_REST_MS = 100;
 const REQUESTS_PER_READING = 32;
-/** The waiting connections divide the share, but each may go on for at least this long. */
+/** The waiting connections divide the share equally, but each may run for at least this long. */
 const MIN_QUANTUM_MS = 1;
 const MAX_RESUMES_PER_ITERATION = 1_024;
 /** The least that a short request is expected to cost. */
 const REQUEST_MS = 0.01;
+/** A connection waits in the first lane whose limit covers its expected cost. */
 const LANE_LIMITS_MS = [0.5, 2, 8, 32, Number.POSITIVE_INFINITY];
 
 export interface QueuedConnection {
@@ -39,11 +45,11 @@ interface Lane {
   readonly limitMs: number;
   /** Oldest first. */
   readonly waiting: QueuedConnection[];
-  /** The lane that has used least is next. */
+  /** The time that the lane's connections have run. The lane with the least is served next. */
   usedMs: number;
 }
 
-/** A node's listeners share one `Timers`. */
+/** One queue for each node. The key is `Timers`, because all listeners of a node share that object. */
 const queues = new WeakMap<Timers, FairQueue>();
 
 export class FairQueue {
@@ -52,7 +58,10 @@ export class FairQueue {
   #waitingCount = 0;
   #scheduledResumes = 0;
   #running: { connection: QueuedConnection; lane: Lane; startedMs: number; hasStarted: boolean } | undefined;
-  /** The `usedMs` of the lane that ran last, before it ran. An empty lane saves up no time beyond it. */
+  /**
+   * The `usedMs` that the last served lane had before it ran. A lane that was empty is raised to it, or it
+   * could spend its idle time in one burst.
+   */
   #leastUsedMs = 0;
   /** Set from an iteration's first reading of the clock until the next share begins. */
   #shareEndsMs: number | undefined;
@@ -99,7 +108,10 @@ export class FairQueue {
     this.#scheduleResume();
   }
 
-  /** Promises settle between two callbacks, so the second also measures a request's asynchronous steps. */
+  /**
+   * Schedules two callbacks: one resumes a connection, and the next charges the elapsed time to its lane.
+   * Promises settle between the two, so that time includes the requests' asynchronous steps.
+   */
   #scheduleResume(): void {
     if (this.#isShareUsed) return;
     if (this.#scheduledResumes >= Math.min(this.#waitingCount, MAX_RESUMES_PER_ITERATION)) return;

@@ -3,8 +3,9 @@
  * several in a row would pause the node.
  *
  * Invariants:
- * - At most one request is parsed in a turn of the event loop. After a long step the loop runs freely.
- * - Only one request is between its steps, so only one decoded copy is in memory.
+ * - At most one request is parsed in a turn of the event loop. After a long step, the queue pauses so that
+ *   the node can do other work.
+ * - Only one request is between `decode` and `parse`, so only one decoded copy is in memory.
  * - A request whose client has gone leaves the queue at once, because no budget counts its body any more.
  */
 
@@ -17,7 +18,7 @@ interface Steps<Decoded, Result> {
   parse(decoded: Decoded): Result;
 }
 
-/** The last queued request of each node. Its listeners share one `Timers`. */
+/** The last queued request of each node. The key is `Timers`, which all listeners of a node share. */
 const queueEnds = new WeakMap<Timers, Promise<unknown>>();
 
 /**

@@ -8,7 +8,7 @@ import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 import { encodeError } from '../../wire/error_codec.ts';
 
-/** A connection's protocol shows in this many bytes (port_multiplexer.ts). */
+/** This many of a connection's first bytes identify its protocol (port_multiplexer.ts). */
 export const HEAD_BYTES = 4;
 /** How long a client has to read its refusal. */
 export const REFUSED_TIMEOUT_MS = 1_000;
@@ -25,8 +25,8 @@ export function refusalFrame(error: KvError): Uint8Array {
 }
 
 /**
- * The caller closes the connection if the client does not.
- * @param encode Without it, the client speaks Kvorum's own protocol, and need not have sent anything.
+ * Sends the error and ends the stream. The caller must destroy it if the client does not close its side.
+ * @param encode Gets the client's first bytes. Without it, the refusal is sent at once, in Kvorum's protocol.
  */
 export function sendRefusal(stream: ByteStream, error: KvError, encode?: RefusalEncoder): void {
   const send = (bytes: Uint8Array): void => {

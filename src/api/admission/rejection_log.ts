@@ -7,7 +7,7 @@
 import type { Ports } from '../../foundation/ports.ts';
 
 const LOG_INTERVAL_MS = 60_000;
-/** Longer than a client's pause between two attempts to connect. */
+/** How long `isRejecting` lasts. It exceeds a client's pause between two attempts to connect. */
 const RECENT_MS = 5_000;
 
 /** The client limits, named as in the metric labels. */
@@ -48,7 +48,7 @@ export class RejectionLog {
     this.#log = log;
   }
 
-  /** Whether a client that tries to connect may be failing to. */
+  /** True if a client was rejected within the last `RECENT_MS`, so it may still be trying to connect. */
   get isRejecting(): boolean {
     return this.#ports.clock.monotonicMs() - this.#rejectedAtMs < RECENT_MS;
   }

@@ -1,18 +1,21 @@
 /**
- * Bounds the memory of the requests that arrive or run, for all listeners together.
+ * Limits the memory of the requests that are being read or are running, for all listeners together.
  *
- * A small request is cheap to parse, so the service denies it and the audit log names its keys. A large one
- * needs a login, and reserves its whole size before more of it is read, so that half-read requests cannot
- * block each other. With 16 MiB for the requests in progress, two puts of 8 MB are read while a third waits
- * in its socket.
+ * A _small_ request, of up to `SMALL_REQUEST_BYTES`, is read without a login. It is cheap to parse, and if
+ * the service then denies it, the audit log can name its keys. A _large_ one needs a login, and reserves its
+ * whole size before more of it is read, so that half-read requests cannot block each other.
+ *
+ * One part of the budget is for the large requests _in progress_, and has a queue. If that part is 16 MiB,
+ * two puts of 8 MB are read while a third waits in its socket. The rest of the budget holds small requests,
+ * and the large ones that bypass the queue or have left it.
  *
  * Invariants:
  * - A small request that arrives whole needs no reservation, so uploads cannot keep it out.
  * - A caller without a login holds only memory for small requests.
  * - Large requests start in order of arrival. One of any size starts if no other is in progress.
- * - One that arrives slowly or runs long gives back what it has not filled, and no longer delays the others.
- *   If the rest of it then finds no room, it waits again.
- * - While a request is slow to arrive, much smaller ones may overtake the queue.
+ * - A request that arrives slowly or runs long _shrinks_: it keeps only the memory for the bytes that have
+ *   arrived, and frees its place for the next one. If its remaining bytes then find no room, it waits again.
+ * - While a request arrives slowly, much smaller ones may overtake the queue.
  */
 
 import { ByteSemaphore, type Claim } from '../../foundation/byte_semaphore.ts';
@@ -29,19 +32,27 @@ const UNDECLARED_BYTES = 8 * MIB;
 /** 128 kbit/s. A slower upload would hold its memory for too long. */
 const SLOWEST_BYTES_PER_MS = 16;
 
-/** Slow and long requests leave a quarter of the remaining memory to those that start to wait. */
+/**
+ * Shrunk requests may fill this share of the memory outside the part for requests in progress. The rest is
+ * for the first bytes of the requests that join the queue.
+ */
 const SLOW_SHARE = 3 / 4;
 
+/** The period of `RequestBudget.#check`. The constants below count in such checks. */
 const CHECK_MS = 250;
-/** A request delays the others for at most this many checks. */
+/** A request in progress shrinks after this many checks, so that it cannot hold up the queue for longer. */
 const CLAIM_CHECKS = 16;
+/** The queue is _stuck_ if requests have waited for this many checks, and no large one has ended. */
 const STUCK_CHECKS = 8;
 /** A request overtakes only if it is this many times smaller than a slow one. */
 const OVERTAKING_RATIO = 4;
-/** 2 MiB a second, for all requests together: on a full link, more of them would only be slower. */
+/**
+ * Uploads count as slow if together they deliver less than this, which is 2 MiB a second. Above it the link
+ * may be full, and starting more uploads would only slow each one down.
+ */
 const SLOW_BYTES_PER_CHECK = 512 * 1024;
 
-/** The time that an upload has earned, beyond its timeout, with the bytes that have arrived. */
+/** Returns how far the bytes that have arrived extend an upload's timeout. */
 export const earnedMs = (receivedBytes: number): number => receivedBytes / SLOWEST_BYTES_PER_MS;
 
 /** Whether the caller has logged in or need not. */
@@ -71,27 +82,36 @@ export interface RequestSource {
   resume(): void;
   /** Called repeatedly during the wait, which must not count as the client's slowness. */
   extendTimeout(ms: number): void;
-  /** What else stands still during the wait. Calls wait only while the queue advances, renewals never. */
+  /**
+   * What else is blocked while the source is paused. With `calls`, a request waits only while the queue is
+   * not stuck. With `renewals` of leases it never waits, because the leases could expire.
+   */
   readonly holdsUp?: 'calls' | 'renewals';
   /** True if the caller is known to have a login, or to need none. */
   readonly isSignedIn?: boolean;
-  /** True if its requests arrive whole. They wait all the same, because parsing multiplies their size. */
+  /**
+   * True if each request is complete when it is reported. It still waits in the queue, because parsing needs
+   * a multiple of its size.
+   */
   readonly isWhole?: boolean;
-  /** What it goes on buffering during the wait. */
+  /** The bytes that the source may still buffer after `pause`. */
   readonly pausedBytes?: number | undefined;
 }
 
 interface RequestLimits {
   readonly limitBytes: number;
-  /** The part for large requests in progress. Further ones wait. Without it, none does. */
+  /** The part for large requests in progress, beyond which they wait. Without it there is no queue. */
   readonly inProgressBytes?: number;
   /** The part that small requests may take. */
   readonly smallBytes?: number;
 }
 
-/** Memory outside the part for requests in progress: of small requests, and of large ones. */
+/** The two counters of the memory outside the part for requests in progress. */
 type Pool = 'small' | 'large';
-/** Bytes `inTransit` came after a pause. They are few, and refusing them would waste all that came before. */
+/**
+ * What memory is requested for. `slow` is for a shrunk request. `inTransit` is for bytes that arrive after a
+ * pause: they always fit, because they are few and a refusal would waste the whole upload.
+ */
 type Use = Pool | 'slow' | 'inTransit';
 
 export class RequestBudget {
@@ -99,13 +119,13 @@ export class RequestBudget {
   readonly timers: Timers;
   /** @internal The requests in progress, and the queue for them. */
   readonly claims: ByteSemaphore;
-  /** @internal The progress of admitted requests since the last check. */
+  /** @internal The bytes that admitted large requests have received since the last check. */
   arrivedBytes = 0;
-  /** @internal */
+  /** @internal The checks with a waiting request since a large request last ended. */
   checksSinceAnswer = 0;
   readonly #limits: Required<RequestLimits>;
   readonly #pools: Record<Pool, number> = { small: 0, large: 0 };
-  /** Those that wait or have reserved their whole size, in order of arrival. */
+  /** The large requests that wait or have reserved their whole size, in order of arrival. */
   readonly #uploads = new Set<Reservation>();
   #timer: TimerHandle | undefined;
 
@@ -123,7 +143,7 @@ export class RequestBudget {
     return this.claims.waitingCount;
   }
 
-  /** Begins a request. One without a source is refused where others wait. */
+  /** Begins a request. Without a `source` it cannot be paused, so it is refused instead of waiting. */
   begin(source?: RequestSource): Reservation {
     return new Reservation(this, source);
   }
@@ -172,6 +192,7 @@ export class RequestBudget {
     this.#timer = undefined;
   }
 
+  /** Shrinks the slow and long requests, and lets requests out of a queue that does not advance. */
   #check(): void {
     if (this.waitingCount > 0) this.checksSinceAnswer++;
     const isSlow = this.arrivedBytes < SLOW_BYTES_PER_CHECK;
@@ -186,14 +207,17 @@ export class RequestBudget {
       else upload.source?.extendTimeout(CHECK_MS);
     }
     if (!this.#isStuck) return;
-    // An upload that has stopped, and finds no room to step aside, may keep its place for many minutes.
+    // An upload may stop sending, and lack the room to shrink. It would then block the queue for minutes.
     const isBlocked =
       !hasArrivals && [...this.#uploads].some((one) => !one.isWaiting && one.isArriving && one.checks > 1);
-    // One at a time, so that a briefly stuck upload does not let the whole queue in.
+    // Release one request for each check, so that a short stall does not let the whole queue in.
     waiting.find(({ source }) => isBlocked || source?.holdsUp !== undefined)?.stopWaiting();
   }
 
-  /** Lends out the memory that is reserved but not filled yet, or a put would wait for every slow upload. */
+  /**
+   * Lets much smaller requests use the memory that slow uploads have reserved but not filled. Otherwise a put
+   * would wait for every slow upload before it.
+   */
   #overtakeSlowUploads(): void {
     let [unusedBytes, slowBytes] = [this.#limits.inProgressBytes, 0];
     for (const { isWaiting, isArriving, checks, receivedBytes, sizeBytes } of this.#uploads) {
@@ -213,8 +237,13 @@ export class RequestBudget {
 }
 
 /**
- * `inProgress` is counted by the budget's claims. In a pool, `reserved` holds its size and others their
- * bytes.
+ * How a request is counted:
+ * - `small`: with its bytes so far. A new or released reservation has this state too.
+ * - `waiting`: in the queue, with the bytes that have arrived or are buffered.
+ * - `inProgress`: with its whole size, in the budget's `claims`.
+ * - `reserved`: with its whole size, outside the part for requests in progress.
+ * - `shrunk`: with the bytes that have arrived.
+ * - `refused`: it has left the queue without finding room, and its next `update` fails.
  */
 type State = 'small' | 'waiting' | 'inProgress' | 'reserved' | 'shrunk' | 'refused';
 
@@ -274,7 +303,7 @@ export class Reservation implements Claim {
     return (state === 'shrunk' && this.#hold('slow', receivedBytes)) || this.#start();
   }
 
-  /** May be called again, and the reservation may then serve another request. */
+  /** Frees the request's memory. A second call does nothing, and the object can serve another request. */
   release(): void {
     const state = this.#state;
     this.#hold('small', 0);
@@ -330,7 +359,7 @@ export class Reservation implements Claim {
   }
 
   #become(state: State): void {
-    // Not within this call, which may come from the same connection.
+    // Resume the source later, because it may itself be the caller, in the middle of handling a chunk.
     if (this.isWaiting) this.#budget.timers.soon(() => this.isWaiting || this.source?.resume());
     this.#state = state;
     this.checks = 0;

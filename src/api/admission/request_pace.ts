@@ -6,8 +6,8 @@
  * of their work is asynchronous, so whole batches are timed. The batch size doubles after a fast batch, and
  * shrinks after a slow one. Each request must also pass the queue of all connections (fair_queue.ts).
  *
- * Invariant: requests of earlier iterations hardly count. Otherwise a steady client's batches would be split,
- * and with them the log's entries.
+ * Invariant: a connection begins an iteration with nearly its whole batch, because the batch is refilled once
+ * `MIN_REQUESTS` are spent. Otherwise a steady client's writes would be split over more entries of the log.
  */
 import type { Ports } from '../../foundation/ports.ts';
 import { FairQueue, type QueuedConnection } from './fair_queue.ts';
@@ -56,7 +56,7 @@ export class RequestPace {
     return this.#isQueued;
   }
 
-  /** As `FairQueue.admits`. REQUIRES: not `isSpent`. */
+  /** Asks the queue of all connections, as `FairQueue.admits` does. REQUIRES: not `isSpent`. */
   admits(requests: number): boolean {
     this.#isQueued = !this.#queue.admits(this.#connection, requests);
     return !this.#isQueued;
@@ -82,7 +82,7 @@ export class RequestPace {
   };
 }
 
-/** Throttles requests that cannot wait in their socket. They start in order. */
+/** Throttles requests that have already been read, and so cannot wait in a socket. They start in order. */
 export class PacedRequests {
   readonly #pace: RequestPace;
   readonly #waiting: { readonly start: () => void; readonly requests: number }[] = [];

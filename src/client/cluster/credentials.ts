@@ -40,8 +40,6 @@ const RENEWAL_FRACTION = 2 / 3;
 /** The minimum delay between two renewal attempts. */
 const MIN_RENEWAL_DELAY_MS = 1_000;
 
-/** Errors after which the client must reauthenticate. */
-
 export class ClientCredentials {
   /** The error with which a node rejected the credentials, if any. */
   rejection: KvError | undefined;
