@@ -62,7 +62,7 @@ Examples:
   kvorum --data ./data scan        read a directory, without a server
   kvorum watch colour              see changes
   kvorum shell                     a prompt with completion and history
-  kvorum status                    show the leader and followers
+  kvorum status                    show each node's role and health
   kvorum top                       live status with rates and latencies
   kvorum COMMAND --help            help for one command`,
     );

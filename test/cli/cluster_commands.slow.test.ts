@@ -3,6 +3,7 @@
  * one node to three.
  */
 
+import { spawnSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { freePorts } from '../support/free_ports.ts';
@@ -14,7 +15,9 @@ import {
   serve,
   statusOf,
   temporaryDirectory,
+  UNMEASURED_MAIN,
 } from '../support/processes.ts';
+import { skipUnlessLinux } from '../support/skip.ts';
 import { test } from '../support/suite.ts';
 import { eventually } from '../support/waiting.ts';
 
@@ -80,6 +83,21 @@ test('kvorum status reports every node, as text and as JSON', async () => {
     table,
     /^node +role +term +commit +applied +revision +pid +memory +health +clients\n1 +leader /,
   );
+});
+
+test('names the roles on a terminal as the console does, and keeps the names that a script reads', async () => {
+  if (skipUnlessLinux("util-linux's script")) return;
+  const roles = (table: string) => Array.from(table.matchAll(/^\d +(\w+)/gm), ([, role]) => role);
+  const { endpoint } = nodes[0]!;
+  const view = await (await fetch(`http://${endpoint}/v1/cluster`)).json();
+  const inConsole = (view as { nodes: { role: string }[] }).nodes.map(({ role }) => role);
+  assert.equal(inConsole, ['leader', 'voter', 'learner']);
+  for (const command of ['status', 'member list']) {
+    const line = `${process.execPath} ${UNMEASURED_MAIN} ${command} --endpoints ${endpoint}`;
+    const { stdout } = spawnSync('script', ['-qec', line, '/dev/null'], { encoding: 'utf8' });
+    assert.equal(roles(stdout), inConsole, command);
+  }
+  assert.equal(roles(await succeeds('status')), ['leader', 'follower', 'learner']);
 });
 
 test('the CLI promotes a learner, transfers leadership and removes a member', async () => {

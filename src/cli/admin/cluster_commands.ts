@@ -139,6 +139,13 @@ function statusJson(node: NodeStatus): Record<string, unknown> {
   return { ...node, role, health: shownHealthOf(node) };
 }
 
+/** A terminal gets a role as the console names it. A pipe gets `role` itself, which scripts look for. */
+function shownRole(role: string, id: number, nodes: readonly NodeStatus[]): string {
+  if (!process.stdout.isTTY || role === 'leader') return role;
+  if (role !== 'learner') return 'voter';
+  return memberHealthOf(nodes, id).isSpare ? 'spare' : role;
+}
+
 function statusTable(nodes: readonly NodeStatus[]): string {
   const rows = [
     ['node', 'role', 'term', 'commit', 'applied', 'revision', 'pid', 'memory', 'health', 'clients'],
@@ -148,7 +155,7 @@ function statusTable(nodes: readonly NodeStatus[]): string {
     const numbers = [term, commitIndex, appliedIndex, revision, pid].map(String);
     rows.push([
       String(id),
-      role,
+      shownRole(role, id, nodes),
       ...numbers,
       `${Math.round(rssBytes / 1048576)} MiB`,
       shownHealthOf(node),
@@ -182,11 +189,9 @@ function showMembers(
   const texts = conditionTexts(members, nodes, Date.now());
   const rows = [['id', 'role', 'peers', 'clients', 'log', '']];
   for (const { id, role, leader, peerAddress, clientAddress, matchIndex } of members) {
-    const shownRole = leader ? 'leader' : role;
-    rows.push([
-      ...[String(id), shownRole, peerAddress, clientAddress, String(matchIndex ?? '-')],
-      texts.get(id) ?? '',
-    ]);
+    const shown = shownRole(leader ? 'leader' : role, id, nodes);
+    const log = String(matchIndex ?? '-');
+    rows.push([String(id), shown, peerAddress, clientAddress, log, texts.get(id) ?? '']);
   }
   print(table(rows));
 }
