@@ -29,7 +29,7 @@ import { FakeService } from '../../api/fake_service.ts';
 import { urlOf } from '../largest_requests/route_drivers.ts';
 import type { Api, Caller, EtcdClient, Fields, Recipe, RestClient, StoreClient } from './load.ts';
 
-/** Longer than any load, so that a timeout means that a call was never served. */
+/** Most rounds are shorter. One goes on for as long as a node's memory grows. */
 export const TIMEOUT_MS = 60_000;
 /** A longer answer is not parsed. */
 const SMALL_ANSWER_BYTES = 64 * 1024;

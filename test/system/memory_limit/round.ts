@@ -2,7 +2,7 @@
  * Runs a round of loads, and judges it. A round passes if:
  * - every node stays alive and below its memory limit
  * - a small put and get on each node succeed beside the loads, and each load is served
- * - a limit explains every error
+ * - a limit explains every error, or the length of a queue that moves
  * - all accounts return to their idle values once the clients have vanished
  */
 import { setMaxListeners } from 'node:events';
@@ -53,6 +53,20 @@ interface Running {
   /** The callers that have had neither an answer nor an error. */
   unanswered: number;
   answers: number;
+}
+
+/**
+ * Returns whether an error is a timeout in a load's queue, which has moved since now, but too slowly for each
+ * caller to have a turn and a retry. Beside 128 readers of 8 MB, a small node takes about one such put a
+ * second, so 64 writers queue for a minute.
+ */
+function joinQueue(running: Running): (error: unknown) => boolean {
+  const { answers: before, load } = running;
+  return (error) => {
+    const answers = running.answers - before;
+    const isSlow = answers > 0 && answers < 2 * load.connections * load.callers;
+    return isSlow && describeError(error).startsWith('TIMEOUT:');
+  };
 }
 
 class RoundRun {
@@ -211,12 +225,18 @@ class RoundRun {
     };
   }
 
-  /** No error is allowed here. */
+  /** Repeats a write. It may only time out, and only in the queue of a load's uploads. */
   async #repeat(what: string, step: () => Promise<void>): Promise<void> {
-    try {
-      while (!this.#hasEnded) await step();
-    } catch (error) {
-      if (!this.#hasEnded) this.problems.add(`${what} failed with ${describeError(error)}`);
+    const uploads = this.running.filter(({ load }) => RECIPES.get(load.name)!.values === 'sends');
+    while (!this.#hasEnded) {
+      const queues = uploads.map(joinQueue);
+      try {
+        await step();
+      } catch (error) {
+        if (this.#hasEnded || queues.some((explains) => explains(error))) continue;
+        this.problems.add(`${what} failed with ${describeError(error)}`);
+        return;
+      }
     }
   }
 
@@ -258,6 +278,7 @@ class RoundRun {
     };
     const caller: Caller = { id, load, ...valueOfSize(load.bytes), signal, received };
     while (!signal.aborted) {
+      const queueExplains = joinQueue(running);
       try {
         const answer = await call(caller);
         const session = (answer as { session?: unknown } | undefined)?.session;
@@ -267,7 +288,7 @@ class RoundRun {
         await nextTurn();
       } catch (error) {
         count(0);
-        this.#judge(load, error);
+        this.#judge(load, error, queueExplains(error));
         const isHttp2 = load.api === 'grpc' || load.api === 'restHttp2';
         // A refused stream, and a connection of HTTP/2 that has broken, are not tried again.
         if (RECIPES.get(load.name)!.staysOpen || (isHttp2 && BROKEN.test(describeError(error)))) return;
@@ -276,10 +297,11 @@ class RoundRun {
     }
   }
 
-  #judge({ name, api }: Load, error: unknown): void {
+  #judge({ name, api }: Load, error: unknown, hasQueued = false): void {
     if (this.#hasEnded) return;
     const text = describeError(error);
     const isExplained =
+      hasQueued ||
       SILENT.test(text) ||
       // Kvorum's client repeats a refused call until its timeout.
       /(^|the last attempt failed with )(OVERLOADED|COMPACTED):/.test(text) ||
