@@ -12,10 +12,10 @@ import { delimiter, join, relative, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { connectAdmin } from '../client/cluster/admin.ts';
 import { resolveTransport } from '../client/connect.ts';
-import { isError, KvError, listenFailed } from '../foundation/errors.ts';
+import { isError, KvError } from '../foundation/errors.ts';
 import { checkPrivateFile, shellQuote } from '../foundation/private_file.ts';
 import { realPorts } from '../foundation/real_ports.ts';
-import { checkPortIsFree } from '../foundation/streams/free_port.ts';
+import { mustBeFree } from '../foundation/streams/free_port.ts';
 import { holdingPorts } from '../foundation/streams/held_ports.ts';
 import { addGitignore } from '../storage/disk/data_directory.ts';
 import { refuseEmptyPath, refuseForeignDirectory } from '../storage/disk/foreign_directory.ts';
@@ -497,12 +497,4 @@ async function isFree(address: string): Promise<boolean> {
     () => true,
     () => false,
   );
-}
-
-/** @throws KvError UNAVAILABLE */
-function mustBeFree(address: string): Promise<void> {
-  const colon = address.lastIndexOf(':');
-  return checkPortIsFree(Number(address.slice(colon + 1)), address.slice(0, colon)).catch((cause: Error) => {
-    throw listenFailed(address, cause);
-  });
 }

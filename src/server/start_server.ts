@@ -33,6 +33,7 @@ import { residentBytes } from '../foundation/process_usage.ts';
 import { realPorts } from '../foundation/real_ports.ts';
 import type { Config, ConfigInput } from '../foundation/settings/config.ts';
 import { spelled } from '../foundation/spelling.ts';
+import { mustBeFree } from '../foundation/streams/free_port.ts';
 import { type ChoosePort, holdingPorts } from '../foundation/streams/held_ports.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { KvService } from '../node/calls/kv_service.ts';
@@ -491,7 +492,11 @@ async function startNodeAndListeners(
 
 async function createIdentity(options: CheckedOptions, base: NetworkOptions): Promise<Identity> {
   const { join, joinAs, learner, founders, logger } = options;
-  const { config, addresses, bus, ports } = base;
+  const { config, addresses, bus, machine, ports } = base;
+  // The listeners open last. By then the node has joined or founded a cluster, with these addresses.
+  const clientPort = machine.listen === undefined ? addresses.clientListen : undefined;
+  for (const address of [addresses.peerListen, clientPort, config.server.etcdListen])
+    if (address !== undefined && address !== 'none') await mustBeFree(address);
   const { tree } = config.storage;
   // A joining node has no id yet, so it gets a random name.
   const defaultName =

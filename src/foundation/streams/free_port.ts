@@ -7,8 +7,9 @@
  */
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server } from 'node:net';
-import { formatAddress } from '../address.ts';
-import { releasePort } from './held_ports.ts';
+import { formatAddress, parseAddress } from '../address.ts';
+import { listenFailed } from '../errors.ts';
+import { isHeld, releasePort } from './held_ports.ts';
 
 /** The kernel accepts or refuses a local connection at once, unless a firewall drops it. */
 const CONNECT_TIMEOUT_MS = 250;
@@ -30,6 +31,15 @@ export function listenIfFree(server: Server, port: number, host: string, listeni
     .then(() => isClosed || server.listen(port, host, listening))
     .catch((error: unknown) => isClosed || server.emit('error', error));
   return server;
+}
+
+/** @throws KvError UNAVAILABLE, as a listener on that address would */
+export async function mustBeFree(address: string): Promise<void> {
+  const { host, port } = parseAddress(address);
+  if (port === 0 || isHeld(address)) return;
+  await checkPortIsFree(port, host).catch((cause: Error) => {
+    throw listenFailed(address, cause);
+  });
 }
 
 /** @throws The system's error if the port cannot be bound, or one with the code EADDRINUSE */

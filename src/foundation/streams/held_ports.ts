@@ -30,6 +30,8 @@ export async function holdingPorts<T>(work: (choose: ChoosePort) => Promise<T>):
   }
 }
 
+export const isHeld = (address: string): boolean => holders.has(address);
+
 /** Closes the port's holder, and resolves when the port can be bound. Returns undefined if it is not held. */
 export function releasePort(address: string): Promise<unknown> | undefined {
   const holder = holders.get(address);
