@@ -294,6 +294,6 @@ export function textKey(stored: Uint8Array): string {
   if (bytes.equals(Buffer.from(text))) return text;
   throw new KvError(
     'UNSUPPORTED',
-    `the key with the bytes ${bytes.toString('hex')} is not valid UTF-8: read it with a store that returns keys as bytes`,
+    `the key with the bytes ${bytes.toString('hex')} is not valid UTF-8: select a prefix without such keys, which collections and queues write, or use a store that returns keys as bytes`,
   );
 }
