@@ -178,6 +178,9 @@ function writeMessage(stream: Http2Stream, method: Method, message: object, coun
   stream.endData(start);
 }
 
+/** What a write that waits holds of the heap, beyond an idle stream. A read holds less. */
+const UNARY_CALL_BYTES = 3 * 1024;
+
 class UnaryCall implements StreamReceiver {
   readonly #host: CallHost;
   readonly #stream: Http2Stream;
@@ -209,6 +212,7 @@ class UnaryCall implements StreamReceiver {
     this.#assembler = assembler;
     this.#counted = counted;
     this.#startedMs = counted.begin();
+    stream.addHeap(UNARY_CALL_BYTES);
     stream.awaitsRequest = !stream.remoteEnded;
     if (stream.remoteEnded) this.data(Buffer.alloc(0), true);
   }

@@ -58,6 +58,9 @@ function headerOf({ fields }: RequestHead, name: string): string | undefined {
   return value;
 }
 
+/** What a REST write that waits holds of the heap. A streamed response, such as a watch, counts itself. */
+const PENDING_BYTES = 8 * 1024;
+
 class Exchange implements StreamReceiver {
   readonly #stream: Http2Stream;
   readonly #head: RequestHead;
@@ -73,6 +76,7 @@ class Exchange implements StreamReceiver {
   constructor(options: Http2GatewayOptions, stream: Http2Stream, head: RequestHead) {
     this.#stream = stream;
     this.#head = head;
+    stream.addHeap(PENDING_BYTES);
     const { handler, reachedAt, remote, responseMemory, ids } = options;
     const { method, path } = head;
     const header = (name: string): string | undefined => headerOf(head, name);
@@ -150,6 +154,7 @@ class Exchange implements StreamReceiver {
       },
       begin: (status, contentType, headers = {}) => {
         this.#body.release();
+        if (!headersSent) stream.addHeap(-PENDING_BYTES);
         headersSent = true;
         const fields = {
           'content-type': contentType,

@@ -131,6 +131,7 @@ interface PartialHeaderBlock {
 export class Http2Connection implements StreamHost {
   readonly options: Http2Options;
   readonly sender: Sender;
+  readonly heap: ClientHeap;
   readonly streams = new PendingMap<number, Http2Stream>();
   /** The highest stream id that the client has opened. */
   #lastStreamId = 0;
@@ -173,6 +174,7 @@ export class Http2Connection implements StreamHost {
     const { clock } = options.ports;
     this.options = options;
     this.#socket = socket;
+    this.heap = options.heap;
     this.sender = new Sender(socket, options.heap);
     this.#now = () => clock.monotonicMs();
     this.#lastReceivedMs = this.#now();
@@ -297,7 +299,7 @@ export class Http2Connection implements StreamHost {
   }
 
   finished(stream: Http2Stream, resetLocally: boolean): void {
-    if (this.streams.delete(stream.id)) this.options.heap.endCall(stream.headBytes);
+    if (this.streams.delete(stream.id)) this.heap.endCall(stream.heapBytes);
     if (resetLocally) this.#recordLocalReset(stream.id);
   }
 
@@ -598,8 +600,8 @@ export class Http2Connection implements StreamHost {
     if (end && stream.contentLength > 0) {
       throw new Http2Error(REASON.PROTOCOL_ERROR, 'body length does not match content-length', streamId);
     }
-    for (const field of fields) stream.headBytes += field.length;
-    this.options.heap.beginCall(stream.headBytes);
+    for (const field of fields) stream.heapBytes += field.length;
+    this.heap.beginCall(stream.heapBytes);
     streams.set(streamId, stream);
     if (end) stream.remoteEnd();
     this.#pace.spend();

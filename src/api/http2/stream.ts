@@ -44,6 +44,7 @@ export interface StreamReceiver {
 
 export interface StreamHost {
   readonly sender: Sender;
+  readonly heap: ClientHeap;
   readonly maxQueuedBytes: number;
   /** False under backpressure: deferrable writes should wait. */
   readonly hasSpace: boolean;
@@ -77,7 +78,8 @@ export class Http2Stream implements RequestSource {
   hasSentData = false;
   /** The request's `content-length`, or -1 if it has none. */
   contentLength = -1;
-  headBytes = 0;
+  /** What it holds of the heap, beyond that of any call. */
+  heapBytes = 0;
   receivedBytes = 0;
   /** How long the request has waited for admission. */
   waitedMs = 0;
@@ -130,6 +132,13 @@ export class Http2Stream implements RequestSource {
   /** True if the client's backlog is so large that retryable requests should be rejected. */
   get isOverloaded(): boolean {
     return this.#host.sender.queuedBytes >= 2 * this.#host.maxQueuedBytes;
+  }
+
+  /** Counts more of the heap, or less, until the stream ends. */
+  addHeap(bytes: number): void {
+    if (this.isClosed) return;
+    this.heapBytes += bytes;
+    this.#host.heap.add(bytes);
   }
 
   /** The client may still send what is left of its window. */
