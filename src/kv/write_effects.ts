@@ -2,7 +2,7 @@
 
 import { KvError } from '../foundation/errors.ts';
 import type { Command, CommandResult, Operation, WriteId } from './model/command.ts';
-import { someStep } from './model/steps.ts';
+import { type Step, someStep } from './model/steps.ts';
 
 /** Returns undefined for a command without a session. */
 export function writeIdOf(command: Command): WriteId | undefined {
@@ -13,8 +13,10 @@ export function writeIdOf(command: Command): WriteId | undefined {
 /** Whether a command is a transaction without a write in any branch. */
 export function onlyReads(command: Command): boolean {
   if (command.type === 'asUser') return onlyReads(command.command);
-  return command.type === 'txn' && !someStep(command, ({ type }) => type !== 'range');
+  return command.type === 'txn' && !someStep(command, isWrite);
 }
+
+const isWrite = ({ type }: Step): boolean => type !== 'range';
 
 /** Whether a result shows that its command has changed nothing. */
 export function wroteNothing(result: CommandResult): boolean {

@@ -16,11 +16,14 @@ export function someStep(command: Command, onStep: Visitor<Step>, onCompare?: Vi
   return command.type === 'txn' && someIn(command, onStep, onCompare);
 }
 
+/** Each transaction is walked several times, so this allocates no closure. */
 function someIn(txn: TxnBody, onStep: Visitor<Step>, onCompare: Visitor<Compare> | undefined): boolean {
-  const ends = (one: Operation): boolean =>
-    one.type === 'txn' ? someIn(one, onStep, onCompare) : onStep(one) === true;
-  if (onCompare !== undefined && txn.compares.some((one) => onCompare(one) === true)) return true;
-  return txn.success.some(ends) || txn.failure.some(ends);
+  for (const one of txn.compares) if (onCompare?.(one) === true) return true;
+  for (let at = 0, { success, failure } = txn; at < success.length + failure.length; at++) {
+    const one = at < success.length ? success[at]! : failure[at - success.length]!;
+    if (one.type === 'txn' ? someIn(one, onStep, onCompare) : onStep(one) === true) return true;
+  }
+  return false;
 }
 
 /** A put that neither keeps nor returns anything of the old record. */
