@@ -19,6 +19,8 @@ import { EXAMPLES } from './example_settings.ts';
 import { FIXTURES_DIR, KEPT_RELEASES } from './kept_program.ts';
 
 const IS_FULL = process.env['KVORUM_FULL'] === '1';
+/** The line that closes a program's store comes before the end of an old example's `await using lock`. */
+const NODE_FLAGS = ['--disable-warning=KVORUM_LOCK_KEPT'];
 const binaries = requireBinaries([
   'etcdctl',
   'nats-server',
@@ -72,7 +74,7 @@ for (const release of KEPT_RELEASES.filter((one) => one !== '0.1.0').reverse()) 
     else
       test(`runs the programs of ${page} of release ${release}`, async () => {
         programs ??= PagePrograms.start(binaries?.['nats-server']);
-        await (await programs).run(blocks);
+        await (await programs).run(blocks, NODE_FLAGS);
         passed.programs += blocks.length;
       });
   }
