@@ -46,6 +46,8 @@ export interface Target {
   readonly endpoint: string;
   readonly nats: string;
   readonly token: string | undefined;
+  /** Of a store's calls. Default: `TIMEOUT_MS`. */
+  readonly timeoutMs?: number;
   /** Breaks the connection, as the end of a client's process does. */
   readonly signal: AbortSignal;
   /** Gets the write sessions that the connection opens, which outlive it. */
@@ -98,13 +100,13 @@ function onAbort(signal: AbortSignal, close: () => unknown): void {
 
 /** As `connect`, but it can end without a goodbye, and reads from the node that it was given. */
 export async function openStore(target: Target, overNats = false): Promise<StoreClient> {
-  const { token, signal, sessions } = target;
+  const { token, signal, sessions, timeoutMs = TIMEOUT_MS } = target;
   const bus = overNats ? new NatsBus({ servers: [target.nats], name: 'load', ports }) : undefined;
   const dialer = bus && natsDialer(bus, 'main', ports, '_INBOX');
   const route = dialer
     ? { endpoints: [ANY_NODE], dial: dialer.dial, addressOf: ({ id }: { id: number }) => addressOfNode(id) }
     : { endpoints: [target.endpoint], dial: dialTcpUnref };
-  const cluster = new ClusterClient({ ...route, ports, token, timeoutMs: TIMEOUT_MS });
+  const cluster = new ClusterClient({ ...route, ports, token, timeoutMs });
   onAbort(signal, () => {
     cluster.close();
     dialer?.close();
@@ -119,7 +121,7 @@ export async function openStore(target: Target, overNats = false): Promise<Store
     return result;
   };
   const { maxSessionResults } = limits;
-  const store = createStore({ channel, limits, ports, maxSessionResults, timeoutMs: TIMEOUT_MS });
+  const store = createStore({ channel, limits, ports, maxSessionResults, timeoutMs });
   return { store, cluster, call: (name, args, options) => channel.call(name, args, options) };
 }
 

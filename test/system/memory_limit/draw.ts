@@ -5,6 +5,8 @@ import { APIS, type Api, type Load, STORED_COUNTS } from './load.ts';
 
 /** Loads that run at once. */
 export interface Round {
+  /** How long a call of the loads may queue, if that is longer than usual. The small calls get no more. */
+  readonly queueMs?: number;
   readonly loads: readonly Load[];
   /** Whether authentication is enabled. */
   readonly isSecured: boolean;

@@ -8,9 +8,14 @@ import type { Load } from './load.ts';
 import { runRound } from './round.ts';
 
 const NAMES = ['write:write:put', 'get', 'scan:pages', 'watch:events'];
+/**
+ * Beside 128 readers of 8 MB, a small node takes about one such put a second, and a refused one queues again.
+ * So the 64 writers alone are a minute's work, and a round lasts longer than that while the memory grows.
+ */
+const LARGEST = { bytes: 8e6, queueMs: 300_000 };
 
 for (const limitMib of [384, 2048]) {
-  for (const bytes of [8e6, 1e5, 100]) {
+  for (const { bytes, ...patience } of [LARGEST, { bytes: 1e5 }, { bytes: 100 }]) {
     test(`stays below ${limitMib} MiB when 256 callers use values of ${bytes} bytes`, async () => {
       const options = clusterOptions(1, limitMib);
       if (options === undefined) return;
@@ -20,7 +25,7 @@ for (const limitMib of [384, 2048]) {
       );
       try {
         await cluster.start();
-        assert.equal((await runRound(cluster, { loads, isSecured: false }, 15)).problems, []);
+        assert.equal((await runRound(cluster, { loads, isSecured: false, ...patience }, 15)).problems, []);
       } finally {
         await cluster.stop();
       }

@@ -2,7 +2,7 @@
  * Runs a round of loads, and judges it. A round passes if:
  * - every node stays alive and below its memory limit
  * - a small put and get on each node succeed beside the loads, and each load is served
- * - a limit explains every error, or the length of a queue that moves
+ * - a limit explains every error
  * - all accounts return to their idle values once the clients have vanished
  */
 import { setMaxListeners } from 'node:events';
@@ -55,20 +55,6 @@ interface Running {
   answers: number;
 }
 
-/**
- * Returns whether an error is a timeout in a load's queue, which has moved since now, but too slowly for each
- * caller to have a turn and a retry. Beside 128 readers of 8 MB, a small node takes about one such put a
- * second, so 64 writers queue for a minute.
- */
-function joinQueue(running: Running): (error: unknown) => boolean {
-  const { answers: before, load } = running;
-  return (error) => {
-    const answers = running.answers - before;
-    const isSlow = answers > 0 && answers < 2 * load.connections * load.callers;
-    return isSlow && describeError(error).startsWith('TIMEOUT:');
-  };
-}
-
 class RoundRun {
   readonly problems = new Set<string>();
   /** These fail the round too, but do not end it, so that the nodes are still judged. */
@@ -79,12 +65,14 @@ class RoundRun {
   peakMib = 0;
   readonly #cluster: LimitedCluster;
   readonly #mayBreak: boolean;
+  readonly #queueMs: number;
   readonly #ends: AbortController[] = [];
   #hasEnded = false;
   readonly #delays = monitorEventLoopDelay();
 
-  constructor(cluster: LimitedCluster, { loads }: Round) {
+  constructor(cluster: LimitedCluster, { loads, queueMs = TIMEOUT_MS }: Round) {
     this.#cluster = cluster;
+    this.#queueMs = queueMs;
     this.running = loads.map((load) => ({ load, unanswered: load.connections * load.callers, answers: 0 }));
     const connections = loads.reduce((total, load) => total + load.connections, 0);
     this.#mayBreak = connections >= MANY_CONNECTIONS || loads.some((load) => load.stalls);
@@ -155,7 +143,11 @@ class RoundRun {
     await this.#until('a small call succeeds beside the load', () =>
       probed.every((count, node) => count >= wanted[node]!),
     );
-    await this.#until('the writer beside the load succeeds', () => fed.every(({ done }) => done));
+    await this.#until(
+      'the writer beside the load succeeds',
+      () => fed.every(({ done }) => done),
+      this.#queueMs,
+    );
     // The clients of one load may take all that a limit allows, and those of another be refused.
     const isServed = (one: Running): boolean =>
       one.answers > 0 || (this.running.length > 1 && this.#mayBreak);
@@ -182,10 +174,10 @@ class RoundRun {
     return this.problems.size > 0;
   }
 
-  async #until(what: string, holds: () => boolean): Promise<void> {
-    const endMs = performance.now() + TIMEOUT_MS;
+  async #until(what: string, holds: () => boolean, limitMs = TIMEOUT_MS): Promise<void> {
+    const endMs = performance.now() + limitMs;
     while (!holds() && !this.hasFailed()) {
-      if (performance.now() > endMs) this.problems.add(`not within ${TIMEOUT_MS} ms: ${what}`);
+      if (performance.now() > endMs) this.problems.add(`not within ${limitMs} ms: ${what}`);
       await sleep(POLL_MS);
     }
   }
@@ -211,6 +203,7 @@ class RoundRun {
       nats: nats.address,
       token,
       sessions,
+      timeoutMs: this.#queueMs,
       signal: this.#newSignal(),
     };
   }
@@ -225,18 +218,12 @@ class RoundRun {
     };
   }
 
-  /** Repeats a write. It may only time out, and only in the queue of a load's uploads. */
+  /** No error is allowed here. */
   async #repeat(what: string, step: () => Promise<void>): Promise<void> {
-    const uploads = this.running.filter(({ load }) => RECIPES.get(load.name)!.values === 'sends');
-    while (!this.#hasEnded) {
-      const queues = uploads.map(joinQueue);
-      try {
-        await step();
-      } catch (error) {
-        if (this.#hasEnded || queues.some((explains) => explains(error))) continue;
-        this.problems.add(`${what} failed with ${describeError(error)}`);
-        return;
-      }
+    try {
+      while (!this.#hasEnded) await step();
+    } catch (error) {
+      if (!this.#hasEnded) this.problems.add(`${what} failed with ${describeError(error)}`);
     }
   }
 
@@ -278,7 +265,6 @@ class RoundRun {
     };
     const caller: Caller = { id, load, ...valueOfSize(load.bytes), signal, received };
     while (!signal.aborted) {
-      const queueExplains = joinQueue(running);
       try {
         const answer = await call(caller);
         const session = (answer as { session?: unknown } | undefined)?.session;
@@ -288,7 +274,7 @@ class RoundRun {
         await nextTurn();
       } catch (error) {
         count(0);
-        this.#judge(load, error, queueExplains(error));
+        this.#judge(load, error);
         const isHttp2 = load.api === 'grpc' || load.api === 'restHttp2';
         // A refused stream, and a connection of HTTP/2 that has broken, are not tried again.
         if (RECIPES.get(load.name)!.staysOpen || (isHttp2 && BROKEN.test(describeError(error)))) return;
@@ -297,11 +283,10 @@ class RoundRun {
     }
   }
 
-  #judge({ name, api }: Load, error: unknown, hasQueued = false): void {
+  #judge({ name, api }: Load, error: unknown): void {
     if (this.#hasEnded) return;
     const text = describeError(error);
     const isExplained =
-      hasQueued ||
       SILENT.test(text) ||
       // Kvorum's client repeats a refused call until its timeout.
       /(^|the last attempt failed with )(OVERLOADED|COMPACTED):/.test(text) ||
