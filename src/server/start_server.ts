@@ -493,7 +493,7 @@ async function startNodeAndListeners(
 async function createIdentity(options: CheckedOptions, base: NetworkOptions): Promise<Identity> {
   const { join, joinAs, learner, founders, logger } = options;
   const { config, addresses, bus, machine, ports } = base;
-  // The listeners open last. By then the node has joined or founded a cluster, with these addresses.
+  // Check the ports first, because the listeners open only after the node has joined or founded a cluster.
   const clientPort = machine.listen === undefined ? addresses.clientListen : undefined;
   for (const address of [addresses.peerListen, clientPort, config.server.etcdListen])
     if (address !== undefined && address !== 'none') await mustBeFree(address);

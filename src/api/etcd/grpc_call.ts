@@ -178,7 +178,7 @@ function writeMessage(stream: Http2Stream, method: Method, message: object, coun
   stream.endData(start);
 }
 
-/** What a write that waits holds of the heap, beyond an idle stream. A read holds less. */
+/** The heap that a pending write uses in addition to its stream. A pending read uses less. */
 const UNARY_CALL_BYTES = 3 * 1024;
 
 class UnaryCall implements StreamReceiver {

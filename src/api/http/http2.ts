@@ -58,7 +58,7 @@ function headerOf({ fields }: RequestHead, name: string): string | undefined {
   return value;
 }
 
-/** What a REST write that waits holds of the heap. A streamed response, such as a watch, counts itself. */
+/** The heap that a pending REST write uses. The exchange releases it when a streamed response begins. */
 const PENDING_BYTES = 8 * 1024;
 
 class Exchange implements StreamReceiver {

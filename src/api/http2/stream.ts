@@ -78,7 +78,7 @@ export class Http2Stream implements RequestSource {
   hasSentData = false;
   /** The request's `content-length`, or -1 if it has none. */
   contentLength = -1;
-  /** What it holds of the heap, beyond that of any call. */
+  /** The heap charged to this stream, in addition to the fixed cost of a call. */
   heapBytes = 0;
   receivedBytes = 0;
   /** How long the request has waited for admission. */
@@ -134,7 +134,7 @@ export class Http2Stream implements RequestSource {
     return this.#host.sender.queuedBytes >= 2 * this.#host.maxQueuedBytes;
   }
 
-  /** Counts more of the heap, or less, until the stream ends. */
+  /** Charges heap to this stream, or releases it if `bytes` is negative. Closing releases the rest. */
   addHeap(bytes: number): void {
     if (this.isClosed) return;
     this.heapBytes += bytes;

@@ -33,7 +33,7 @@ export function listenIfFree(server: Server, port: number, host: string, listeni
   return server;
 }
 
-/** @throws KvError UNAVAILABLE, as a listener on that address would */
+/** @throws KvError UNAVAILABLE if a server could not listen on the address */
 export async function mustBeFree(address: string): Promise<void> {
   const { host, port } = parseAddress(address);
   if (port === 0 || isHeld(address)) return;

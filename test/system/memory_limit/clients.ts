@@ -29,7 +29,7 @@ import { FakeService } from '../../api/fake_service.ts';
 import { urlOf } from '../largest_requests/route_drivers.ts';
 import type { Api, Caller, EtcdClient, Fields, Recipe, RestClient, StoreClient } from './load.ts';
 
-/** Most rounds are shorter. One goes on for as long as a node's memory grows. */
+/** The default timeout of a call. A round can last longer, because it continues while memory grows. */
 export const TIMEOUT_MS = 60_000;
 /** A longer answer is not parsed. */
 const SMALL_ANSWER_BYTES = 64 * 1024;
