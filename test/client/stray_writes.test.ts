@@ -50,15 +50,42 @@ testBoth('stops a stray write of any kind in the second attempt', async (store) 
   }
 });
 
-testBoth('stops a stray write to a new key in each attempt', async (store) => {
+testBoth('commits a function that creates another missing key in each attempt', async (store) => {
+  let attempts = 0;
+  await store.transaction(async (tx) => {
+    attempts++;
+    for (const key of ['a', 'a/b', 'a/b/c', 'a/b/c/d']) {
+      if ((await tx.get(key)) !== undefined) continue;
+      await store.put(key, '');
+      break;
+    }
+    tx.put('order', 'tea');
+  });
+  assert.equal([attempts, await store.get('order')], [5, 'tea']);
+});
+
+testBoth('stops a stray write that follows one to a new key', async (store) => {
   let attempts = 0;
   const transaction = store.transaction(async (tx) => {
+    for (const key of [`id ${++attempts}`, 'stock']) {
+      await tx.get(key);
+      await store.put(key, '');
+    }
+    tx.put('order', 'tea');
+  });
+  assert.match((await rejects(transaction, 'CONFLICT')).message, /its own function to "stock"/);
+  assert.is(attempts, 2);
+});
+
+testBoth('names a stray write to a new key when no attempt is left', async (store) => {
+  let attempts = 0;
+  const work = async (tx: Transaction<string, string>) => {
     await tx.get(`id ${++attempts}`);
     await store.put(`id ${attempts}`, '');
     tx.put('order', 'tea');
-  });
-  await rejects(transaction, 'CONFLICT');
-  assert.is(attempts, 3);
+  };
+  const { message } = await rejects(store.transaction(work, { maxAttempts: 5 }), 'CONFLICT');
+  assert.match(message, /its own function to "id 5"/);
 });
 
 /** Runs a transaction, while another caller increments `page` in each of its first `rounds` attempts. */

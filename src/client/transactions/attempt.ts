@@ -398,10 +398,14 @@ export class Attempt implements ReadSource, TransactionInternals {
     return byName;
   }
 
-  /** Whether the earlier attempt has read the key at another revision, or this one only in a range. */
-  mayHaveChanged(key: Uint8Array, earlier: Attempt): boolean {
-    const [now, before] = [this, earlier].map((one) => one.#distinctReads().get(nameOf(key))?.number);
-    return now === undefined || (before ?? now) !== now;
+  /** Finds a key that the earlier attempt has read at another revision, or this one only in a range. */
+  findChanged(keys: readonly Uint8Array[], earlier: Attempt): Uint8Array | undefined {
+    if (keys.length === 0) return undefined;
+    const reads = [this.#distinctReads(), earlier.#distinctReads()];
+    return keys.find((key) => {
+      const [now, before] = reads.map((one) => one.get(nameOf(key))?.number);
+      return now === undefined || (before ?? now) !== now;
+    });
   }
 
   get footprint(): Footprint {

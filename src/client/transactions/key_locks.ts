@@ -121,16 +121,10 @@ export class KeyLocks {
   }
 }
 
-/**
- * Returns the first key in `written` that a transaction's attempt has read, singly or as part of a range.
- * Returns undefined if there is none.
- */
-export function findRead(
-  written: readonly Uint8Array[],
-  { reads, ranges }: Footprint,
-): Uint8Array | undefined {
+/** Returns the keys in `written` that a transaction's attempt has read, singly or as part of a range. */
+export function readAmong(written: readonly Uint8Array[], { reads, ranges }: Footprint): Uint8Array[] {
   const names = new Set(reads);
-  return written.find((key) => names.has(nameOf(key)) || ranges.some((range) => contains(range, [key])));
+  return written.filter((key) => names.has(nameOf(key)) || ranges.some((range) => contains(range, [key])));
 }
 
 function allOf(locks: Set<Promise<unknown> | undefined>): Promise<unknown> | undefined {
