@@ -42,6 +42,8 @@ const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 60_000;
 const KEEP_ALIVE_MS = 60_000;
 const QUEUE_BYTES = 1024 * 1024;
+/** The heap that a write takes until its response begins, beside that of its connection. A read takes less. */
+const PENDING_BYTES = 12 * 1024;
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
 /** With a client certificate, a socket has more `close` listeners than Node.js expects by default. */
 const MAX_SOCKET_LISTENERS = 20;
@@ -188,7 +190,6 @@ class Http1Server implements Http1 {
     const answer = this.#wrapResponse(response, output, context.id);
     if (exceedsFieldLimit(request.rawHeaders)) return answer.send(431, PROBLEM_TYPE, HEAD_TOO_LARGE, CLOSE);
     const budget = output.client.requests;
-    // The connection's own charge covers its first request.
     const problem = response.socket === null ? pipeline.add(response) : undefined;
     if (problem !== undefined) return answer.send(429, PROBLEM_TYPE, problem, RETRY_SOON);
     const handle = (body: IncomingRequest['body']): void =>
@@ -249,10 +250,13 @@ class Http1Server implements Http1 {
     const onAborted = (run: () => void): void =>
       output.isClosed ? timers.soon(run) : void response.on('close', run);
     const isLeaving = (): boolean => this.#isLeaving;
+    const { heap } = output.client;
+    heap.add(PENDING_BYTES);
     return {
       requestId,
       send(status, contentType, body, headers) {
         if (response.headersSent) return;
+        heap.add(-PENDING_BYTES);
         // A client that kept the connection would hold up the shutdown.
         if (isLeaving()) response.setHeader('connection', 'close');
         const length = Buffer.byteLength(body);
@@ -267,6 +271,7 @@ class Http1Server implements Http1 {
         output.sendBody(response, body);
       },
       begin(status, contentType, headers): HttpBodyStream {
+        if (!response.headersSent) heap.add(-PENDING_BYTES);
         response.writeHead(status, {
           'content-type': contentType,
           [REQUEST_ID]: requestId,

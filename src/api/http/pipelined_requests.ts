@@ -16,7 +16,7 @@ import { overloadedProblem, PIPELINE_FULL } from './request_limits.ts';
 const MAX_WAITING = 4_096;
 /** A refusal holds memory too, until it is sent. A slice has fewer requests than this. */
 const MAX_REFUSED = 128;
-/** Node's request and response take this much more than a call of another API. */
+/** What Node's request and response take while the response waits for the earlier ones. */
 const PIPELINED_BYTES = 4 * 1024;
 /** A slice goes on to the next end of a head, so a large body is not cut. */
 const SLICE_BYTES = 1024;

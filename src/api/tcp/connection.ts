@@ -58,6 +58,8 @@ import { type ApiStream, type StreamOutput, streamOpenerFor } from './streams.ts
 
 /** Buffered output of this size is flushed before the end of the turn. */
 const EAGER_FLUSH_BYTES = 256 * 1024;
+/** A pending call, such as a range or an increment, takes up to this much more heap than a pending get. */
+const PENDING_BYTES = 5 * 1024;
 
 type ResultWriter<T> = (out: ByteWriter, result: T) => void;
 
@@ -455,7 +457,8 @@ export class ListenerConnection implements StreamOutput {
   ): Promise<void> {
     const { sizeBytes } = this.frames;
     // A large request has its reservation.
-    const heldBytes = sizeBytes > SMALL_REQUEST_BYTES ? 0 : sizeBytes;
+    const requestBytes = sizeBytes > SMALL_REQUEST_BYTES ? 0 : sizeBytes;
+    const heldBytes = requestBytes + (this.frames.opcode === OPCODE.GET ? 0 : PENDING_BYTES);
     this.running++;
     this.heap.beginCall(heldBytes);
     return pending.then(
