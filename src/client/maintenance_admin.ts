@@ -4,6 +4,7 @@ import { KvError } from '../foundation/errors.ts';
 import type { Ports } from '../foundation/ports.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { storedPrefixOf } from './requests/key_range.ts';
+import { describe } from './requests/known_options.ts';
 import { checkRevision } from './requests/operations.ts';
 import type { CallByName, ChannelOptions } from './types/channel.ts';
 import type {
@@ -100,5 +101,5 @@ export class MaintenanceAdmin implements StoreMaintenance {
 
 function checkNonNegativeInt(name: string, value: number): void {
   if (Number.isSafeInteger(value) && value >= 0) return;
-  throw new KvError('INVALID_ARGUMENT', `${name} is ${value}, allowed: whole numbers from 0`);
+  throw new KvError('INVALID_ARGUMENT', `${name} is ${describe(value)}, allowed: whole numbers from 0`);
 }

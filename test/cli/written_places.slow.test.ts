@@ -83,7 +83,7 @@ test('picks a temporary file name in a directory that is writable but not listab
   }
 });
 
-test('rejects an empty path, a backup into a data directory, and a directory as a snapshot', async () => {
+test('rejects an empty path, a backup into a data directory, and a path of the wrong kind', async () => {
   for (const start of [open, startServer])
     await start({ path: '' }).then(
       () => assert.unreachable('it opened'),
@@ -94,6 +94,8 @@ test('rejects an empty path, a backup into a data directory, and a directory as 
     [['local', '--data', ''], /the path is empty/],
     [['backup', 'start', '--to', at('node')], /is a node's data directory/],
     [['restore', at('saved'), '--data', at('new')], /is a directory.*--from/],
+    [['restore', '--from', process.execPath, '--data', at('new')], /is a file.*without --from/],
+    [['--data', at('node'), 'snapshot', 'save', at('missing/saved')], /its folder does not exist/],
   ] as const) {
     const { status, stderr } = await kvorum([...args]);
     assert.is(status, 1, args.join(' '));

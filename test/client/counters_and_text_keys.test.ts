@@ -40,6 +40,7 @@ test('rejects an increment of a non-numeric value, and applies the concurrent va
     /INVALID_ARGUMENT: .*"name" is not an integer: "Ada"/,
   );
   assert.match(await rejectionOf(() => store.increment('n', { by: 0.5 })), /by is 0.5/);
+  assert.match(await rejectionOf(() => store.increment('n', { by: '5' as never })), /by is "5"/);
   const [large, small] = await Promise.allSettled([
     store.increment('n', { by: Number.MAX_SAFE_INTEGER }),
     store.increment('n', { by: 5 }),

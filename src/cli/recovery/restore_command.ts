@@ -5,7 +5,7 @@
  * restore point, asks for confirmation and restores them.
  */
 
-import { statSync } from 'node:fs';
+import { existsSync, statSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -158,6 +158,8 @@ function checkOptions(
   };
   const hasRestorePoint = (timeMs ?? revision) !== undefined;
   if (file !== undefined && from !== undefined) refuse('give either a snapshot file or --from');
+  if (from !== undefined && existsSync(from) && statSync(from).isFile())
+    refuse(`${from} is a file, not an archive: give a snapshot file without --from`);
   if (flags.transport !== undefined && flags.cluster === undefined) refuse('--transport requires --cluster');
   if (flags.generation !== undefined && from === undefined) refuse('--generation requires --from');
   if (file !== undefined && hasRestorePoint)

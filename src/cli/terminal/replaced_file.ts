@@ -21,7 +21,7 @@ const ABANDONED_MS = 600_000;
 
 /**
  * Returns the path that a new file must be renamed to. Follows links, also to a file that does not exist yet.
- * @throws KvError INVALID_ARGUMENT if something other than a regular file is there; errors of node:fs
+ * @throws KvError INVALID_ARGUMENT if the folder is missing or another kind of file is there; errors of node:fs
  */
 export function fileToReplace(path: string): string {
   const stats = statSync(path, { throwIfNoEntry: false });
@@ -29,6 +29,8 @@ export function fileToReplace(path: string): string {
     const kind = stats.isDirectory() ? 'a folder' : 'not a regular file';
     throw new KvError('INVALID_ARGUMENT', `cannot write ${path}: it is ${kind}`);
   }
+  if (statSync(dirname(path), { throwIfNoEntry: false }) === undefined)
+    throw new KvError('INVALID_ARGUMENT', `cannot write ${path}: its folder does not exist (ENOENT)`);
   if (lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink() !== true) return path;
   return fileToReplace(resolve(realpathSync(dirname(path)), readlinkSync(path)));
 }
@@ -48,7 +50,7 @@ export function newDraftOf(path: string, { clock, random }: Ports): string {
   return `${path}.${Buffer.from(random.bytes(6)).toString('hex')}.part`;
 }
 
-/** A directory may be writable and not readable. The write reports one that is missing. */
+/** A directory may be writable and not readable. */
 function visibleEntries(directory: string): string[] {
   try {
     return readdirSync(directory);

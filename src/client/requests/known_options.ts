@@ -308,7 +308,8 @@ function kindOf(value: unknown): string {
   return typeof value === 'object' ? `an instance of ${value.constructor?.name}` : `a ${typeof value}`;
 }
 
-function describe(value: unknown): string {
+/** Shows a wrong value in a message, so that the text "5" differs from the number. */
+export function describe(value: unknown): string {
   if (typeof value === 'string') return JSON.stringify(value.slice(0, MAX_NAME_LENGTH));
   return typeof value === 'number' || typeof value === 'boolean' ? String(value) : kindOf(value);
 }

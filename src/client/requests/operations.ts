@@ -24,7 +24,7 @@ import type {
   Value,
 } from '../types/store_types.ts';
 import { type KeyScope, storedKeyOf } from './key_range.ts';
-import type { KnownOptions } from './known_options.ts';
+import { describe, type KnownOptions } from './known_options.ts';
 import { BATCH_OPERATIONS } from './option_names.ts';
 import { isTuple, tupleText } from './tuples.ts';
 
@@ -93,7 +93,7 @@ export function checkTtl(ttlMs: number | undefined, what = 'ttlMs'): number {
 export function checkRevision(revision: number | undefined, what: string): number {
   if (revision === undefined) return 0;
   if (!Number.isSafeInteger(revision) || revision < 0) {
-    throw new KvError('INVALID_ARGUMENT', `${what} is ${revision}, allowed: whole numbers from 0`);
+    throw invalidArgument(`${what} is ${describe(revision)}, allowed: whole numbers from 0`);
   }
   return revision;
 }
@@ -217,7 +217,7 @@ export function incrementOperation(
   limits: StoreLimits,
 ): IncrementOp {
   const stored = storedKeyOf(key, limits);
-  if (!Number.isSafeInteger(by)) throw new KvError('INVALID_ARGUMENT', `by is ${by}, allowed: whole numbers`);
+  if (!Number.isSafeInteger(by)) throw invalidArgument(`by is ${describe(by)}, allowed: whole numbers`);
   return { type: 'increment', key: stored, by, ttlMs: checkTtl(ttlMs), keepTtl: Boolean(keepTtl) };
 }
 

@@ -23,7 +23,7 @@ import type {
   ScanView,
 } from '../types/store_types.ts';
 import { type KeyScope, keysOf, type SelectedKeys, type StoredRange, selectedRange } from './key_range.ts';
-import type { KnownOptions } from './known_options.ts';
+import { describe, type KnownOptions } from './known_options.ts';
 import { checkRevision, type EntryCodec, entryOf, keyOnlyEntryOf } from './operations.ts';
 import { isTuple } from './tuples.ts';
 
@@ -89,7 +89,7 @@ export function selectionOf(view: RangeView): RangeSelection {
   if (!SORT_TARGETS.includes(sortTarget))
     throw invalidArgument(`sortTarget is ${String(sortTarget)}, allowed: ${SORT_TARGETS.join(', ')}`);
   if (limit !== undefined && (!Number.isSafeInteger(limit) || limit < 1))
-    throw invalidArgument(`limit is ${limit}, allowed: whole numbers from 1`);
+    throw invalidArgument(`limit is ${describe(limit)}, allowed: whole numbers from 1`);
   return {
     limit: limit ?? 0,
     sortTarget,
