@@ -31,6 +31,8 @@ interface PendingRun {
 /** Undefined in a bundled application, which uses the embedded worker code instead. */
 const SCRIPT = workerFile(import.meta.url, 'reader_thread.js', './reader_worker.js');
 let bundledCode: string | undefined;
+/** The embedded code is CommonJS, but runs as a module if the program has `--input-type=module`. */
+const OWN_REQUIRE = `'use strict'; var require = process.getBuiltinModule('node:module').createRequire(process.execPath);`;
 
 /**
  * One of `store.readers`: a slot for a thread that reads the store, either its own worker or the caller's.
@@ -119,10 +121,11 @@ export class ReaderThread {
     const options = { workerData: start, transferList: [handle.port], name: `kvorum reader ${this.index}` };
     // The worker inherits the application's flags, because it runs application modules. With --input-type,
     // Node accepts only source text, not a file.
-    const text = SCRIPT === undefined ? bundledCode : `import(${JSON.stringify(SCRIPT.href)})`;
+    const prefix = hasInputType() ? OWN_REQUIRE : '';
+    const text = SCRIPT === undefined ? prefix + bundledCode : `import(${JSON.stringify(SCRIPT.href)})`;
     const worker =
       SCRIPT === undefined || hasInputType()
-        ? new Worker(text ?? '', { ...options, eval: true })
+        ? new Worker(text, { ...options, eval: true })
         : new Worker(SCRIPT, options);
     this.#worker = worker;
     this.#isReaderClosed = false;

@@ -10,6 +10,7 @@ import { killAll, temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 
 const INDEX = new URL('../../../src/index.js', import.meta.url).href;
+const PACKED_INDEX = new URL('../../../esm/index.js', import.meta.url).href;
 
 /** Writes more than a memtable holds, so that tables are written, and reads from another thread. */
 const PROGRAM = `
@@ -31,6 +32,10 @@ interface LaunchCase {
 const LAUNCH_CASES: readonly LaunchCase[] = [
   { what: 'from its standard input', flags: ['--input-type=module', '-'] },
   { what: 'with --eval', flags: ['--input-type=module', '--eval', PROGRAM] },
+  {
+    what: 'the package with --eval',
+    flags: ['--input-type=module', '-e', PROGRAM.replace(INDEX, PACKED_INDEX)],
+  },
   {
     what: 'with flags in NODE_OPTIONS',
     flags: ['-'],
