@@ -4,6 +4,8 @@ import * as assert from 'uvu/assert';
 import { startTcpListener } from '../../src/api/tcp/listener.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
+import type { Listen } from '../../src/foundation/streams/byte_stream.ts';
+import { listenTcp } from '../../src/foundation/streams/net_streams.ts';
 import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { readGetResponse, writeGet, writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
@@ -322,6 +324,29 @@ test('TCP shutdown sends GOAWAY, finishes running requests, ends streams and rej
     await client.until(() => client.ended);
     assert.is(door.connections(), 0);
   }));
+
+const listenWithCertificates: Listen = (address, events) =>
+  listenTcp(address, {
+    ...events,
+    accept: (socket) => events.accept(Object.assign(socket, { certificateName: 'ann' })),
+  });
+
+test('after a change of certificates, refuses a request that crosses the GOAWAY, and then closes', () =>
+  withListener(
+    async (door, service, dial) => {
+      const client = dial();
+      await client.hello();
+      client.send(OPCODE.WRITE, 1, putFields('a', 'b'));
+      door.recheckCertificates();
+      await client.until(() => client.ended);
+      const answer = client.frames.find(({ requestId }) => requestId === 1);
+      assert.is(answer?.opcode, OPCODE.ERROR);
+      const { code, maybeApplied } = await client.nextError(1);
+      assert.equal([code, maybeApplied, service.calls.includes('write')], ['UNAVAILABLE', false, false]);
+    },
+    {},
+    { listen: listenWithCertificates },
+  ));
 
 test('TCP listener shutdown waits only a limited time for running requests', () =>
   withListener(

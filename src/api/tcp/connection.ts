@@ -213,9 +213,22 @@ export class ListenerConnection implements StreamOutput {
     this.output.flush();
   }
 
-  /** Sends GOAWAY, ends all streams, and closes once the running requests complete. */
-  goAway(reason = CLOSING): void {
+  /**
+   * Sends GOAWAY, ends all streams, and closes once the running requests complete.
+   * @param lingerMs The least time before it closes, in which it refuses the requests that were on their way.
+   * Without an answer, their client could not tell whether they took effect.
+   */
+  goAway(reason = CLOSING, lingerMs = 0): void {
     if (this.closed || this.drainError !== undefined) return;
+    if (lingerMs > 0) {
+      // The wait counts as a running request.
+      this.running++;
+      const timer = this.context.ports.timers.after(lingerMs, () => {
+        this.running--;
+        this.endTurn();
+      });
+      this.socket.on('close', () => timer.cancel());
+    }
     const error = new KvError('UNAVAILABLE', reason);
     this.drainError = error;
     for (const stream of [...this.streams.values()]) stream.end(error);

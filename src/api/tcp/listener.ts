@@ -18,6 +18,9 @@ import { Admission, type ApiOptions } from '../admission/admission.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
 import { type ConnectionContext, ListenerConnection } from './connection.ts';
 
+/** A client that is asked to reconnect has this long to close its connection itself. */
+const LINGER_MS = 1_000;
+
 export interface TcpListenerOptions extends ApiOptions {
   /** The API name that calls are attributed to. Default: kvorum. */
   readonly door?: ApiName | undefined;
@@ -58,7 +61,7 @@ class ClientListener implements TcpListener {
   private listener: StreamListener | undefined;
   private readonly open = new Set<ListenerConnection>();
   private readonly reconnectQueue = new ReconnectQueue<ListenerConnection>((one) =>
-    one.goAway(CERTIFICATES_CHANGED),
+    one.goAway(CERTIFICATES_CHANGED, LINGER_MS),
   );
   private sweeper: TimerHandle | undefined;
   private closing: Promise<void> | undefined;
