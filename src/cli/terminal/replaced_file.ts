@@ -21,7 +21,7 @@ const ABANDONED_MS = 600_000;
 
 /**
  * Returns the path that a new file must be renamed to. Follows links, also to a file that does not exist yet.
- * @throws KvError INVALID_ARGUMENT if the folder is missing or another kind of file is there; errors of node:fs
+ * @throws KvError INVALID_ARGUMENT for a missing folder or another kind of file; errors of node:fs
  */
 export function fileToReplace(path: string): string {
   const stats = statSync(path, { throwIfNoEntry: false });
