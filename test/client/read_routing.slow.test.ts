@@ -35,6 +35,8 @@ async function client(reads?: 'leader' | 'spread' | 'nearest'): Promise<Texts> {
   const endpoints = members.endpoints.slice(0, 1);
   const store = (await connectWith({ endpoints, reads, timeoutMs: 20_000 }, ports)).withCodec(stringCodec);
   await store.put('k', 'v');
+  // An eventual read may miss the key until every member has applied it.
+  await Promise.all(members.all.map(({ server }) => server.store.get('k')));
   return store;
 }
 
