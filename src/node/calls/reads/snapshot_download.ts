@@ -20,14 +20,18 @@ import type { SnapshotClaim } from '../../../storage/snapshot/outgoing_snapshot.
 import { sizeWithTrailer, withTrailer } from '../../../storage/snapshot/portable_file.ts';
 import { decodeNodeState } from '../../node_state.ts';
 import type { Uses } from '../../replication/replicator.ts';
+import { noLeaderError } from '../../waiters.ts';
 
 const CHUNK_BYTES = 256 * 1024;
 
-type Host = Uses<'engine' | 'health' | 'leadsAlone' | 'raft' | 'snapshots' | 'waiters'>;
+type Host = Uses<'applier' | 'engine' | 'health' | 'leadsAlone' | 'raft' | 'snapshots' | 'waiters'>;
 
-/** @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT, OVERLOADED; CANCELLED if the client leaves */
+/** @throws KvError UNAVAILABLE, NO_LEADER, NO_SPACE, CORRUPT, OVERLOADED; CANCELLED if the client leaves */
 export async function startDownload(host: Host, options: CallOptions | undefined): Promise<SnapshotStream> {
   host.checkOpen();
+  // A new node has no state until it has applied the entry of its first leader.
+  const hasState = (): boolean => host.applier.appliedIndex > 0;
+  if (!hasState()) await host.waiters.until(hasState, host.deadline(options), noLeaderError);
   const share = new AwaitedClaim(host.snapshots.chunkMemory, CHUNK_BYTES);
   // Only remote callers, which have `onLeaving`, reserve memory for the chunk being sent. An in-process
   // caller may abandon its stream without notice, and would never release the reservation.
