@@ -219,10 +219,13 @@ export function afterRun(
 }
 
 /**
- * Returns an earlier next run if the wall clock has gone back to times that were left out.
+ * Returns an earlier next run if the wall clock has gone back to times that were left out, or if an interval
+ * would wait for longer than itself, because its writer's clock was ahead.
  * @throws KvError INVALID_ARGUMENT
  */
 export function rewoundRunMs(record: ScheduleRecord, { storeMs, wallMs }: Clocks): number | undefined {
+  const latestMs = storeMs + (intervalOf(record) ?? Number.POSITIVE_INFINITY);
+  if ((record.nextRunMs ?? 0) > latestMs + CLOCK_TOLERANCE_MS) return latestMs;
   const gaps = gapsOf(record, storeMs);
   if (record.cron === undefined || !gaps.some(([, toMs]) => wallMs < toMs)) return undefined;
   const nextMs = nextOfPattern(patternOf(record), { ...record, gaps }, wallMs) ?? Number.POSITIVE_INFINITY;

@@ -251,6 +251,16 @@ test('shows the lag of a schedule that no worker has seen since an earlier relea
   assert.is((await lab.jobs.peek()).length, 2);
 });
 
+test('waits no longer than its interval when a clock that was ahead has chosen the first run', async () => {
+  await using lab = await storeWithClock();
+  await putRaw(lab.store, 1, { everyMs: HOUR, nextRunMs: Date.now() + 24 * HOUR });
+  assert.equal(await runs(lab.jobs), []);
+  await lab.step(HOUR - 60_000);
+  assert.equal(await runs(lab.jobs), []);
+  await lab.step(120_000);
+  assert.equal(await runs(lab.jobs), ['01:30']);
+});
+
 test('fires a schedule that an earlier release writes at the moment of its run', async () => {
   await using lab = await storeWithClock();
   const { store, step, jobs } = lab;
