@@ -194,7 +194,7 @@ export const CALLS = {
   'auth.status': {
     needs: 'nothing',
     optionsAt: 0,
-    tcp: { opcode: OPCODE.AUTH_STATUS, read: readAuthStatus },
+    tcp: { opcode: OPCODE.AUTH_STATUS, preferLeader: true, read: readAuthStatus },
   },
   // Some changes also require the root role (node/calls/auth/auth_gate.ts).
   'auth.change': {
@@ -206,15 +206,23 @@ export const CALLS = {
   'auth.user': {
     needs: 'users',
     optionsAt: 1,
-    tcp: { opcode: OPCODE.USER_GET, write: writeName, read: readUser },
+    tcp: { opcode: OPCODE.USER_GET, preferLeader: true, write: writeName, read: readUser },
   },
   'auth.role': {
     needs: 'users',
     optionsAt: 1,
-    tcp: { opcode: OPCODE.ROLE_GET, write: writeName, read: readRole },
+    tcp: { opcode: OPCODE.ROLE_GET, preferLeader: true, write: writeName, read: readRole },
   },
-  'auth.users': { needs: 'users', optionsAt: 0, tcp: { opcode: OPCODE.USER_LIST, read: readNames } },
-  'auth.roles': { needs: 'users', optionsAt: 0, tcp: { opcode: OPCODE.ROLE_LIST, read: readNames } },
+  'auth.users': {
+    needs: 'users',
+    optionsAt: 0,
+    tcp: { opcode: OPCODE.USER_LIST, preferLeader: true, read: readNames },
+  },
+  'auth.roles': {
+    needs: 'users',
+    optionsAt: 0,
+    tcp: { opcode: OPCODE.ROLE_LIST, preferLeader: true, read: readNames },
+  },
 
   knownMembers: LOOKUP,
   summary: LOOKUP,
@@ -321,7 +329,11 @@ export const CALLS = {
       read: readNumber,
     },
   },
-  'quotas.list': { needs: 'quotas', optionsAt: 0, tcp: { opcode: OPCODE.QUOTAS, read: readQuotasResponse } },
+  'quotas.list': {
+    needs: 'quotas',
+    optionsAt: 0,
+    tcp: { opcode: OPCODE.QUOTAS, preferLeader: true, read: readQuotasResponse },
+  },
   // Listeners use this for rate limiting and never expose it to clients.
   'quotas.inForce': LOOKUP,
 
@@ -363,7 +375,11 @@ export const CALLS = {
     optionsAt: 0,
     tcp: { opcode: OPCODE.CLUSTER_HASH, ...SLOW, read: readClusterHash },
   },
-  alarms: { needs: 'nothing', optionsAt: 0, tcp: { opcode: OPCODE.ALARMS, read: readAlarmsResponse } },
+  alarms: {
+    needs: 'nothing',
+    optionsAt: 0,
+    tcp: { opcode: OPCODE.ALARMS, preferLeader: true, read: readAlarmsResponse },
+  },
   changeAlarm: {
     needs: 'alarms',
     optionsAt: 2,
