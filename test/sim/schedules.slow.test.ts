@@ -28,6 +28,13 @@ test('passes with work for every checker when clocks step by hours', () => {
     assert.ok((counts[kind] ?? 0) >= 5, `${kind}: ${counts[kind]}`);
 });
 
+test('sets a clock right that has drifted, before it expects runs at their times', async () => {
+  const steps = [1, 2, 3].map(
+    (node) => ({ kind: 'clockDrift', id: node, atMs: 100, durationMs: 12_000, node, rate: 0.9 }) as const,
+  );
+  assert.is((await runSeed({ ...OPTIONS, faults: { version: 1, steps } })).failure, undefined);
+});
+
 test('gives the same trace when a run with schedules is repeated with other stacks', async () => {
   assert.is((await runWithOtherStacks(OPTIONS)).hash, run.hash);
 });

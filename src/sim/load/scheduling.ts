@@ -128,10 +128,12 @@ export class Scheduling {
     await Promise.all(loops);
   }
 
-  /** REQUIRES: `run` has resolved, all faults are healed, and all clocks are right. */
+  /** REQUIRES: `run` has resolved, and all faults are healed. */
   async settle(): Promise<void> {
     const world = this.#world;
     const { scarce, view } = this.#client('schedule-auditor');
+    // A wall clock that has drifted stays wrong when the drift ends.
+    for (const [id, { clock }] of world.nodes) if (clock.offsetMs !== 0) world.setClock(id, { offsetMs: 0 });
     await world.sleep(RECOVERY_MS);
     const fromMs = this.#nowMs();
     await world.sleep(QUIET_MS);
