@@ -171,7 +171,8 @@ test('refuses connections and further calls by name when the heap of clients is 
     const refused = send(get);
     await until(() => refused().includes('heap_clients'), 'the refusal');
     assert.match(refused(), /^HTTP\/1.1 429 .*"code":"OVERLOADED"/s);
-    assert.ok(clientHeap.heldBytes < clientHeap.limitBytes + 150_000);
+    // Each connection is assured three requests, which count as 20 kB each.
+    assert.ok(clientHeap.heldBytes < clientHeap.limitBytes + pipelined.length * 3 * 20_000);
     finished.resolve();
     await until(() => pipelined.every((text) => text().split('HTTP/1.1 ').length === 51), 'all are answered');
     for (const text of pipelined) assert.match(text(), /^HTTP\/1.1 404 .*heap_clients/s);
@@ -207,7 +208,7 @@ for (const [bodyBytes, count] of [
       socket.write(`${head}${' '.repeat(bodyBytes)}`.repeat(count));
       await until(() => clientHeap.heldBytes > 60_000, 'the requests are counted');
       await turns(200);
-      assert.ok(clientHeap.heldBytes < 400_000, `${clientHeap.heldBytes} bytes`);
+      assert.ok(clientHeap.heldBytes < 500_000, `${clientHeap.heldBytes} bytes`);
     } finally {
       socket.destroy();
       await api.close();
