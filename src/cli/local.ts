@@ -22,6 +22,7 @@ import { refuseEmptyPath, refuseForeignDirectory } from '../storage/disk/foreign
 import { NodeDisk } from '../storage/disk/node_disk.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
 import { enforceRightsWithRoot } from './admin/auth_commands.ts';
+import { shownRole } from './admin/cluster_commands.ts';
 import { authorityFiles, DEFAULT_FOLDER, holderFiles, signingFiles } from './certificates/folder_layout.ts';
 import { COMMAND_NAME } from './command_name.ts';
 import { checkOptions } from './config/setting_options.ts';
@@ -289,7 +290,7 @@ class LocalCluster {
       const log = relative('.', join(node.data, 'node.log'));
       rows.push([
         String(node.id),
-        status?.role ?? 'starting',
+        status === undefined ? 'starting' : shownRole(status.role, node.id, statuses),
         node.client,
         node.etcd ?? '-',
         node.peer,

@@ -140,7 +140,7 @@ function statusJson(node: NodeStatus): Record<string, unknown> {
 }
 
 /** A terminal gets a role as the console names it. A pipe gets `role` itself, which scripts look for. */
-function shownRole(role: string, id: number, nodes: readonly NodeStatus[]): string {
+export function shownRole(role: string, id: number, nodes: readonly NodeStatus[]): string {
   if (!process.stdout.isTTY || role === 'leader') return role;
   if (role !== 'learner') return 'voter';
   return memberHealthOf(nodes, id).isSpare ? 'spare' : role;
