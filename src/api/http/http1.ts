@@ -42,7 +42,7 @@ const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 60_000;
 const KEEP_ALIVE_MS = 60_000;
 const QUEUE_BYTES = 1024 * 1024;
-/** The heap that a write takes until its response begins, beside its connection's. A read takes less. */
+/** Heap charged for each request until its response begins. It is sized for a write; a read uses less. */
 const PENDING_BYTES = 12 * 1024;
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
 /** With a client certificate, a socket has more `close` listeners than Node.js expects by default. */

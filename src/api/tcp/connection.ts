@@ -215,8 +215,8 @@ export class ListenerConnection implements StreamOutput {
 
   /**
    * Sends GOAWAY, ends all streams, and closes once the running requests complete.
-   * @param lingerMs The least time before it closes, in which it refuses the requests that were on their way.
-   * Without an answer, their client could not tell whether they took effect.
+   * @param lingerMs Keeps the connection open at least this long, to reject requests that were in flight.
+   * The client then knows that they had no effect, and can retry them.
    */
   goAway(reason = CLOSING, lingerMs = 0): void {
     if (this.closed || this.drainError !== undefined) return;

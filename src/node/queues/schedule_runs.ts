@@ -84,7 +84,7 @@ export class ScheduleRuns {
   /**
    * Checks schedules, and adds their repairs to the batch until it is full. There are two repairs:
    * - It restores a missing `due` key, the schedule's entry in the index of next runs.
-   * - It corrects the time of the next run if a clock that was ahead has chosen it.
+   * - It corrects a next run that was computed while a clock was ahead.
    *
    * A checked schedule is not checked again. So if the batch is not committed, the caller must call
    * `checkAll`.

@@ -132,7 +132,7 @@ export class Scheduling {
   async settle(): Promise<void> {
     const world = this.#world;
     const { scarce, view } = this.#client('schedule-auditor');
-    // A wall clock that has drifted stays wrong when the drift ends.
+    // Healing a drift restores only the clock's rate. The final check also needs the correct time.
     for (const [id, { clock }] of world.nodes) if (clock.offsetMs !== 0) world.setClock(id, { offsetMs: 0 });
     await world.sleep(RECOVERY_MS);
     const fromMs = this.#nowMs();

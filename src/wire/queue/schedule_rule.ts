@@ -219,8 +219,9 @@ export function afterRun(
 }
 
 /**
- * Returns an earlier next run if the wall clock has gone back to times that were left out, or if an interval
- * would wait for longer than itself, because its writer's clock was ahead.
+ * Returns an earlier next run in two cases:
+ * - An interval's next run is more than one interval away, because its writer's clock was ahead.
+ * - The wall clock has gone back to times that a pattern has skipped.
  * @throws KvError INVALID_ARGUMENT
  */
 export function rewoundRunMs(record: ScheduleRecord, { storeMs, wallMs }: Clocks): number | undefined {
