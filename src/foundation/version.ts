@@ -1,2 +1,2 @@
 /** The package version. test/foundation/version.test.ts checks that it matches package.json. */
-export const VERSION = '0.8.0';
+export const VERSION = '0.9.0';
