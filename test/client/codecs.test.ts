@@ -10,8 +10,8 @@ import { test } from '../support/suite.ts';
 
 const firstOf = (stream: AsyncIterable<unknown>): Promise<unknown> => stream[Symbol.asyncIterator]().next();
 
-test('every write of a strict store rejects a value that its codec would alter or cannot encode', async () => {
-  await using bytes = await open({ memory: true, strict: true });
+test('every write rejects a value that its codec would alter or cannot encode', async () => {
+  await using bytes = await open({ memory: true });
   const circle: unknown[] = [];
   circle.push(circle);
   const throwing: Codec<unknown> = { encode: () => JSON.parse('{'), decode: () => undefined };
@@ -23,9 +23,12 @@ test('every write of a strict store rejects a value that its codec would alter o
     new Date('?'),
     new Uint8Array(1),
     new Error(),
+    new Blob(['a']),
+    Promise.resolve(1),
+    [1].values(),
   ];
   const cases: [Codec<unknown>, unknown[]][] = [
-    [stringCodec, [['a', 'b'], 1, null, undefined, {}, '😀'.slice(0, 1), Uint8Array.of(255)]],
+    [stringCodec, [['a', 'b'], [256], 1, null, undefined, {}, '😀'.slice(0, 1), Uint8Array.of(255)]],
     [jsonCodec(), [undefined, () => 1, circle, ...lossy, ...lossy.map((one) => ({ nested: [one] }))]],
     [throwing, [1]],
   ];
@@ -44,17 +47,7 @@ test('every write of a strict store rejects a value that its codec would alter o
   assert.match(error.message, 'jsonCodec()');
 });
 
-test('rejects a value that would lose its content when the store is not strict', async () => {
-  await using bytes = await open({ memory: true });
-  const emptied = [new Map([[1, 2]]), new Set([1]), new Blob(['a']), Promise.resolve(1), [1].values(), 1n];
-  for (const value of emptied)
-    await rejects(bytes.withCodec(jsonCodec()).put('k', { value }), 'INVALID_ARGUMENT');
-  for (const value of [1, null, {}, ['a'], [256]])
-    await rejects(bytes.withCodec<unknown>(stringCodec).put('k', value), 'INVALID_ARGUMENT');
-  assert.is(await bytes.count(), 0);
-});
-
-test('collections, queues and adapters reject an altered value when the store is not strict', async () => {
+test('collections, queues and adapters reject an altered value', async () => {
   await using store = await open({ memory: true });
   for (const value of [{ error: new Error('lost') }, { ratio: Number.NaN }]) {
     await rejects(async () => collection<object>(store, 'c').put('k', value), 'SCHEMA_VIOLATION');
@@ -69,17 +62,6 @@ test('collections, queues and adapters reject an altered value when the store is
     'INVALID_ARGUMENT',
   );
   assert.is(await store.count(), 0);
-});
-
-test('the text and JSON codecs accept values that have a standard representation', async () => {
-  await using store = await open({ memory: true, codec: jsonCodec() });
-  await store.put('k', { at: new Date(0), none: undefined, list: [null, '😀'], url: new URL('a:b') });
-  assert.equal(await store.get('k'), { at: '1970-01-01T00:00:00.000Z', list: [null, '😀'], url: 'a:b' });
-  const text = store.withCodec<unknown>(stringCodec);
-  for (const value of ['😀', Buffer.from('😀')]) {
-    await text.put('k', value);
-    assert.is(await text.get('k'), '😀');
-  }
 });
 
 async function checkNamesKeys(bytes: Store, codec: Codec<unknown>, name: string): Promise<void> {

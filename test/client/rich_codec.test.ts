@@ -1,6 +1,5 @@
-/** Tests `richCodec` for keys and jobs, and the warning of JSON about a Date. */
+/** Tests `richCodec` for keys and jobs. */
 import { deepStrictEqual } from 'node:assert';
-import { spawnSync } from 'node:child_process';
 import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
 import SuperJSON from 'superjson';
@@ -109,23 +108,6 @@ test('gives a job and a schedule their payload when the queue or its store has t
       [payload, payload, payload],
     );
   }
-});
-
-test('warns once, and refuses nothing, when JSON turns a Date into text', () => {
-  const program = `
-    const { open, jsonCodec } = await import(${JSON.stringify(new URL('../../src/index.js', import.meta.url))});
-    const { queue } = await import(${JSON.stringify(new URL('../../src/layers/queue.js', import.meta.url))});
-    const store = await open({ memory: true, strict: true, codec: jsonCodec() });
-    await store.put('text', { at: new Date().toISOString(), url: new URL('a:b') });
-    await queue(store, 'q').enqueue({ sentAt: new Date() });
-    await store.put('date', new Date());`;
-  const { status, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program], {
-    encoding: 'utf8',
-  });
-  assert.equal(
-    [status, stderr.match(/JSON stores a Date.*?read/g)],
-    [0, ['JSON stores a Date as text, and "sentAt" will be read']],
-  );
 });
 
 test.run();

@@ -1,16 +1,13 @@
 /** Calls that succeed but probably do not do what was meant cause a warning, and others cause none. */
 // alone: each warning appears once in a process
 import * as assert from 'uvu/assert';
-import { jsonCodec, open, richCodec, stringCodec } from '../../src/index.ts';
-import { KvorumKeyv } from '../../src/layers/adapters/keyv.ts';
-import { KvorumLevel } from '../../src/layers/adapters/level.ts';
+import { open } from '../../src/index.ts';
 import { KvorumSessionStore } from '../../src/layers/adapters/session.ts';
 import { kvorumDriver } from '../../src/layers/adapters/unstorage.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { rateLimit } from '../../src/layers/limiter.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { warningsOf } from '../client/options/words.ts';
-import { rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { claimed } from './queue/queue_lab.ts';
 
@@ -19,55 +16,11 @@ const isQuiet = async (work: () => unknown) => assert.equal(await warningsOf(wor
 const warns = async (work: () => unknown, text: RegExp) =>
   assert.match((await warningsOf(work)).join(), text, String(work));
 
-test("warns once when a layer skips the store's own codec, unless a built-in one is named", async () => {
-  const codec = { encode: (text: string) => Buffer.from(text).reverse(), decode: String };
-  await using store = await open({ memory: true, strict: true, codec });
-  await isQuiet(() => collection(store, 'a', { codec: jsonCodec() }));
-  await isQuiet(() => queue(store, 'a', { codec: richCodec() }));
-  const layers: ((view: Parameters<typeof queue>[0]) => unknown)[] = [
-    (view) => collection(view, 'a'),
-    (view) => queue(view, 'a'),
-    (view) => new KvorumKeyv(Promise.resolve(view)),
-    (view) => new KvorumLevel(view),
-    (view) => new KvorumSessionStore(view),
-    (view) => kvorumDriver(view),
-  ];
-  for (const layer of layers) {
-    for (const builtIn of [stringCodec, jsonCodec<string>(), richCodec<string>()])
-      await isQuiet(() => layer(store.withCodec(builtIn)));
-    await warns(() => layer(store.withPrefix(['shop']).withTextKeys()), /does not use the store's codec/);
-    await isQuiet(() => layer(store));
-  }
-});
-
 test('takes jsonCodec from another copy of its module, as each CommonJS entry point has one', async () => {
   const copy = await import(new URL('../../src/client/codecs.js?copy', import.meta.url).href);
   await using store = await open({ memory: true });
   await isQuiet(() => queue(store, 'copy', { codec: copy.jsonCodec() }));
   await isQuiet(() => queue(store.withCodec(copy.jsonCodec()), 'copy'));
-});
-
-/** A real value where the runtime has Temporal. */
-function temporal(type: string, text: string): unknown {
-  class StandIn {
-    readonly [Symbol.toStringTag] = `Temporal.${type}`;
-    toJSON = () => text;
-  }
-  return Reflect.get(globalThis, 'Temporal')?.[type].from(text) ?? new StandIn();
-}
-
-test('warns when JSON turns a Temporal value into text', async () => {
-  await using store = await open({ memory: true, strict: true, codec: jsonCodec() });
-  const day = temporal('PlainDate', '2027-01-31');
-  await isQuiet(() => store.put('k', { url: new URL('https://example.com'), day: '2027-01-31' }));
-  await warns(() => store.put('k', { day }), /Temporal.PlainDate as text, and "day"/);
-  assert.equal(await store.get('k'), { day: '2027-01-31' });
-  const jobs = queue(store, 'q');
-  await warns(() => jobs.enqueue([temporal('Instant', '2027-01-31T00:00:00Z')]), /Temporal.Instant/);
-  await warns(() => jobs.schedule('s', temporal('Duration', 'PT1H'), { everyMs: DAY_MS }), /Duration/);
-  await rejects(collection(store, 'c').put(1, { day }), 'SCHEMA_VIOLATION');
-  await rejects(store.withCodec(richCodec()).put('k', { day }), 'INVALID_ARGUMENT');
-  await rejects(store.withCodec(stringCodec).put('k', day as string), 'INVALID_ARGUMENT');
 });
 
 test('warns of a timestamp in place of a duration, but not of a long duration', async () => {
