@@ -15,7 +15,7 @@ import type { TestCluster, TestClusterOptions } from './server/testing/cluster_t
 
 type AnyServerOptions = ServerOptions<string | readonly string[], number | string>;
 /** The type of the keys that a store returns with the option `keys`. */
-type KeyType<Keys> = Keys extends 'utf8' ? string : Keys extends 'tuple' ? Tuple : Uint8Array;
+type KeyType<Keys> = Keys extends 'utf8' ? string : Keys extends 'tuple' ? Tuple : Bytes;
 
 /** Connects to a cluster. It loads and calls the `connect` that `kvorum/client` exports. */
 export const connect = (async (...args: Parameters<typeof connectToCluster>) =>

@@ -80,7 +80,7 @@ export class MaintenanceAdmin implements StoreMaintenance {
 
   async quotas(options: ChannelOptions = NO_OPTIONS): Promise<Quota[]> {
     const { quotas } = await this.#call('quotas.list', [], options);
-    return quotas.map((quota) => ({ ...quota, prefix: new Uint8Array(userKey(quota.prefix)) }));
+    return quotas.map((quota) => ({ ...quota, prefix: Buffer.from(userKey(quota.prefix)) }));
   }
 
   async setQuota(

@@ -6,6 +6,7 @@
  * short ones.
  */
 import type { Key } from '../../client/types/store_types.ts';
+import { bufferOf } from '../../foundation/byte_views.ts';
 import type { Reader } from './reader.ts';
 
 /** Below this many keys per thread, the messaging overhead outweighs the gain. */
@@ -41,11 +42,13 @@ function pack(items: readonly (Uint8Array | undefined)[]): Packed {
 
 /** Returns the items as views into the packed bytes. */
 function unpack({ lengths, bytes }: Packed): (Uint8Array | undefined)[] {
+  // A Buffer arrives from another thread as a Uint8Array.
+  const buffer = bufferOf(bytes);
   let at = 0;
   return Array.from(lengths, (length) => {
     if (length === ABSENT) return undefined;
     at += length;
-    return bytes.subarray(at - length, at);
+    return buffer.subarray(at - length, at);
   });
 }
 

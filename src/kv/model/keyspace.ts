@@ -9,6 +9,7 @@
  *                        0x00 'l' lease:u64be storedKey -> (empty)         lease index
  *     0x01  user keys
  */
+import { bufferAfter } from '../../foundation/byte_views.ts';
 import { compareKeys } from '../../foundation/record.ts';
 
 export const SPACE_SYSTEM = 0;
@@ -27,8 +28,8 @@ export function storedKey(key: Uint8Array): Uint8Array {
 }
 
 /** Returns a view of a stored key without its keyspace prefix. */
-export function userKey(stored: Uint8Array): Uint8Array {
-  return stored.subarray(1);
+export function userKey(stored: Uint8Array): Buffer {
+  return bufferAfter(stored, 1);
 }
 
 /**
