@@ -5,7 +5,7 @@
  * base64 and enums by name.
  *
  * Input also accepts camelCase names, numeric integers and enums, and unpadded or URL-safe base64. null means
- * absent. The caller decides what happens to unknown fields.
+ * absent. Unknown fields are ignored.
  *
  * Invariants: nesting is bounded. A value of the wrong type is rejected with a KvError that names the field.
  */
@@ -25,8 +25,6 @@ import {
 } from './message_type.ts';
 
 type NamedField = AnyMessageType['fields'][number];
-
-export type UnknownField = (type: AnyMessageType, name: string, message: object) => void;
 
 const INTEGER = /^-?\d{1,20}$/;
 const LIMITS: Partial<Record<FieldKind, readonly [bigint, bigint]>> = {
@@ -128,15 +126,9 @@ function valueToJson(field: NamedField, value: unknown): unknown {
 
 /**
  * Converts a parsed JSON value to a message.
- * @param onUnknown Called for each unknown field, which is ignored unless it throws.
  * @throws KvError INVALID_ARGUMENT
  */
-export function fromJson(
-  type: AnyMessageType,
-  json: unknown,
-  onUnknown?: UnknownField,
-  depth = 0,
-): GenericMessage {
+export function fromJson(type: AnyMessageType, json: unknown, depth = 0): GenericMessage {
   if (depth > MAX_NESTING) throw invalidFieldError(type.name, `nesting exceeds ${MAX_NESTING} levels`);
   if (typeof json !== 'object' || json === null || Array.isArray(json))
     throw invalidFieldError(type.name, 'expected an object');
@@ -146,16 +138,11 @@ export function fromJson(
   for (const [name, value] of Object.entries(json)) {
     if (value === null) continue;
     const field = fieldsByName(type).get(name);
-    if (field === undefined) {
-      onUnknown?.(type, name, json);
-      continue;
-    }
+    if (field === undefined) continue;
     const conflicting = given.find((other) => other === field.name || field.oneofSiblings.includes(other));
     if (conflicting !== undefined) throw invalidFieldError(name, `conflicts with ${conflicting}`);
     given.push(field.name);
-    message[field.name] = fieldFromJson(field, value, (nested, item) =>
-      fromJson(nested, item, onUnknown, depth + 1),
-    );
+    message[field.name] = fieldFromJson(field, value, (nested, item) => fromJson(nested, item, depth + 1));
   }
   return message;
 }

@@ -5,16 +5,17 @@
 import * as z from 'zod';
 import { isPeerAddress } from '../../../foundation/address.ts';
 import { isAddress } from '../../../foundation/settings/config.ts';
-import { component, count, wholeNumber } from '../routing/components.ts';
-import { isYes } from '../routing/parameters.ts';
+import { component, count, flag, wholeNumber } from '../routing/components.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
 const MEMBERS = '/v1/members';
-/**
- * Unlike other flags, only a word for "yes" sets it, because an unset variable or a typo must not stop the
- * cluster. Any other text asks for an ordinary removal.
- */
-const FORCE = z.string().transform(isYes).optional().meta({ type: 'boolean' });
+/** Unlike other flags, it is false without a value, because an unset variable must not stop the cluster. */
+const FORCE = z
+  .string()
+  .transform((text): string | undefined => text || 'false')
+  .pipe(flag)
+  .optional()
+  .meta({ type: 'boolean' });
 const MEMBER = `${MEMBERS}/{id}`;
 const PATH_PARAMS = { id: wholeNumber };
 

@@ -29,12 +29,13 @@ export const count = z.int().min(0);
 export const revision = count.describe('The revision of the store.');
 /** A companion field that marks a string as base64-encoded bytes. */
 export const encoding = z.literal('base64').optional().describe('Set if the bytes are not valid UTF-8.');
+const YES = /^(|1|t|true|y|yes|on)$/i;
+const NO = /^(0|f|false|n|no|off)$/i;
 /** A boolean query parameter. It is true if present without a value. */
 export const flag = z
   .string()
-  // These come from a variable that the caller has not set.
-  .refine((text) => !/^(undefined|null|none|nil)$/i.test(text), 'true or false')
-  .transform((text) => !/^(0|f|false|n|no|off)$/i.test(text))
+  .refine((text) => YES.test(text) || NO.test(text), 'true or false')
+  .transform((text) => YES.test(text))
   .optional()
   .meta({ type: 'boolean' });
 export const leaseText = z.string().describe('Hexadecimal.');

@@ -16,6 +16,7 @@ import {
 import { SMALL_REQUEST_BYTES } from '../../../wire/client/client_frames.ts';
 import { queueParse } from '../../admission/parse_queue.ts';
 import type { HttpResponse } from '../../http/exchange.ts';
+import { adviceOn } from './known_names.ts';
 import { HttpProblem } from './problem.ts';
 
 /** More than all routes know together. Each unknown name is compared with the known ones. */
@@ -84,13 +85,13 @@ function parseText<T>(
   const object = schema instanceof z.ZodPipe ? schema.out : schema;
   const listsFields =
     issue.code === 'unrecognized_keys' && issue.path.length === 0 && object instanceof z.ZodObject;
-  const allowed = listsFields ? `, allowed: ${Object.keys(object.shape).join(', ')}` : '';
+  const allowed = listsFields ? adviceOn(issue.keys[0]!, Object.keys(object.shape)) : '';
   throw invalidArgument(describeIssue(issue, json, BODY_LABEL) + allowed);
 }
 
 /**
- * Rejects a rounded number only in a field that the schema reads as a number, because unknown fields are
- * ignored. Such a field shows itself by rejecting the same digits as a string.
+ * Rejects a rounded number only in a field that the schema reads as a number, because the fields of a
+ * result that is sent back are ignored. Such a field shows itself by rejecting the same digits as a string.
  * @throws KvError INVALID_ARGUMENT
  */
 function refuseRounding(text: string, schema: z.ZodType): void {
