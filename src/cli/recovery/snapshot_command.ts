@@ -16,19 +16,20 @@ export function addSnapshot(program: Command): void {
     .command('save')
     .description('save a snapshot to a file, for kvorum restore')
     .argument('<file>', 'output file; an existing file is replaced once the snapshot is complete')
+    .option('--stale', 'work without a leader; the snapshot may then lack acknowledged writes')
     .addHelpText(
       'after',
-      '\nThe snapshot comes from the leader if it is reachable. With authentication enabled, the user ' +
+      '\nThe snapshot has every acknowledged write. With authentication enabled, the user ' +
         'needs the backup action.\n\nExample:\n  kvorum snapshot save backup.snapshot',
     )
-    .action((file: string) => {
+    .action((file: string, { stale }: { stale?: boolean }) => {
       const globals = program.opts<GlobalOptions>();
       return withStore(globals, async (store) => {
         // Imported lazily, because other commands do not need these modules.
         const { saveSnapshot } = await import('../../storage/snapshot/portable_file.ts');
         const path = resolve(file);
         const target = fileToReplace(path);
-        const { revision, sizeBytes, chunks } = await store.snapshot();
+        const { revision, sizeBytes, chunks } = await store.snapshot({ stale });
         await saveSnapshot(new NodeDisk(), {
           path: target,
           directory: dirname(target),

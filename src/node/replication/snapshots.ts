@@ -162,14 +162,15 @@ export class Snapshots implements SnapshotSource {
   }
 
   /**
-   * Takes a snapshot of the current state, or joins the one being created, and holds it for a reader in this
-   * process.
+   * Takes a snapshot of the current state, or joins one being created that is as new, and holds it for a
+   * reader in this process.
    * @throws KvError UNAVAILABLE while this node installs a snapshot or waits for one; NO_SPACE, CORRUPT
    */
   async claim(): Promise<{ sizeBytes: number; state: Uint8Array; claim: SnapshotClaim }> {
-    for (;;) {
+    const { appliedIndex } = this.#host.applier;
+    for (let isJoined = this.#creating !== undefined; ; isJoined = false) {
       const snapshot = await this.#create();
-      if (snapshot.acceptsReaders)
+      if (snapshot.acceptsReaders && !(isJoined && snapshot.applied.index < appliedIndex))
         return { sizeBytes: snapshot.sizeBytes, state: snapshot.applied.state, claim: snapshot.claim() };
     }
   }

@@ -1,6 +1,7 @@
 /** REST routes for operators: the node's status, compaction and snapshots. */
 
 import * as z from 'zod';
+import { withStaleAdvice } from '../../../service/snapshot_barrier.ts';
 import { shownHealthOf } from '../../../service/unfinished_import.ts';
 import { BackpressureGate } from '../../backpressure_gate.ts';
 import { fitStatus } from '../../fitted_status.ts';
@@ -72,7 +73,14 @@ export const SNAPSHOT_ROUTE: Route = route({
   path: '/v1/snapshot',
   summary: 'Downloads a snapshot of the store for `kvorum restore`.',
   responses: [{ status: 200, description: 'The snapshot', content: { [BYTES_TYPE]: undefined } }],
-  handle: sendSnapshot,
+  query: { stale: flag.describe('Needs no leader, and may lack acknowledged writes.') },
+  async handle(call) {
+    if (!call.query.stale)
+      await call.api.service.alarms(call.options).catch((error: unknown) => {
+        throw withStaleAdvice(error);
+      });
+    return sendSnapshot(call);
+  },
 });
 
 /**

@@ -1,0 +1,14 @@
+/**
+ * A snapshot is linearizable if its node passes a read barrier first. The barrier is the call `alarms`, which
+ * needs no right and which every release serves.
+ */
+import { KvError } from '../foundation/errors.ts';
+
+/** Adds the remedy to the error of a barrier that has found no leader. */
+export function withStaleAdvice(error: unknown): unknown {
+  if (!(error instanceof KvError) || !['NO_LEADER', 'NOT_LEADER', 'TIMEOUT'].includes(error.code))
+    return error;
+  const advice =
+    'a snapshot needs a leader to hold every acknowledged write; without one, ask for a stale snapshot (--stale, ?stale or stale: true)';
+  return new KvError(error.code, `${error.message}: ${advice}`, { details: error.details, cause: error });
+}
