@@ -4,20 +4,23 @@ import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
+import { conditionOf, HEALTHY, PARTS } from '../../service/condition.ts';
 import { alarmText, conditionTexts } from '../../service/member_conditions.ts';
 import { memberHealthOf } from '../../service/member_metrics.ts';
 import { snapshotNotes } from '../../service/snapshot_space.ts';
 import { importNotes, shownHealthOf } from '../../service/unfinished_import.ts';
 import { clockStatusOf, offsetText } from '../../wire/messages/clock_status.ts';
-import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
+import type { MemberInfo, MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
-import { deleteAliases, note, print, printJson, table } from '../terminal/output.ts';
+import { deleteAliases, EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { addDiscardCopy } from './discard_copy_command.ts';
+
+const hasLeader = (nodes: readonly NodeStatus[]): boolean => nodes.some(({ role }) => role === 'leader');
 
 /** Each answer is one node's view, and one behind a slow link may miss the leader that the others have. */
 async function statusesOf(admin: Pick<AdminClient, 'clusterStatus'>): Promise<NodeStatus[]> {
   const first = await admin.clusterStatus();
-  if (first.some(({ role }) => role === 'leader')) return first;
+  if (hasLeader(first)) return first;
   const others = await Promise.all([1, 2].map(() => undefinedIfRetryable(() => admin.clusterStatus())));
   const byId = new Map(
     [first, ...others].flatMap((view = []) => view.map((node) => [node.id, node] as const)),
@@ -30,30 +33,35 @@ export function addClusterCommands(program: Command): void {
 
   program
     .command('status')
-    .description('show the role and replication progress of each reachable node')
-    .addHelpText('after', '\nExamples:\n  kvorum status\n  kvorum status --json --endpoints 127.0.0.1:7400')
-    .action(() =>
+    .description(
+      'show the role and replication progress of each reachable node; exit status 1 without a leader',
+    )
+    .option('--check', 'exit with 1 also if a voter is missing, a node has a trouble, or an alarm is active')
+    .addHelpText(
+      'after',
+      '\nExamples:\n  kvorum status\n  kvorum status --check\n  kvorum status --json --endpoints 127.0.0.1:7400',
+    )
+    .action(({ check }: { check?: boolean }) =>
       withAdmin(globals(), async (admin) => {
+        const { json } = globals();
         const nodes = await statusesOf(admin);
-        if (globals().json) return printJson({ nodes: nodes.map(statusJson), notes: notesOf(nodes) });
-        print(statusTable(nodes));
-        // The member list is unavailable without a leader. Only the table is shown then.
-        const members = await undefinedIfRetryable(() => admin.members());
-        const texts = conditionTexts(members?.members ?? [], nodes, Date.now());
-        for (const { id, clientAddress } of members?.members ?? []) {
-          const text = texts.get(id);
-          if (!nodes.some((node) => node.id === id))
-            note(
-              `node ${id} at ${oneLine(clientAddress)} does not answer${text === undefined ? '' : `: ${text}`}`,
-            );
-          else if (text !== undefined) note(`node ${id}: ${text}`);
+        const isLed = hasLeader(nodes);
+        if (!json) print(statusTable(nodes));
+        // Only a leader has the member list.
+        const list =
+          isLed && (check || !json) ? await undefinedIfRetryable(() => admin.members()) : undefined;
+        const problems = !isLed ? [noLeaderText(nodes)] : check ? problemsOf(nodes, list?.members) : [];
+        if (problems.length > 0) process.exitCode = EXIT_FAILED;
+        if (json) {
+          const described = nodes.map((node) => statusJson(node, nodes));
+          return printJson({
+            nodes: described,
+            notes: notesOf(nodes),
+            ...(problems.length > 0 && { problems }),
+          });
         }
-        if (!nodes.some(({ role }) => role === 'leader'))
-          note(
-            nodes.every(({ term }) => term === 0)
-              ? 'no leader yet; a new cluster waits for its initial members, and the log of a node names those that are missing'
-              : 'no leader; if quorum is permanently lost, see kvorum recover --help',
-          );
+        for (const line of memberNotes(nodes, list?.members ?? [])) note(line);
+        for (const problem of problems) note(isLed ? `check failed: ${problem}` : problem);
       }),
     );
 
@@ -133,10 +141,47 @@ export function addClusterCommands(program: Command): void {
     );
 }
 
-function statusJson(node: NodeStatus): Record<string, unknown> {
+/** A node without a trouble of its own still serves no write while the cluster has no leader. */
+function healthAmong(node: NodeStatus, nodes: readonly NodeStatus[]): string {
+  const health = shownHealthOf(node);
+  return health === 'ok' && !hasLeader(nodes) ? 'NO_LEADER' : health;
+}
+
+const noLeaderText = (nodes: readonly NodeStatus[]): string =>
+  nodes.every(({ term }) => term === 0)
+    ? 'no leader yet; a new cluster waits for its initial members, and the log of a node names those that are missing'
+    : 'no leader; if quorum is permanently lost, see kvorum recover --help';
+
+function memberNotes(nodes: readonly NodeStatus[], members: readonly MemberInfo[]): string[] {
+  const texts = conditionTexts(members, nodes, Date.now());
+  return members.flatMap(({ id, clientAddress }) => {
+    const text = texts.has(id) ? `: ${texts.get(id)}` : '';
+    if (!nodes.some((node) => node.id === id))
+      return `node ${id} at ${oneLine(clientAddress)} does not answer${text}`;
+    return text === '' ? [] : `node ${id}${text}`;
+  });
+}
+
+/** Returns what fails `--check` in a cluster that has a leader. */
+function problemsOf(nodes: readonly NodeStatus[], members: readonly MemberInfo[] | undefined): string[] {
+  const missing = members
+    ?.filter(({ id, role }) => role !== 'learner' && !nodes.some((node) => node.id === id))
+    .map(({ id }) => `voter ${id} is missing`) ?? ['the leader does not list the members'];
+  const troubles = nodes.flatMap((node) => {
+    const condition = conditionOf(node);
+    const parts = PARTS.filter((part) => condition[part] !== HEALTHY[part]).map(
+      (part) => `${part} is ${condition[part]}`,
+    );
+    if (node.leader === 0) parts.push('it follows no leader');
+    return parts.length === 0 ? [] : `node ${node.id} has a trouble: ${parts.join(', ')}`;
+  });
+  return [...missing, ...troubles, ...notesOf(nodes)];
+}
+
+function statusJson(node: NodeStatus, nodes: readonly NodeStatus[]): Record<string, unknown> {
   // Report candidates as followers. To a client, a candidate is just a follower without a leader.
   const role = node.role === 'candidate' || node.role === 'preCandidate' ? 'follower' : node.role;
-  return { ...node, role, health: shownHealthOf(node) };
+  return { ...node, role, health: healthAmong(node, nodes) };
 }
 
 /** A terminal gets a role as the console names it. A pipe gets `role` itself, which scripts look for. */
@@ -158,7 +203,7 @@ function statusTable(nodes: readonly NodeStatus[]): string {
       shownRole(role, id, nodes),
       ...numbers,
       `${Math.round(rssBytes / 1048576)} MiB`,
-      shownHealthOf(node),
+      healthAmong(node, nodes),
       endpoints.join(','),
     ]);
   }
