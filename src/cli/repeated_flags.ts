@@ -1,15 +1,16 @@
 /**
  * Decides what a flag means when it is given more than once.
  *
- * A flag that is declared with `collect` gets all its values, and a list of names gets them joined. Of any
- * other flag the last value counts, so that a user can override an alias, a unit file or an npm script.
+ * A flag that is declared with `collect` gets all its values, and a list of names gets them joined. A flag
+ * that selects data takes one value. Of any other flag the last value counts, so that a user can override an
+ * alias, a unit file or an npm script.
  *
  * Invariants:
  * - Lists of servers are never joined here, because they may name different clusters. The earlier values of
  *   `--endpoints` are kept apart, and earlier_endpoints.ts asks their nodes.
  * - The warning about an overridden flag shows no value, because values may be passwords.
  */
-import { type Command, InvalidArgumentError, type Option } from 'commander';
+import type { Command, Option } from 'commander';
 import { note } from './terminal/output.ts';
 
 const NAME_LISTS: readonly string[] = ['--action <names>', '--host <list>', '--json-columns <names>'];
@@ -18,11 +19,19 @@ const MEMBER_IDS = /(?<=^|,)\s*\d+(?==)/g;
 /** The parser of a flag that may be repeated. */
 export const collect = (value: string, earlier: readonly string[] = []): string[] => [...earlier, value];
 
-/** The parser of a flag that selects the data to import, where an override would leave data behind. */
-export function onlyOnce(value: string, earlier: unknown): string {
-  if (earlier === undefined || earlier === value) return value;
-  throw new InvalidArgumentError('The flag takes one value: run an import for each.');
-}
+/** An override of these would leave data behind. */
+const SELECTING_FLAGS: readonly string[] = [
+  '--prefix <prefix>',
+  '--collection <name>',
+  '--start <key>',
+  '--end <key>',
+  '--to <key>',
+  '--state <state>',
+  '--operation <name>',
+  '--from <url>',
+  '--redis-match <pattern>',
+  '--redis-sessions [prefix]',
+];
 
 const collects = ({ parseArg }: Option): boolean => parseArg === collect;
 
@@ -64,6 +73,11 @@ export function handleRepeatedFlags(program: Command): void {
     if (flag.option !== option) flag.warning = `${option.long} overrides ${flag.option.long}`;
     else if (flag.values.add(value).size > 1) {
       const list = [...flag.values].join();
+      if (SELECTING_FLAGS.includes(option.flags)) {
+        // The shell goes on with its next line.
+        given.clear();
+        command.error(`error: option '${option.flags}' takes one value: run the command once for each`);
+      }
       if (name === 'endpoints')
         command.setOptionValue('earlierEndpoints', [...flag.values].filter((one) => one !== value).join());
       else if (isOneList(option, list))

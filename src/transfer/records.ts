@@ -25,6 +25,8 @@ export interface RecordSource {
   read(signal: AbortSignal): AsyncIterable<readonly TransferRecord[]>;
   /** Counts what was not yielded so far, by a plural that follows the number: `{ 'lists': 3 }`. */
   leftOut(): Readonly<Record<string, number>>;
+  /** Says why the import must fail although all yielded records were written, and names the remedy. */
+  shortfall?(): string | undefined;
   warning?(): string | undefined;
   /** Lines for the summary. */
   notes(): readonly string[];

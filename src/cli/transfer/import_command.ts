@@ -8,7 +8,7 @@ import { IMPORT_FORMATS } from '../../transfer/formats.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { TEXT_OPTION, TUPLE_OPTION } from '../keys/key_syntax.ts';
-import { collect, onlyOnce } from '../repeated_flags.ts';
+import { collect } from '../repeated_flags.ts';
 import { inputStream } from '../terminal/input.ts';
 import { flagOf } from '../terminal/output.ts';
 import type { EtcdFlags } from './etcd_import.ts';
@@ -58,11 +58,10 @@ export function addImport(program: Command): void {
     .option('--from-cacert <file>', 'CA certificate that verifies the other store')
     .option('--from-cert <file>', 'client certificate for the other store')
     .option('--from-key <file>', 'private key of --from-cert')
-    .option('--redis-match <pattern>', 'import only the keys that match, such as "sess:*"', onlyOnce)
+    .option('--redis-match <pattern>', 'import only the keys that match, such as "sess:*"')
     .option(
       '--redis-sessions [prefix]',
       'move the sessions of connect-redis to kvorum/session (default prefix: sess:)',
-      onlyOnce,
     )
     .option(
       '--redis-keyv <namespace>',
@@ -70,6 +69,7 @@ export function addImport(program: Command): void {
       collect,
     )
     .option('--redis-hashes', 'import hashes as JSON objects')
+    .option('--redis-partial', 'exit with 0 even if keys are left out, such as lists and sets')
     .option('--redis-shard', 'accept a node of a Redis Cluster, and import its part of the keys')
     .option('--follow', 'etcd: keep copying its writes until Ctrl-C, which completes the switch')
     .option('--finish', 'etcd: open the cluster for writes after an interrupted import, without asking etcd')

@@ -121,6 +121,8 @@ export async function runImport(
       else for (const line of summary(writer, source, flags, ending)) (isComplete ? print : note)(line);
       if (!globals.json) noteRefusals(writer.loader);
     }
+    const shortfall = ending === 'complete' ? source.shortfall?.() : undefined;
+    if (shortfall !== undefined) throw new KvError('UNSUPPORTED', shortfall);
   };
 
   try {

@@ -14,6 +14,7 @@ export interface RedisFlags extends SourceFlags {
   readonly redisSessions?: string | true;
   readonly redisKeyv?: readonly string[];
   readonly redisHashes?: boolean;
+  readonly redisPartial?: boolean;
   readonly redisShard?: boolean;
 }
 
@@ -41,6 +42,7 @@ export function openRedis(url: string, flags: RedisFlags, timeout = DEFAULT_TIME
     sessionPrefix: redisSessions === true ? SESSION_PREFIX : redisSessions,
     keyvNamespaces: redisKeyv,
     hashes: flags.redisHashes === true,
+    mayLeaveOut: flags.redisPartial === true,
     shard: flags.redisShard === true,
     onNote: note,
     onLeftOut: (key, kind) =>

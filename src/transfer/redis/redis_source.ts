@@ -24,6 +24,8 @@ interface RedisOptions extends RedisAddress, AdapterOptions {
   /** Accepts a node of a Redis Cluster, which has only a part of the keys. */
   readonly shard: boolean;
   onNote(line: string): void;
+  /** The user accepts that keys are left out. */
+  readonly mayLeaveOut?: boolean;
   /** Called for the first few keys of each kind that is left out for its content. */
   onLeftOut(key: Uint8Array, kind: string): void;
 }
@@ -112,6 +114,13 @@ export class RedisSource implements RecordSource {
 
   leftOut(): Readonly<Record<string, number>> {
     return Object.fromEntries(this.#leftOut);
+  }
+
+  shortfall(): string | undefined {
+    // Keys expire during any scan.
+    const kinds = [...this.#leftOut.keys()].filter((kind) => kind !== CHANGED);
+    if (kinds.length === 0 || this.#options.mayLeaveOut) return undefined;
+    return `the import leaves out ${kinds.join(', ')}: accept that with --redis-partial, or select keys with --redis-match`;
   }
 
   async *read(signal: AbortSignal): AsyncIterable<readonly TransferRecord[]> {
