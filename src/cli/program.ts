@@ -47,7 +47,7 @@ export function createProgram(addCommands: AddCommands): Command {
     .option('--key <file>', 'private key of --cert (default: KVORUM_KEY)')
     .option('--password-file <file>', 'file with the password of --user')
     .option('--json', 'machine-readable output')
-    .option('--timeout <time>', 'timeout of each request (default 5s; a bare number is milliseconds)')
+    .option('--timeout <time>', 'timeout of each request (default 5s)')
     .configureOutput({
       outputError: (text) => note(withoutCredentials(text.trimEnd().replace(UNKNOWN_OPTION, `$1${HIDDEN}'`))),
     })

@@ -112,7 +112,7 @@ export function addAuditCommands(program: Command): void {
     .action(async (directory: string, { user, since, operation, denied }: ShowFlags) => {
       const filter = {
         user,
-        sinceMs: since === undefined ? undefined : parseSince(since),
+        sinceMs: since === undefined ? undefined : parseTimestamp('--since', since, Date.now()),
         operation,
         denied,
       };
@@ -172,10 +172,6 @@ function parseHead(text: string): ChainedRecord {
     throw new KvError('INVALID_ARGUMENT', `--head is ${JSON.stringify(text)}, allowed: HASH:SEQUENCE`);
   return { hash, sequence: Number(sequence) };
 }
-
-/** A small bare number is a duration in milliseconds, as in release 0.2.0. */
-const parseSince = (text: string): number =>
-  parseTimestamp('--since', /^\d{1,12}$/.test(text) ? `${text}ms` : text, Date.now());
 
 function formatVerdict(result: VerifyResult, isKeyGiven: boolean): string {
   const { sound, records, stretches, problems, problemCount, signedUpTo, endsWithStop } = result;

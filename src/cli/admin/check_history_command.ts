@@ -7,6 +7,7 @@
 
 import { closeSync, fstatSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import type { Command } from 'commander';
+import { parseDurationMs } from '../../foundation/durations.ts';
 import { isError, KvError, messageOf } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
@@ -32,11 +33,7 @@ export function addCheckHistory(program: Command): void {
     .description('check a recorded history for linearizability (docs/internals/formats/history.md)')
     .argument('<file>', 'history file in JSON Lines format; - for standard input')
     .option('--model <model>', 'register, cas-register, kv or txn (default: inferred from the operations)')
-    .option(
-      '--time-limit <seconds>',
-      'search time limit in seconds, after which the verdict is "undecided"',
-      '60',
-    )
+    .option('--time-limit <time>', 'search time limit, after which the verdict is "undecided"', '60s')
     .option('--html <file>', 'output file for the diagram of a violation (default: <file>.html)')
     .option('--no-html', 'do not write a diagram')
     .addHelpText(
@@ -62,9 +59,7 @@ Examples:
 }
 
 async function checkHistoryFile(file: string, flags: Flags, json: boolean): Promise<CheckResult['verdict']> {
-  const seconds = Number(flags.timeLimit);
-  if (!(seconds > 0) || !Number.isFinite(seconds))
-    throw new KvError('INVALID_ARGUMENT', `--time-limit is ${flags.timeLimit}, allowed: seconds above 0`);
+  const timeLimitMs = parseDurationMs('--time-limit', flags.timeLimit);
   // Imported lazily, because other commands do not need these modules.
   const [
     { checkHistory },
@@ -87,7 +82,7 @@ async function checkHistoryFile(file: string, flags: Flags, json: boolean): Prom
     throw new KvError('INVALID_ARGUMENT', 'no operation ended with "ok": there is nothing to check');
   const result = checkHistory(operations, {
     model: flags.model,
-    timeLimitMs: seconds * 1000,
+    timeLimitMs,
     now,
     maxSteps: Number.MAX_SAFE_INTEGER,
   });

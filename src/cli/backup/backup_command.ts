@@ -11,7 +11,7 @@ import { healthOf, verifyArchive } from '../../backup/archive_health.ts';
 import type { HeldLock } from '../../backup/archiver/archiver.ts';
 import { pruneArchive } from '../../backup/archiver/retention.ts';
 import { ClusterClient } from '../../client/cluster/cluster_client.ts';
-import { formatDuration, parseDurationMs, parseRetentionMs } from '../../foundation/durations.ts';
+import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { parseSizeBytes } from '../../foundation/settings/amounts.ts';
@@ -94,7 +94,7 @@ const LOCK_PREFIX = 'kvorum/backup/';
 
 async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<void> {
   const snapshotEveryMs = parseDurationMs('--every', flags.every, MIN_SNAPSHOT_INTERVAL_MS);
-  const keepMs = flags.keep.trim() === 'forever' ? undefined : parseRetentionMs('--keep', flags.keep);
+  const keepMs = flags.keep.trim() === 'forever' ? undefined : parseDurationMs('--keep', flags.keep);
   const logEveryMs = parseDurationMs('--log-every', flags.logEvery);
   const leaseTtlMs = parseDurationMs('--takeover-after', flags.takeoverAfter, MIN_LEASE_TTL_MS);
   const rereadBytesPerDay = parseSizeBytes('--reread', flags.reread, 0);
@@ -302,7 +302,7 @@ async function verifyBackup(flags: VerifyFlags, isJson: boolean): Promise<void> 
 }
 
 async function pruneBackup(flags: PruneFlags, isJson: boolean): Promise<void> {
-  const keepMs = parseRetentionMs('--keep', flags.keep);
+  const keepMs = parseDurationMs('--keep', flags.keep);
   const { target, ports } = await openArchive(flags);
   const dryRun = flags.dryRun === true;
   const names = await pruneArchive(target, { keepMs, nowMs: ports.clock.wallMs(), dryRun });

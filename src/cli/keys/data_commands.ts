@@ -3,7 +3,7 @@
 import type { Command } from 'commander';
 import { isTuple } from '../../client/requests/tuples.ts';
 import type { AnyKey, Store, WatchOptions } from '../../client/types/store_types.ts';
-import { parseDurationMs } from '../../foundation/durations.ts';
+import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { revisionSuffix } from '../../kv/model/revision_keys.ts';
 import { deletePrefix } from '../../layers/delete_prefix.ts';
@@ -13,7 +13,7 @@ import { deleteAliases, EXIT_ABSENT, note, print, printJson } from '../terminal/
 import { confirmDeleting, YES_OPTION } from './deleting_everything.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
 import { type KeyFlags, keyIn, keysToWatch, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
-import { parseLeaseId, reportTtl } from './lease_commands.ts';
+import { parseLeaseId } from './lease_commands.ts';
 import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
 import { warnOfBypass, writeRecord } from './record_writes.ts';
 import { printValue, withKeptTypes } from './rich_values.ts';
@@ -41,7 +41,7 @@ export function addDataCommands(program: Command): void {
     .description('write a key (value from standard input when it is "-")')
     .argument('<key>')
     .argument('<value>')
-    .option('--ttl <time>', 'time to live of the key: 5s, 10m, 2h; a bare number is milliseconds')
+    .option('--ttl <time>', 'time to live of the key: 5s, 10m, 2h')
     .option('--keep-ttl', 'an existing key keeps its expiry; --ttl applies only to a new one')
     .option('--append-revision', 'append the revision of the write to the key, as 16 digits')
     .option('--lease <id>', 'attach the key to a lease (see kvorum lease grant)')
@@ -221,9 +221,9 @@ async function increment(
   reportExpiry(ttlMs, flags);
 }
 
-function reportExpiry(ttlMs: number | undefined, { ttl, keepTtl }: PutFlags): void {
-  if (ttl !== undefined && ttlMs !== undefined)
-    reportTtl(keepTtl ? 'if the key is new, it expires in' : 'expires in', ttlMs, ttl);
+function reportExpiry(ttlMs: number | undefined, { keepTtl }: PutFlags): void {
+  if (ttlMs !== undefined)
+    note(`${keepTtl ? 'if the key is new, it ' : ''}expires in ${formatDuration(ttlMs)}`);
 }
 
 async function deleteOne(

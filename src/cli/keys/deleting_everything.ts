@@ -3,7 +3,8 @@
  *
  * Invariants:
  * - The effect counts, not the spelling: ranges that together hold every key of the store are asked about.
- * - Without a terminal nothing is read or asked.
+ * - Without a terminal nothing is read or asked. An empty prefix then needs `yes`, because it may come from an
+ *   unset variable.
  */
 import { rangeOf } from '../../client/requests/key_range.ts';
 import type { KeyBounds, ScanOptions, Store } from '../../client/types/store_types.ts';
@@ -14,14 +15,16 @@ import { canPrompt, isConfirmed } from '../terminal/input.ts';
 
 export const YES_OPTION = ['--yes', 'do not ask on a terminal before deleting every key'] as const;
 
-/** @throws KvError CANCELLED if the user declines, INVALID_ARGUMENT for `yes` without a range */
+/** @throws KvError CANCELLED if the user declines, INVALID_ARGUMENT */
 export async function confirmDeleting(
   store: Store,
   ranges: readonly KeyBounds[],
-  { yes }: { readonly yes?: boolean },
+  { yes, all }: { readonly yes?: boolean; readonly all?: boolean },
 ): Promise<void> {
   if (yes && ranges.length === 0)
     throw new KvError('INVALID_ARGUMENT', '--yes applies only to deleting a prefix, a range or all keys');
+  if (!yes && !all && !canPrompt() && ranges.some(({ prefix }) => prefix?.length === 0))
+    throw new KvError('INVALID_ARGUMENT', 'the prefix is empty; add --yes to delete every key');
   if (yes || ranges.length === 0 || !canPrompt() || !(await holdEveryKey(store, ranges))) return;
   if (!(await isConfirmed('This deletes every key in the store. Continue?')))
     throw new KvError('CANCELLED', 'nothing was deleted');

@@ -22,9 +22,7 @@ export function addLeaseCommands(program: Command): void {
 
   lease
     .command('grant')
-    .description(
-      'grant a lease with a time to live (30s, 5m; a bare number is milliseconds) and print its id',
-    )
+    .description('grant a lease with a time to live (30s, 5m) and print its id')
     .argument('<ttl>')
     .option('--id <id>', 'lease id in hexadecimal (default: chosen by the store)')
     .addHelpText('after', '\nExample:\n  kvorum lease grant 30s')
@@ -34,7 +32,7 @@ export function addLeaseCommands(program: Command): void {
         const granted = await store.leases.grant({ ttlMs: parseDurationMs('TTL', ttl), id });
         if (globals().json) printJson({ lease: leaseText(granted.id), ttlMs: granted.ttlMs });
         else print(`${leaseText(granted.id)}`);
-        reportTtl('a lease of', granted.ttlMs, ttl);
+        note(`a lease of ${formatDuration(granted.ttlMs)}`);
       }),
     );
 
@@ -142,12 +140,4 @@ export async function waitForSignal(lost: AbortSignal, printStatus: () => void):
     removeHandlers();
   }
   if (lost.aborted && !stopped.signal.aborted) throw lost.reason;
-}
-
-const SECOND_MS = 1_000;
-
-/** Prints the TTL, with a hint if a small bare number was probably meant as seconds. */
-export function reportTtl(what: string, ttlMs: number, input: string): void {
-  const hint = ttlMs < SECOND_MS && /^\s*\d+\s*$/.test(input) ? `; for seconds write ${input.trim()}s` : '';
-  note(`${what} ${formatDuration(ttlMs)}${hint}`);
 }

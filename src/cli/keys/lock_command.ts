@@ -44,7 +44,7 @@ export function addLockCommands(program: Command): void {
     .argument('[command...]', 'command to run, after --')
     .option(
       '--ttl <time>',
-      "TTL of the lock's lease, which releases the lock if its holder dies (default 1m; a bare number is milliseconds)",
+      "TTL of the lock's lease, which releases the lock if its holder dies (default 1m)",
     )
     .option('--wait <time>', 'maximum time to wait for the lock; 0 takes only a free lock')
     .option('--held-status <number>', HELD_STATUS_HELP)
@@ -80,10 +80,7 @@ Examples:
     .argument('<name>')
     .argument('[value]')
     .option('--listen', 'print the current leader and every change, without campaigning')
-    .option(
-      '--ttl <time>',
-      "TTL of the leader's lease, which ends its leadership if it dies (default 1m; a bare number is milliseconds)",
-    )
+    .option('--ttl <time>', "TTL of the leader's lease, which ends its leadership if it dies (default 1m)")
     .option('--wait <time>', 'maximum time to wait for leadership; 0 leads only if there is no leader')
     .option('--held-status <number>', HELD_STATUS_HELP)
     .addHelpText(

@@ -20,7 +20,7 @@ export function withReadFlags(command: Command): Command {
     .option('--revision <n>', 'read the store as of a past revision')
     .option(
       '--at-time <time>',
-      'read the store as of a time: milliseconds, or a date such as 2026-05-01T12:00Z',
+      'read the store as of a time: milliseconds, or a date with its time zone, such as 2026-05-01T12:00Z',
     );
 }
 
@@ -49,7 +49,7 @@ export function readOptions(flags: ReadFlags): ReadCallOptions {
 }
 
 /**
- * Parses Unix milliseconds or a date and time. A time without a zone is local time.
+ * Parses Unix milliseconds or a date and time with its zone.
  * @throws KvError INVALID_ARGUMENT
  */
 function parseTimeMs(text: string): number {
@@ -57,6 +57,6 @@ function parseTimeMs(text: string): number {
   if (Number.isSafeInteger(timeMs) && timeMs >= 0) return timeMs;
   throw new KvError(
     'INVALID_ARGUMENT',
-    `--at-time is ${JSON.stringify(text)}, allowed: milliseconds since 1970, or a date such as 2026-05-01T12:00Z`,
+    `--at-time is ${JSON.stringify(text)}, allowed: milliseconds since 1970, or a date with its time zone, such as 2026-05-01T12:00Z`,
   );
 }

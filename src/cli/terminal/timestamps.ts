@@ -1,9 +1,6 @@
-/**
- * Parses user-entered times: `2026-12-18T10:00Z`, local times such as `2026-12-18 10:00` and `10:00`, `2h
- * ago`, `now`, or Unix milliseconds.
- */
+/** Parses user-entered times: `2026-12-18T10:00Z`, `10:00+01:00`, `2h ago`, `now`, or Unix milliseconds. */
 
-import { DAY_MS, parseDurationMs, rejectMonths } from '../../foundation/durations.ts';
+import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 
 const DATE =
@@ -46,7 +43,7 @@ export function parseTimestamp(name: string, text: string, nowMs: number): numbe
 }
 
 function invalidTimeError(name: string, text: string): KvError {
-  const allowed = '2026-12-18T10:00Z, "2026-12-18 10:00", 10:00, "2h ago" or now';
+  const allowed = '2026-12-18T10:00Z, 10:00+01:00, "2h ago" or now';
   return new KvError(
     'INVALID_ARGUMENT',
     `${name} is ${JSON.stringify(text)}, allowed: a time such as ${allowed}`,
@@ -60,25 +57,23 @@ function parseRelativeTime(name: string, input: string, nowMs: number): number |
     const moment = Number(digits);
     return ago === undefined && Number.isSafeInteger(moment) && moment >= MIN_EPOCH_MS ? moment : undefined;
   }
-  rejectMonths(name, `${digits}${unit}`);
   return nowMs - parseDurationMs(name, `${digits}${LONG_UNITS[unit.toLowerCase()] ?? unit}`, 0);
 }
 
-/** Returns undefined if the text is not a valid date or time of day. */
+/**
+ * Returns undefined if the text is not a valid date or time of day.
+ * @throws KvError INVALID_ARGUMENT if it has no zone
+ */
 function parseDate(name: string, input: string, nowMs: number): number | undefined {
   const match = DATE.exec(input);
   if (match === null || (match[1] === undefined && match[4] === undefined)) return undefined;
-  const zone = match[8]?.toLowerCase();
-  const offsetMinutes = zone === undefined ? undefined : zoneOffsetMinutes(zone);
+  const offsetMinutes = zoneOffsetMinutes(match[8] ?? '');
   // Today's date in the specified time zone.
-  const today = new Date(offsetMinutes === undefined ? nowMs : nowMs + offsetMinutes * 60_000);
-  const isLocal = offsetMinutes === undefined;
+  const today = new Date(nowMs + offsetMinutes * 60_000);
   const [year, month, day] =
     match[1] !== undefined
       ? [Number(match[1]), Number(match[2]), Number(match[3])]
-      : isLocal
-        ? [today.getFullYear(), today.getMonth() + 1, today.getDate()]
-        : [today.getUTCFullYear(), today.getUTCMonth() + 1, today.getUTCDate()];
+      : [today.getUTCFullYear(), today.getUTCMonth() + 1, today.getUTCDate()];
   const [hour, minute, second] = [match[4], match[5], match[6]].map((part) => Number(part ?? 0)) as [
     number,
     number,
@@ -89,26 +84,14 @@ function parseDate(name: string, input: string, nowMs: number): number | undefin
     month >= 1 && month <= 12 && day >= 1 && day <= new Date(Date.UTC(year, month, 0)).getUTCDate();
   if (!isValidDate || hour > 23 || minute > 59 || second > 59) return undefined;
   const asUtcMs = Date.UTC(year, month - 1, day, hour, minute, second, ms);
-  // A date without a time means the start of that day, even if a clock change skips or repeats midnight.
-  if (isLocal && match[4] === undefined) return new Date(year, month - 1, day).getTime();
-  if (isLocal) return resolveLocalTime(name, input, asUtcMs);
+  if (match[8] === undefined) {
+    const time = match[4] === undefined ? `${input}T00:00` : input;
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `${name} is ${JSON.stringify(input)} and needs a time zone: write "${time}Z" for UTC, or an offset as in "${time}+01:00"`,
+    );
+  }
   return Math.abs(offsetMinutes) > MAX_OFFSET_MINUTES ? undefined : asUtcMs - offsetMinutes * 60_000;
-}
-
-/**
- * @param asUtcMs The local date and time, read as if they were UTC.
- * @throws KvError INVALID_ARGUMENT if a clock change repeats or skips the time
- */
-function resolveLocalTime(name: string, input: string, asUtcMs: number): number {
-  const withOffsetAt = (atMs: number): number => asUtcMs + new Date(atMs).getTimezoneOffset() * 60_000;
-  const readings = [...new Set([withOffsetAt(asUtcMs - DAY_MS), withOffsetAt(asUtcMs + DAY_MS)])];
-  const valid = readings.filter((atMs) => withOffsetAt(atMs) === atMs);
-  if (valid.length === 1) return valid[0]!;
-  const choices = readings.map((atMs) => new Date(atMs).toISOString()).join(' or ');
-  throw new KvError(
-    'INVALID_ARGUMENT',
-    `${name} is ${JSON.stringify(input)}, which a clock change ${valid.length === 0 ? 'skips' : 'repeats'} in the local time zone: write ${choices}`,
-  );
 }
 
 function zoneOffsetMinutes(zone: string): number {

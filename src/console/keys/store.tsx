@@ -122,8 +122,8 @@ export async function replace(
   const expiry =
     ttl !== undefined || current?.expiresAtMs === undefined
       ? { ttl: ttl || undefined }
-      : { keepTtl: 1, ttl: 1 };
-  const query = { keyBase64: btoa(key), keepIndexes: 1 };
+      : { keepTtl: 1, ttlMs: 1 };
+  const query = { keyBase64: btoa(key) };
   try {
     if (value === undefined) await send('DELETE', 'kv', { query, headers });
     else
