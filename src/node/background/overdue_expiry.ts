@@ -12,6 +12,7 @@
  * - No call is delayed if nothing is known to be due.
  */
 import type { KeyRange, MaybePromise } from '../../foundation/record.ts';
+import type { SeenKeys } from '../../kv/seen_keys.ts';
 import type { ExpiryBacklog, KeyExpiry, LeaseExpiry, LeaseExpiryOptions } from './expiry.ts';
 
 /**
@@ -70,6 +71,10 @@ export class OverdueExpiry implements ExpiryBacklog {
     const copies = keys.map((key) => new Uint8Array(key));
     await this.#round?.leases;
     await this.#keys.expireIfDue(copies);
+  }
+
+  expireSeen(seen: SeenKeys): Promise<void> | undefined {
+    return this.#keys.expireSeen(seen);
   }
 
   /**

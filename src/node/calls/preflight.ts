@@ -6,7 +6,7 @@
  * REQUEST_TOO_LARGE if the scan exceeds the read budget (kv/command_budget.ts) or finds too many keys to
  * delete.
  *
- * A single node also deletes the expired keys that the write would see. And it verifies that the data is
+ * The leader also deletes the expired keys that the write would see. A single node verifies that the data is
  * readable, because it has no peer to repair from.
  *
  * Invariants:
@@ -14,7 +14,6 @@
  * - The retry of a write that was applied is never refused.
  */
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
-import type { RecordHeader } from '../../foundation/record.ts';
 import {
   CommandBudget,
   type CommandShape,
@@ -23,6 +22,7 @@ import {
   txnOf,
 } from '../../kv/command_budget.ts';
 import type { Command } from '../../kv/model/command.ts';
+import { seenKeys } from '../../kv/seen_keys.ts';
 import { tooManyDeletes } from '../../kv/txn_plan.ts';
 import { isSoleVoter } from '../../raft/configuration.ts';
 import type { LoadRequest } from '../../storage/engine/engine_port.ts';
@@ -46,7 +46,6 @@ type Host = Uses<
   | 'proposals'
   | 'raft'
   | 'stateMachine'
-  | 'storeClock'
 >;
 
 interface PendingWrite {
@@ -86,32 +85,22 @@ export class Preflight<W extends PendingWrite> {
    */
   check(write: W, earlier: Promise<unknown> | undefined): Promise<unknown> | undefined {
     const reading = this.#checkReads(write, earlier);
-    const expiring = this.#expireIfCreating(write.decoded);
+    const expiring = this.#expireSeen(write);
     return reading && expiring ? Promise.all([reading, expiring]) : (reading ?? expiring);
   }
 
   /**
-   * If the write requires a key to be absent, as `ifAbsent` does, and that key has expired but is still
-   * stored, deletes the key first. Without this, the write's comparison would find the expired key and fail.
-   * The client would retry, and the retry would be applied after the client's later writes, out of order.
+   * Deletes the keys that the write would see although they have expired. A key that expires later does so
+   * during the call, so the write may still see it.
    */
-  #expireIfCreating(command: Command): Promise<void> | undefined {
-    const { engine, stateMachine, storeClock } = this.#replicator;
-    const compares = txnOf(command)?.compares;
-    if (compares?.length !== 1) return undefined;
-    const { target, number, key, end } = compares[0]!;
-    if (target !== 'modRevision' || number !== 0 || end !== undefined) return undefined;
-    const copy = new Uint8Array(key);
-    const expire = (header: RecordHeader | undefined): Promise<void> | undefined =>
-      header?.expiresAtMs && header.expiresAtMs <= storeClock.nowMs()
-        ? this.#expiry.expireIfDue([copy])
-        : undefined;
-    try {
-      const header = engine.getHeader(copy, stateMachine.revision);
-      return header instanceof Promise ? header.then(expire, leaveToApply) : expire(header);
-    } catch {
-      return leaveToApply();
-    }
+  #expireSeen(write: W): Promise<void> | undefined {
+    const { applier, raft } = this.#replicator;
+    const seen = seenKeys(write.decoded);
+    if (seen === undefined) return undefined;
+    if (applier.appliedTerm === raft.term) return this.#expiry.expireSeen(seen);
+    // A new leader may not have applied the puts that its predecessor has acknowledged.
+    const copy = { ...seen, keys: seen.keys.map((key) => new Uint8Array(key)) };
+    return this.awaitEarlierWrites(this.#deadlineOf(write)).then(() => this.#expiry.expireSeen(copy));
   }
 
   #checkReads(write: W, earlier: Promise<unknown> | undefined): Promise<void> | undefined {
@@ -154,7 +143,7 @@ export class Preflight<W extends PendingWrite> {
     const { shape } = write;
     const command = decodeCommand(new Uint8Array(write.bytes));
     await earlier;
-    if (this.#isReplayingAlone) await this.#awaitEarlierWrites(this.#deadlineOf(write));
+    if (this.#isReplayingAlone) await this.awaitEarlierWrites(this.#deadlineOf(write));
     if (replicator.leadsAlone() && expiry.backlog !== undefined) {
       const { keys, headers = [], ranges } = stateMachine.reads(command);
       await (ranges.length > 0 ? expiry.backlog : expiry.expireIfDue([...keys, ...headers]));
@@ -163,7 +152,7 @@ export class Preflight<W extends PendingWrite> {
     if (shape === undefined || this.#isCheap(command, shape))
       return engine.checkReadable(stateMachine.reads(command));
     const deadlineMs = this.#deadlineOf(write);
-    await this.#awaitEarlierWrites(deadlineMs);
+    await this.awaitEarlierWrites(deadlineMs);
     this.#checkDeadline(deadlineMs);
     await this.#read(command, shape, false, this.#reconsider(command, shape, deadlineMs));
   }
@@ -222,7 +211,7 @@ export class Preflight<W extends PendingWrite> {
     const onRefusal: OnRefusal = async (refusal, mayPass) => {
       const id = 'id' in plain && plain.id.session !== 0 ? plain.id : undefined;
       if (id === undefined && !mayPass) throw refusal;
-      await this.#awaitEarlierWrites(deadlineMs);
+      await this.awaitEarlierWrites(deadlineMs);
       if (id !== undefined && this.#replicator.stateMachine.sessions.answers(id)) return;
       if (!mayPass) throw refusal;
       this.#checkDeadline(deadlineMs);
@@ -231,7 +220,8 @@ export class Preflight<W extends PendingWrite> {
     return onRefusal;
   }
 
-  async #awaitEarlierWrites(deadlineMs: number): Promise<void> {
+  /** Resolves when all proposed writes are applied. @throws KvError TIMEOUT, NOT_LEADER, CLOSED */
+  async awaitEarlierWrites(deadlineMs: number): Promise<void> {
     const { raft, checkOpen } = this.#replicator;
     await this.#replicator.awaitOwnLog(deadlineMs, timedOut, () => raft.role !== 'leader');
     checkOpen();
@@ -246,13 +236,6 @@ export class Preflight<W extends PendingWrite> {
     if (this.#replicator.clock.monotonicMs() > deadlineMs) throw timedOut();
   }
 }
-
-/**
- * An error handler that ignores a failure to read a key's expiry time before a write. The failure is handled
- * elsewhere: on a single node `#checkReads` rejects the write, and a cluster member repairs itself before it
- * applies the write.
- */
-const leaveToApply = (): undefined => undefined;
 
 const timedOut = (): KvError =>
   new KvError('TIMEOUT', 'the write timed out before it was proposed; it did not take effect');
