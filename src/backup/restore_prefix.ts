@@ -24,6 +24,7 @@ import { isContenderKey } from '../client/recipes/lock_queue.ts';
 import { storedPrefixOf } from '../client/requests/key_range.ts';
 import type { AnyKey, KeyEntry, Store, TxnOperation } from '../client/types/store_types.ts';
 import { KvError } from '../foundation/errors.ts';
+import { computedTtl } from '../foundation/mistaken_timestamp.ts';
 import type { Clock } from '../foundation/ports.ts';
 import { compareKeys } from '../foundation/record.ts';
 import { collectionKeyOf } from '../layers/collections/keys.ts';
@@ -277,7 +278,7 @@ function undoOperation(change: KeyChange, nowMs: number): TxnOperation {
   if (past === undefined || isDeletion(change)) return { type: 'delete', key };
   const { value, lease, expiresAtMs } = past;
   const ttlMs = expiresAtMs === undefined ? undefined : Math.max(1, expiresAtMs - nowMs);
-  return { type: 'put', key, value, lease, ttlMs };
+  return { type: 'put', key, value, lease, ...computedTtl(ttlMs) };
 }
 
 /** A restored TTL ends later than the original by the latency of its write. */

@@ -94,7 +94,7 @@ everywhere('writes the arguments as they were at the call', async (store) => {
   const schema = { '~standard': { version: 1, vendor: 'test', validate } } as const;
   const docs = collection(store, 'docs', { schema, codec: richCodec() }).withIds<[string, number]>();
   const fresh = () => ({ list: [1], at: new Date(1), tags: new Set(['a']), bytes: Uint8Array.of(1) });
-  const [value, options, bytes] = [fresh(), { ttlMs: 0 }, Buffer.from('old')];
+  const [value, options, bytes] = [fresh(), { ttlMs: undefined as number | undefined }, Buffer.from('old')];
   const id: [string, number] = ['a', 1];
   const list = [{ id: ['a', 2] as [string, number], value }];
   const [early, late] = [kvorumDriver(Promise.resolve(store)), kvorumDriver(store, { base: 'late' })];

@@ -7,7 +7,7 @@
  * - An empty range is `undefined`.
  */
 
-import { KvError } from '../../foundation/errors.ts';
+import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { isBytes } from '../../foundation/is_object.ts';
 import { compareKeys, earlierKey, keyAfter, laterKey } from '../../foundation/record.ts';
 import { utf8Slice } from '../../foundation/stored_json.ts';
@@ -151,9 +151,19 @@ function withSpaceByte(key: Key): Uint8Array {
 /** The names of all bounds. */
 const BOUNDS = ['prefix', 'start', 'end', 'gte', 'gt', 'lt', 'lte'] as const;
 
-/** Whether a key or any bound is given. */
-export function hasSelection(selection: KeySelection): boolean {
-  return selection.key !== undefined || BOUNDS.some((name) => selection[name] !== undefined);
+/**
+ * For a call that deletes or grants: a missing bound, such as an unset variable, must not widen its range.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function requireSelection(selection: KeySelection, call: string): void {
+  if (selection.key !== undefined) return;
+  if (BOUNDS.every((name) => selection[name] === undefined))
+    throw invalidArgument(`${call} needs a key or a range; use { prefix: '' } for all keys`);
+  const unset = (['key', ...BOUNDS] as const).find(
+    (name) => name in selection && selection[name] === undefined,
+  );
+  if (unset !== undefined)
+    throw invalidArgument(`${unset} is undefined in ${call}: omit it for a range without that bound`);
 }
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */

@@ -19,8 +19,6 @@ testEach(
     const { expiresAtMs } = (await store.getEntry('a'))!;
     await store.update('a', () => 'kept');
     assert.equal([typeof expiresAtMs, (await store.getEntry('a'))?.expiresAtMs], ['number', expiresAtMs]);
-    await store.update('a', () => 'forever', { ttlMs: 0 });
-    assert.is((await store.getEntry('a'))?.expiresAtMs, undefined);
     await rejects(
       store.update('a', () => undefined),
       'INVALID_ARGUMENT',

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { thrownBy } from '../../support/outcomes.ts';
 import { SAMPLES, type Site } from './sites.ts';
-import { knownWords, ownName, warningsOf } from './words.ts';
+import { knownWords, ownName } from './words.ts';
 import { outcomeOf, startWorld, type World } from './world.ts';
 
 export type StoreOf = (world: World) => Store;
@@ -35,8 +35,7 @@ export async function crossSite(
   assert.is(await world.observe(() => undefined), before, 'a refused call changes nothing');
 
   const plain = await observed(site, storeOf, base);
-  const warnings = await warningsOf(async () => assert.is(await observed(site, storeOf, own), plain));
-  assert.is(warnings.length, 1, 'an unknown name is warned of');
+  assert.match(await observed(site, storeOf, own), /^INVALID_ARGUMENT/, 'also without strict');
 
   for (const name of known) {
     if (name === 'signal' || name === 'timeoutMs') continue;

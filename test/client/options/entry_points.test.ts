@@ -9,7 +9,7 @@ import { connect, jsonCodec, open, type Server, silentLogger, startServer } from
 import { tracing } from '../../../src/otel.ts';
 import { rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
-import { knownWords, namesOf, ownName, WORDS, warningsOf } from './words.ts';
+import { knownWords, namesOf, ownName, WORDS } from './words.ts';
 import { fill } from './world.ts';
 
 const path = mkdtempSync(join(tmpdir(), 'kvorum-options-'));
@@ -63,7 +63,7 @@ test('each entry point accepts the options of its type and rejects all others', 
     assert.equal(known.sort(), names.toSorted());
     await rejects(() => call({ [ownName()]: 1 } as never), 'INVALID_ARGUMENT');
   }
-  assert.match((await warningsOf(() => tracing({ [ownName()]: 1 }))).join(), 'tracing has no option');
+  await rejects(() => tracing({ [ownName()]: 1 }), 'INVALID_ARGUMENT');
 });
 
 test('entry points reject a second argument, a wrong value type and unused TLS options', async () => {
@@ -111,20 +111,14 @@ test('a reader thread honors or rejects every option, and inherits strict mode f
 });
 
 test('strict mode applies to derived client views and to requests sent to a server', async () => {
-  const own = { [ownName()]: 1, timeoutMs: 5_000 };
+  const own = { level: 'eventual', timeoutMs: 5_000 };
   await using strict = await connect({ endpoints, strict: true, keys: 'utf8', codec: jsonCodec<number>() });
   await rejects(strict.put('a', 1, own), 'INVALID_ARGUMENT');
   await using lenient = await connect({ endpoints });
-  const warnings = await warningsOf(async () => {
-    await lenient.put('a', '2', own);
-    await lenient.get('a', own);
-  });
-  assert.is(warnings.length, 1, 'one warning for each name');
+  await lenient.put('a', '2', own);
   assert.is(await strict.get('a'), 2);
   const base = `http://${server.clientAddress}`;
-  assert.is((await fetch(`${base}/v1/kv/a?${ownName()}=1`)).status, 400);
-  const body = JSON.stringify({ key: 'YQ==', [ownName()]: 1 });
-  assert.is((await fetch(`${base}/v3/kv/range`, { method: 'POST', body })).status, 400);
+  assert.is((await fetch(`${base}/v1/kv/a?level=eventual`, { method: 'PUT', body: '3' })).status, 400);
 });
 
 test('serves absolute-form URLs, PowerShell with any Host, and same-origin HTTP/2 requests', async () => {
@@ -149,14 +143,6 @@ test('serves absolute-form URLs, PowerShell with any Host, and same-origin HTTP/
   const status = await new Promise((resolve) => stream.on('response', (head) => resolve(head[':status'])));
   session.destroy();
   assert.is(status, 200);
-});
-
-test('stops warning about unknown options after 1,000 names, and logs that it stopped', async () => {
-  await using store = await open({ memory: true });
-  const names = Object.fromEntries(Array.from({ length: 1_100 }, () => [ownName(), 1]));
-  const warnings = await warningsOf(() => store.get('a', names));
-  assert.ok(warnings.length <= 1_000);
-  assert.match(warnings.at(-1)!, 'no more than 1000 names are reported');
 });
 
 test.run();

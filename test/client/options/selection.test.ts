@@ -52,7 +52,7 @@ test('scan, range and count accept a prefix, with or without options', async () 
   assert.is(keysOf((await store.range(Buffer.from('p/'))).entries), 'p/1 p/2 p/3');
   assert.is(await store.count('p/'), 3);
   assert.is(await store.count('p/', { minModRevision: 5 }), 2);
-  assert.is(await store.count({ prefix: 'p/', reverse: false, prevKv: false } as ScanOptions), 3);
+  assert.is(await store.count({ prefix: 'p/', reverse: false } as ScanOptions), 3);
 });
 
 test('a scan applies filters before its limit, across many pages', async () => {
@@ -81,18 +81,21 @@ test('a put with a lease keeps options inherited from a prototype', async () => 
   assert.is((await store.getEntry('a'))?.lease, LEASE);
 });
 
-test("ignores an unrelated getter on the caller's options object", async () => {
-  class Request {
+test('takes an instance as options, and refuses its unknown getter without calling it', async () => {
+  class Paging {
     readonly limit = 1;
-    get socketOfApplication(): never {
-      throw new Error('not connected');
-    }
     count(): number {
       return this.limit;
     }
   }
+  class Request extends Paging {
+    get socketOfApplication(): never {
+      throw new Error('not connected');
+    }
+  }
   await using store = await filled();
-  assert.is(keysOf((await store.range(new Request())).entries), 'a');
+  assert.is(keysOf((await store.range(new Paging())).entries), 'a');
+  await rejects(store.range(new Request()), 'INVALID_ARGUMENT');
 });
 
 test('grants a permission on a key range, and revokes it in the form that is listed', async () => {

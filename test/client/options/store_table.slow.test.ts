@@ -1,14 +1,13 @@
 /**
- * Crosses every call of a store with every option name. Each name has an effect, is refused, or is warned of.
+ * Crosses every call of a store with every option name. Each name has an effect or is refused.
  * Calls and names come from the public types, so one that the table lacks fails the test.
  */
 import * as assert from 'uvu/assert';
-import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
 import { rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
 import { crossSite } from './crossing.ts';
 import { SITES } from './sites.ts';
-import { PUBLIC_METHODS, PUBLIC_NAMES } from './words.ts';
+import { PUBLIC_METHODS } from './words.ts';
 import { startWorld } from './world.ts';
 
 const WITHOUT_OPTIONS = [
@@ -36,24 +35,16 @@ test('the option test table covers every public store method', () => {
   assert.equal([...covered].sort(), PUBLIC_METHODS.toSorted());
 });
 
-test('the list of known option names covers every public option and result property', () => {
-  assert.equal(
-    PUBLIC_NAMES.filter((name) => synonymsOf(name) === undefined),
-    [],
-  );
-});
-
 for (const site of SITES)
-  test(`${site.name} honors, rejects or warns about every option name`, () =>
-    crossSite(site, ({ store }) => store));
+  test(`${site.name} honors or rejects every option name`, () => crossSite(site, ({ store }) => store));
 
-test('every call of a strict store rejects non-object options, hidden unknown options and extra arguments', async () => {
+test('every call rejects non-object options, hidden unknown options and extra arguments', async () => {
   class Hidden {
     get NX(): boolean {
       return true;
     }
   }
-  await using world = await startWorld(true);
+  await using world = await startWorld();
   for (const { name, prepare, base = {} } of SITES) {
     const call = await prepare(world.store);
     const hidden = [

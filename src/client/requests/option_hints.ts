@@ -1,0 +1,44 @@
+/** Tells a caller what to use in place of an unknown option: a misspelled one, or another library's. */
+import { findSimilarWord } from '../../foundation/did_you_mean.ts';
+
+/** A shorter name is one edit away from too many others. */
+const MIN_MISSPELLED_LENGTH = 3;
+
+/** Other libraries' names, in lower case and without `_` and `-`, and Kvorum's names for the same. */
+const OTHER_NAMES: readonly (readonly [theirs: RegExp, ...ours: string[]])[] = [
+  [/^(?!keep).*(ttl|expir|maxage)|^(ex|px|seconds)$/, 'ttlMs'],
+  [/^(nx|ifnotexists)$/, 'ifAbsent'],
+  [/^(revision|version|cas|etag)$/, 'ifRevision', 'fromRevision'],
+  [/^(from|min)$/, 'gte', 'fromRevision'],
+  [/^(to|before)$/, 'lt'],
+  [/^(start)?after$/, 'gt', 'delayMs'],
+  [/^(starts?with|match)$/, 'prefix'],
+  [/^(order|desc)/, 'reverse'],
+  [/^(amount|delta)$/, 'by'],
+  [/^(jobid|singletonkey)$/, 'id'],
+  [/^(attempts|retries)$/, 'maxAttempts'],
+  [/^tz$/, 'timeZone'],
+  [/^(host|url)s?$/, 'endpoints'],
+];
+/** What other libraries do with an option, and Kvorum with another call. */
+const REMEDIES: readonly (readonly [theirs: RegExp, remedy: string])[] = [
+  [/^(db|namespace|keyprefix)$/, 'to keep keys apart, use store.withPrefix'],
+  [/^(xx|nx|if.*|overwrite)$/, 'for a conditional write, use txn with compare'],
+  [/^(offset|skip|cursor)$/, 'use gt to continue after a key, or page with a cursor'],
+  [/encoding$/, 'use store.withCodec to convert values'],
+];
+
+const normalized = (name: string): string => name.toLowerCase().replaceAll(/[_-]/g, '');
+
+/** Returns the end of the message that refuses `name`, for a call that has the options `known`. */
+export function hintFor(name: string, known: readonly string[]): string {
+  const word = normalized(name);
+  const ours = OTHER_NAMES.filter(([theirs]) => theirs.test(word)).flatMap(([, ...names]) => names);
+  const meant =
+    known.find((one) => normalized(one) === word) ??
+    ours.find((one) => known.includes(one)) ??
+    (name.length < MIN_MISSPELLED_LENGTH ? undefined : findSimilarWord(name, known));
+  if (meant !== undefined) return `: use ${meant}${meant.endsWith('Ms') ? ', in milliseconds' : ''}`;
+  const remedy = REMEDIES.find(([theirs]) => theirs.test(word))?.[1];
+  return `, allowed: ${known.join(', ') || 'none'}${remedy === undefined ? '' : `; ${remedy}`}`;
+}
