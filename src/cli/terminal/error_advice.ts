@@ -118,6 +118,8 @@ const RULES: readonly Rule[] = [
     when: ({ message }) => message.includes('over TLS only: connect'),
     advice: 'Pass --certs-dir or --cacert.',
   },
+  // This refusal names its own remedy.
+  { reasons: ['protectedMode'] },
   {
     reasons: ['certificate'],
     advice: 'Check --cacert, --cert and --key.',
