@@ -11,7 +11,7 @@ const FRAGMENTED_TOLERANCE = 1.25;
 
 /** The content of reference.json. */
 export const referenceSchema = z.strictObject({
-  /** A hash, or a release in test/releases/kept. */
+  /** A hash, or the last release in test/releases/kept. */
   commit: z.string().regex(/^([0-9a-f]{8,40}|\d+\.\d+\.\d+)$/),
   /** Costs beyond the commit's: `ratio` times its count is allowed. */
   accepted: z.array(

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/foundation/errors.ts';
-import { KEPT_RELEASES, unpackProgram } from '../../test/releases/kept_program.ts';
+import { PREVIOUS_RELEASE, unpackProgram } from '../../test/releases/kept_program.ts';
 import { findBinary, installMissing } from '../../test/support/binaries.ts';
 import { buildRevision, ROOT } from '../harness/compare.ts';
 import { cleanUpAtExit } from '../harness/processes.ts';
@@ -35,7 +35,7 @@ const NOTABLE_GAIN = 0.95;
 
 const USAGE = `usage: npm run gate -- [OPTIONS]
 
-  --against REV    compare with a git revision, or a release such as 0.2.0, instead of the reference
+  --against REV    compare with a git revision, or the release ${PREVIOUS_RELEASE}, instead of the reference
   --only GROUP     one of ${GROUP_NAMES.join(', ')}
   --of REV         with --only cache: judge a git revision instead of this version
   --move           if the gate passes, make HEAD the reference
@@ -46,7 +46,7 @@ const git = (...args: string[]): string => execFileSync('git', args, { cwd: ROOT
 
 /** A shallow clone may lack the reference. The gate can then check only itself, and says so. */
 function available(commit: string): string {
-  if (KEPT_RELEASES.includes(commit) || git('rev-parse', '--is-shallow-repository') !== 'true') return commit;
+  if (commit === PREVIOUS_RELEASE || git('rev-parse', '--is-shallow-repository') !== 'true') return commit;
   if (git('rev-list', '--all').includes(commit)) return commit;
   console.log(
     `this shallow clone lacks the reference ${commit}: comparing with HEAD, which finds no loss in it`,
@@ -55,7 +55,7 @@ function available(commit: string): string {
 }
 
 async function libraryOf(version: string): Promise<string> {
-  return KEPT_RELEASES.includes(version)
+  return version === PREVIOUS_RELEASE
     ? unpackProgram(version).index
     : join(await buildRevision(version), LIBRARY);
 }
@@ -117,7 +117,7 @@ const describeLoss = (loss: Loss): string =>
   `${loss.case} takes ${loss.ratio.toFixed(2)} times the ${loss.count}`;
 
 async function countWrittenBytes(against: string, accepted: readonly AcceptedCost[]): Promise<Outcome> {
-  if (KEPT_RELEASES.includes(against)) {
+  if (against === PREVIOUS_RELEASE) {
     console.log(`${WRITTEN.case} is left out: it needs a git revision, because a release is only a bundle`);
     return NOT_COUNTED;
   }

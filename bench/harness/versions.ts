@@ -3,11 +3,21 @@ import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import type * as Kvorum from 'kvorum';
 import type { UnpackedProgram } from '../../test/releases/kept_program.ts';
+import { EARLIER_RELEASE } from './bars.ts';
+import { buildRevision } from './compare.ts';
+
+/** The commit of `EARLIER_RELEASE`. */
+const EARLIER_COMMIT = '35626b95';
 
 /** @param root A built checkout. Default: this one. */
-export function builtProgram(root = fileURLToPath(new URL('../../..', import.meta.url))): UnpackedProgram {
+function builtProgram(root = fileURLToPath(new URL('../../..', import.meta.url))): UnpackedProgram {
   const bundles = join(root, 'build', 'esm');
   return { main: join(bundles, 'cli', 'main.js'), index: join(bundles, 'index.js') };
+}
+
+/** Returns the program of `EARLIER_RELEASE`, which it builds from git, or else that of the checkout. */
+export async function programOf(version: string, checkout: string | undefined): Promise<UnpackedProgram> {
+  return builtProgram(version === EARLIER_RELEASE ? await buildRevision(EARLIER_COMMIT) : checkout);
 }
 
 export async function openVersion(

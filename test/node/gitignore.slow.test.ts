@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded/open.ts';
 import { startServer } from '../../src/server/start_server.ts';
-import { unpackProgram } from '../releases/kept_program.ts';
 import { text } from '../support/bytes.ts';
 import {
   killAll,
@@ -110,16 +109,18 @@ test('writes a .gitignore into an empty volume, and not again once it is deleted
   assert.not.ok(fs.existsSync(fileIn(path)));
 });
 
-test('lets npm pack a new store unless the user has excluded it, and no store of 0.6.0', async () => {
+test('lets npm pack a new store unless the user has excluded it, and no store without an .npmignore', async () => {
   const [root, unpacked] = [temporaryDirectory(), temporaryDirectory()];
   const [packed, excluded] = [
     ['new', 'dist/a/nested'],
     ['dist/old', 'dist/edited', 'dist/private'],
   ];
-  const { main } = unpackProgram('0.6.0');
   for (const name of [...packed, ...excluded]) {
     const path = join(root, name);
-    if (/old|edited/.test(name)) await kvorum(['put', 'old', 'v', '--data', path], { main });
+    if (/old|edited/.test(name)) {
+      await openAndClose(path);
+      fs.rmSync(join(path, '.npmignore'));
+    }
     if (name === 'dist/edited') fs.appendFileSync(fileIn(path), '# mine\n');
     await openAndClose(path);
     if (name === 'dist/private') fs.writeFileSync(join(path, '.npmignore'), '*\n');

@@ -1,14 +1,8 @@
-/** What the kept examples of each release (make_examples.ts) need in order to run, or why they cannot. */
+/** What the kept examples of the previous release (make_examples.ts) need in order to run, or why they cannot. */
 import type { PageSetting } from '../system/docs/page_shell.ts';
 
-export interface ReleaseExamples {
-  /** The number of blocks that must run. */
-  readonly programs: number;
-  readonly commands: number;
-  /** The reasons for the other blocks, by page or by `PAGE:LINE`. */
-  readonly notRun: Readonly<Record<string, string>>;
-  readonly settings: Readonly<Record<string, PageSetting>>;
-}
+/** The number of blocks that must run. */
+export const RUNNABLE = { programs: 104, commands: 64 };
 
 const EXCERPT = 'an excerpt of test/sim/your_app/, without its imports and its caller';
 const SCRIPTS = "runs the repository's own test and benchmark scripts, which are not part of the package";
@@ -74,20 +68,18 @@ const STOLEN: PageSetting = {
   ],
 };
 
-const NOT_RUN_SINCE_0_3 = {
+/** The reasons for not running examples, by page or by `PAGE:LINE`. */
+export const NOT_RUN: Readonly<Record<string, string>> = {
+  'docs/guide/testing_your_app.md:82': EXCERPT,
+  'docs/guide/testing_your_app.md:121': EXCERPT,
   'docs/internals/benchmarking.md': SCRIPTS,
   'docs/internals/testing.md': SCRIPTS,
   'docs/operations/coming_from_etcd.md': 'needs an etcd with the data of Kubernetes',
   'docs/operations/kubernetes.md': KUBERNETES,
   'docs/security/authentication.md:5': '`kvorum local` takes fixed ports of the machine',
 };
-const NOT_RUN_SINCE_0_4 = {
-  'docs/guide/testing_your_app.md:48': EXCERPT,
-  'docs/guide/testing_your_app.md:83': EXCERPT,
-  'docs/guide/testing_your_app.md:132': EXCERPT,
-  ...NOT_RUN_SINCE_0_3,
-};
-const SETTINGS_SINCE_0_3: ReleaseExamples['settings'] = {
+
+export const SETTINGS: Readonly<Record<string, PageSetting>> = {
   'README.md': README,
   'docs/getting_started.md': README,
   'docs/guide/from_redis.md': {
@@ -97,6 +89,7 @@ const SETTINGS_SINCE_0_3: ReleaseExamples['settings'] = {
   },
   'docs/guide/import_and_export.md': ONE_NODE,
   'docs/guide/leases_and_locks.md': LEASES,
+  'docs/guide/queues.md': ONE_NODE,
   'docs/guide/transactions.md': ONE_NODE,
   'docs/operations/backup_and_restore.md': BACKUP,
   'docs/operations/deploy.md': DEPLOY,
@@ -114,82 +107,5 @@ const SETTINGS_SINCE_0_3: ReleaseExamples['settings'] = {
   'docs/operations/tracing.md': TRACING,
   'docs/reference/configuration.md': CONFIGURATION,
   'docs/reference/rest.md': ONE_NODE,
-};
-
-export const EXAMPLES: Readonly<Record<string, ReleaseExamples>> = {
-  '0.2.0': {
-    programs: 13,
-    commands: 39,
-    notRun: {
-      'docs/testing_your_app.md:50': EXCERPT,
-      'docs/testing_your_app.md:85': EXCERPT,
-      'docs/testing_your_app.md:134': EXCERPT,
-      'docs/chaos.md': SCRIPTS,
-      'docs/correctness.md': SCRIPTS,
-      'docs/performance.md': SCRIPTS,
-      'docs/kubernetes.md': KUBERNETES,
-    },
-    settings: {
-      'README.md': README,
-      'docs/backup.md': BACKUP,
-      'docs/configuration.md': CONFIGURATION,
-      'docs/data_model.md': ONE_NODE,
-      'docs/disasters.md': DISASTERS,
-      'docs/etcd_compatibility.md': { before: [ETCD_PORT] },
-      'docs/leases.md': LEASES,
-      'docs/members.md': MEMBERS,
-      'docs/nats.md': NATS,
-      'docs/operations.md': DEPLOY,
-      'docs/rest.md': ONE_NODE,
-      'docs/security.md': ONE_NODE,
-      'docs/tls_between_nodes.md': {
-        replace: { '--cluster ...': '--cluster 1=10.0.0.1:7401/10.0.0.1:7400' },
-      },
-      'docs/top.md': ONE_NODE,
-      'docs/tracing.md': TRACING,
-    },
-  },
-  '0.3.0': {
-    programs: 77,
-    commands: 54,
-    notRun: {
-      'docs/guide/testing_your_app.md:47': EXCERPT,
-      'docs/guide/testing_your_app.md:82': EXCERPT,
-      'docs/guide/testing_your_app.md:131': EXCERPT,
-      ...NOT_RUN_SINCE_0_3,
-    },
-    settings: SETTINGS_SINCE_0_3,
-  },
-  '0.4.0': {
-    programs: 79,
-    commands: 58,
-    notRun: NOT_RUN_SINCE_0_4,
-    settings: { ...SETTINGS_SINCE_0_3, 'docs/guide/queues.md': ONE_NODE },
-  },
-  '0.5.0': {
-    programs: 85,
-    commands: 63,
-    notRun: NOT_RUN_SINCE_0_4,
-    settings: { ...SETTINGS_SINCE_0_3, 'docs/guide/queues.md': ONE_NODE, 'docs/security/stolen.md': STOLEN },
-  },
-  '0.6.0': {
-    programs: 95,
-    commands: 63,
-    notRun: {
-      'docs/guide/testing_your_app.md:82': EXCERPT,
-      'docs/guide/testing_your_app.md:121': EXCERPT,
-      ...NOT_RUN_SINCE_0_3,
-    },
-    settings: { ...SETTINGS_SINCE_0_3, 'docs/guide/queues.md': ONE_NODE, 'docs/security/stolen.md': STOLEN },
-  },
-  '0.7.0': {
-    programs: 97,
-    commands: 64,
-    notRun: {
-      'docs/guide/testing_your_app.md:82': EXCERPT,
-      'docs/guide/testing_your_app.md:121': EXCERPT,
-      ...NOT_RUN_SINCE_0_3,
-    },
-    settings: { ...SETTINGS_SINCE_0_3, 'docs/guide/queues.md': ONE_NODE, 'docs/security/stolen.md': STOLEN },
-  },
+  'docs/security/stolen.md': STOLEN,
 };

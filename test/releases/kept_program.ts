@@ -1,21 +1,28 @@
 /**
- * Archives an earlier release's program in one file, so that tests can run its nodes and clients without a
- * checkout or network access. make_program.ts writes the archive.
+ * Lists the kept releases, and archives the previous one's program in one file, so that tests can run its
+ * nodes and clients without a checkout or network access. make_program.ts writes the archive.
  *
  *     program.json.br := brotli of { "texts": { "PATH": "..." }, "binaries": { "PATH": "BASE64" } }
  *
- * `lib/node/main.js` is the `kvorum` command, and `lib/node/index.js` is the library. From 0.3.0 on,
- * `collections.js` lies beside it, and from 0.4.0 on, `queue.js`.
+ * `lib/node/main.js` is the `kvorum` command, and `lib/node/index.js` is the library. `collections.js` and
+ * `queue.js` lie beside it.
  */
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import { fileURLToPath, pathToFileURL } from 'node:url';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
+import type * as Kvorum from '../../src/index.ts';
 import { temporaryDirectory } from '../support/processes.ts';
+import type { Layers } from './layers.ts';
 
 const FILE = 'program.json.br';
 export const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
-export const KEPT_RELEASES = readdirSync(FIXTURES_DIR);
+/** The releases whose data is kept, from the oldest to the newest. */
+export const KEPT_RELEASES = readdirSync(FIXTURES_DIR).sort(
+  new Intl.Collator('en', { numeric: true }).compare,
+);
+/** The only release whose program and examples are kept too. */
+export const PREVIOUS_RELEASE = KEPT_RELEASES.at(-1)!;
 /** The highest feature level of each kept release. */
 const LEVELS: Readonly<Record<string, number>> = {
   '0.1.0': 0,
@@ -25,6 +32,7 @@ const LEVELS: Readonly<Record<string, number>> = {
   '0.5.0': 4,
   '0.6.0': 5,
   '0.7.0': 5,
+  '0.8.0': 5,
 };
 
 export function levelOf(release: string): number {
@@ -60,7 +68,7 @@ export function writeProgram(directory: string, program: ProgramArchive): number
 }
 
 /** Extracts the program into a temporary directory that is removed after the test. */
-export function unpackProgram(release: string): UnpackedProgram {
+export function unpackProgram(release = PREVIOUS_RELEASE): UnpackedProgram {
   const packed = readFileSync(join(FIXTURES_DIR, release, FILE));
   const { texts, binaries } = JSON.parse(brotliDecompressSync(packed).toString()) as ProgramArchive;
   const directory = temporaryDirectory();
@@ -71,4 +79,11 @@ export function unpackProgram(release: string): UnpackedProgram {
   for (const [path, text] of Object.entries(texts)) lay(path, text);
   for (const [path, base64] of Object.entries(binaries)) lay(path, Buffer.from(base64, 'base64'));
   return { main: join(directory, 'lib/node/main.js'), index: join(directory, 'lib/node/index.js') };
+}
+
+/** Loads the previous release's library, with its collections and queues. */
+export async function previousLibrary(): Promise<typeof Kvorum & Layers> {
+  const index = pathToFileURL(unpackProgram().index);
+  const modules = ['index', 'collections', 'queue'].map((name) => import(new URL(`${name}.js`, index).href));
+  return Object.assign({}, ...(await Promise.all(modules)));
 }

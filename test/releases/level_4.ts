@@ -5,6 +5,8 @@
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { queue } from '../../src/layers/queue.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
+import { readManifest } from '../../src/storage/tables/format/manifest.ts';
 
 const CENTURY_MS = 100 * 365 * 24 * 3_600_000;
 const WAIT = { waitMs: 30_000 };
@@ -68,4 +70,17 @@ export async function checkLevel4(store: Store, queueOf: typeof queue): Promise<
 
   const [report] = await queueOf(store, 'timed').schedules();
   assert.equal([report?.everyMs, report?.lastEnd?.outcome], [CENTURY_MS, 'done']);
+}
+
+export const hasValueTables = async (path: string): Promise<boolean> =>
+  (await readManifest(new NodeDisk(), `${path}/tree`))!.levels.values.size > 0;
+
+export const LARGE = 'x'.repeat(2_000);
+
+/** Writes and flushes a large value, and closes the store. Returns whether the tree has separated any. */
+export async function separates(store: Store, path: string): Promise<boolean> {
+  const { revision } = await store.put('large', LARGE);
+  await store.maintenance.compact(revision, { physical: true });
+  await store.close();
+  return hasValueTables(path);
 }

@@ -1,17 +1,13 @@
-/** Tests that workers of release 0.3.0 and of this one share a queue through a rolling upgrade. */
+/** Tests that workers of the previous release and of this one share a queue through a rolling upgrade. */
 // waits: for nodes that start and stop
-import { readdirSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
-import { UPGRADE_POLL_MS } from '../../src/layers/queue/claim.ts';
 import { type Job, queue } from '../../src/layers/queue.ts';
 import { killAll } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { sleep, until } from '../support/waiting.ts';
-import { unpackProgram } from './kept_program.ts';
+import { previousLibrary, unpackProgram } from './kept_program.ts';
 import { RollingCluster } from './rolling_cluster.ts';
 
 const OPTIONS = { visibilityMs: 5_000, backoffMs: 20, concurrency: 4, maxAttempts: 10 };
@@ -20,20 +16,17 @@ const LIMIT_MS = 60_000;
 const JOBS_PER_PHASE = 21;
 
 test('runs every job when workers, producers and leaders of both releases take turns', async () => {
-  const { main, index } = unpackProgram('0.3.0');
-  const chunk = readdirSync(dirname(index)).find((name) => name.startsWith('queue-'))!;
-  const old: { connect: typeof connect; queue: typeof queue } = {
-    ...(await import(pathToFileURL(index).href)),
-    ...(await import(pathToFileURL(join(dirname(index), chunk)).href)),
-  };
+  const { main } = unpackProgram();
+  const old = await previousLibrary();
   const cluster = await RollingCluster.start(3, main);
   const { endpoints } = cluster;
   const stores = [await old.connect({ endpoints }), await connect({ endpoints })] as const;
   const queues = [old.queue<number>(stores[0], 'jobs', OPTIONS), queue<number>(stores[1], 'jobs', OPTIONS)];
   const done = [new Set<number>(), new Set<number>()];
-  let refusals = 0;
+  const faults: string[] = [];
   const onError = (error: unknown): void => {
-    if ((error as KvError).code === 'UNSUPPORTED') refusals++;
+    const { message, retryable } = error as KvError;
+    if (message !== 'once' && !retryable) faults.push(message);
   };
   const start = (at: number) =>
     queues[at]!.work(
@@ -58,10 +51,7 @@ test('runs every job when workers, producers and leaders of both releases take t
     await until(() => Array.from({ length: count }, (_, n) => n).every(isDone), 'all jobs', LIMIT_MS);
   }
 
-  await until(() => refusals > 0, 'the refusal', LIMIT_MS);
-  // The new worker asks twice more meanwhile, and must not report that.
-  await Promise.all([produce(), sleep(2.5 * UPGRADE_POLL_MS)]);
-  assert.equal([refusals, done[1]!.size], [1, 0]);
+  await produce();
   const first = await cluster.leader();
   const [second, third] = cluster.members.filter((member) => member !== first);
   for (const member of [second!, third!]) await cluster.restartWith(member, undefined);
@@ -74,7 +64,7 @@ test('runs every job when workers, producers and leaders of both releases take t
   const before = done.map(({ size }) => size);
   await until(() => produce().then(() => done.every(({ size }, at) => size > before[at]!)), 'both', LIMIT_MS);
   await Promise.all(workers.map((worker) => worker.close()));
-  assert.equal((await queues[1]!.length()).dead, 0);
+  assert.equal([faults, (await queues[1]!.length()).dead], [[], 0]);
   assert.is((await cluster.admin.upgradeStatus()).level, 0);
   await Promise.all(stores.map((store) => store.close()));
   await cluster.close();

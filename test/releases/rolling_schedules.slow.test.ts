@@ -1,7 +1,5 @@
-/** Workers, schedules and dated jobs of release 0.4.0 go through a rolling upgrade beside new ones. */
+/** Workers, schedules and dated jobs of the previous release go through a rolling upgrade beside new ones. */
 // waits: for nodes that start and stop, and for the times of schedules
-import { dirname, join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import { connectWith } from '../../src/client/connect_with.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
@@ -11,7 +9,7 @@ import { type Job, type Queue, queue } from '../../src/layers/queue.ts';
 import { killAll } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { until } from '../support/waiting.ts';
-import { unpackProgram } from './kept_program.ts';
+import { previousLibrary, unpackProgram } from './kept_program.ts';
 import { RollingCluster, type RollingMember } from './rolling_cluster.ts';
 
 const OPTIONS = { visibilityMs: 30_000, backoffMs: 20, maxAttempts: 10 };
@@ -30,12 +28,8 @@ interface Work {
 }
 
 test('runs each job and each time of a schedule once when releases take turns', async () => {
-  const { main, index } = unpackProgram('0.4.0');
-  const old: { connect: typeof connect; queue: typeof queue } = {
-    ...(await import(pathToFileURL(index).href)),
-    ...(await import(pathToFileURL(join(dirname(index), 'queue.js')).href)),
-  };
-  const libraries = { old, new: { connect, queue } };
+  const { main } = unpackProgram();
+  const libraries = { old: await previousLibrary(), new: { connect, queue } };
   const cluster = await RollingCluster.start(3, main);
   const open = async (release: Release, only?: RollingMember) => {
     // A client finds the leader, unless it takes one address for that of every member.

@@ -1,14 +1,13 @@
 /** Tests that clients with a password see no failure while nodes upgrade or change their kind of token. */
 // waits: for nodes that start and stop
 import { randomBytes } from 'node:crypto';
-import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { writePrivateFile } from '../security/jwt/jwt_lab.ts';
 import { killAll, temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { sleep, until } from '../support/waiting.ts';
-import { unpackProgram } from './kept_program.ts';
+import { previousLibrary, unpackProgram } from './kept_program.ts';
 import { RollingCluster } from './rolling_cluster.ts';
 
 const ROOT = { user: 'root', password: 'secret' };
@@ -20,10 +19,10 @@ function jwtArguments(): string[] {
   return ['--auth-token', `jwt,priv-key=${key},sign-method=HS256`];
 }
 
-/** Starts 0.4.0 with `before`, and restarts one node after another with the current build and `after`. */
+/** Starts the previous release with `before`, and restarts each node with the current build and `after`. */
 async function upgrade(before: string[], after: string[]): Promise<void> {
-  const { main, index } = unpackProgram('0.4.0');
-  const old: { connect: typeof connect } = await import(pathToFileURL(index).href);
+  const { main } = unpackProgram();
+  const old = await previousLibrary();
   const cluster = await RollingCluster.start(3, main, before);
   const { endpoints } = cluster;
   {

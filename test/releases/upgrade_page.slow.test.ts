@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { kvorum } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { textOf } from '../system/docs/blocks.ts';
-import { unpackProgram } from './kept_program.ts';
+import { PREVIOUS_RELEASE, unpackProgram } from './kept_program.ts';
 
 /** Lists the settings as `SECTION.NAME`. */
 async function settingsOf(main?: string): Promise<string[]> {
@@ -15,23 +15,21 @@ async function settingsOf(main?: string): Promise<string[]> {
   });
 }
 
-test('names no setting before an upgrade that the earlier release refuses', async () => {
-  const current = await settingsOf();
-  let checked = 0;
-  for (const section of textOf('docs/operations/upgrading.md').split(/^## /m)) {
-    const release = /^From (\S+) to \d/.exec(section)?.[1];
-    const steps = /\*\*Before the upgrade\*\*(.*?)(\n\*\*|$)/s.exec(section)?.[1];
-    if (release === undefined || steps === undefined) continue;
-    const named = current.filter((setting) => steps.includes(`\`${setting}`));
-    const known = await settingsOf(unpackProgram(release).main);
-    assert.equal(
-      named.filter((setting) => !known.includes(setting)),
-      [],
-      release,
-    );
-    checked += named.length;
-  }
-  assert.ok(checked > 0);
+test('names no setting before the upgrade that the previous release refuses', async () => {
+  const sections = textOf('docs/operations/upgrading.md').split(/^## /m);
+  const section = sections.find((one) => one.startsWith(`From ${PREVIOUS_RELEASE} to `));
+  assert.ok(section, `the page has no section on the upgrade from ${PREVIOUS_RELEASE}`);
+  const steps = /\*\*Before the upgrade\*\*(.*?)(\n\*\*|$)/s.exec(section)?.[1] ?? '';
+  const [current, known] = await Promise.all([settingsOf(), settingsOf(unpackProgram().main)]);
+  assert.ok(
+    current.some((setting) => known.includes(setting)),
+    'the settings are listed',
+  );
+  const added = current.filter((setting) => !known.includes(setting));
+  assert.equal(
+    added.filter((setting) => steps.includes(`\`${setting}`)),
+    [],
+  );
 });
 
 test.run();

@@ -7,12 +7,11 @@
 import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { unpackProgram } from '../../../test/releases/kept_program.ts';
 import { EARLIER_RELEASE } from '../../harness/bars.ts';
 import { median } from '../../harness/latency.ts';
 import { removeDirectory } from '../../harness/processes.ts';
 import type { BenchOptions, BenchResult, Emit } from '../../harness/result.ts';
-import { builtProgram } from '../../harness/versions.ts';
+import { programOf } from '../../harness/versions.ts';
 import { runInTurns } from '../engine/in_turns.ts';
 import { type Task, USUAL_KEYS } from './phases.ts';
 
@@ -21,11 +20,6 @@ const USUAL_SYSTEMS = ['kvorum', 'lmdb'];
 export const AGED_SYSTEMS: readonly string[] = [...USUAL_SYSTEMS, EARLIER_RELEASE];
 const VALUE_BYTES = { aged1024: 1024, aged100: 100 };
 export const AGED_SECTIONS = Object.keys(VALUE_BYTES);
-
-function libraryOf(peer: string, { checkout }: BenchOptions): string | undefined {
-  if (peer === 'lmdb') return undefined;
-  return (peer === EARLIER_RELEASE ? unpackProgram(peer) : builtProgram(checkout)).index;
-}
 
 /** Returns the round with the median rate for each case and peer, ordered by case. */
 export function medianRounds(rows: readonly BenchResult[]): BenchResult[] {
@@ -42,13 +36,13 @@ export function medianRounds(rows: readonly BenchResult[]): BenchResult[] {
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   const { sections, systems, loadedKeys: keys = USUAL_KEYS } = options;
   const peers = systems.length === 0 ? USUAL_SYSTEMS : AGED_SYSTEMS.filter((peer) => systems.includes(peer));
-  const versions = peers.map((peer) => ({ peer, library: libraryOf(peer, options) }));
   const failures: string[] = [];
   for (const [section, valueBytes] of Object.entries(VALUE_BYTES)) {
     if (sections.length > 0 && !sections.includes(section)) continue;
     const rows: BenchResult[] = [];
     for (let round = 0; round < options.rounds; round++)
-      for (const { peer, library } of versions) {
+      for (const peer of peers) {
+        const library = peer === 'lmdb' ? undefined : (await programOf(peer, options.checkout)).index;
         const directory = mkdtempSync(join(options.directory, 'aged-'));
         const task: Task = { peer, library, directory, keys, valueBytes };
         const done = await runInTurns(section, [{ peer, program: CHILD, task }], options);

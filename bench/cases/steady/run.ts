@@ -9,12 +9,11 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { messageOf } from '../../../src/foundation/errors.ts';
-import { type UnpackedProgram, unpackProgram } from '../../../test/releases/kept_program.ts';
 import { EARLIER_RELEASE } from '../../harness/bars.ts';
 import { VALUE_BYTES } from '../../harness/load.ts';
 import { removeDirectory } from '../../harness/processes.ts';
 import type { BenchOptions, BenchResult, Emit } from '../../harness/result.ts';
-import { builtProgram } from '../../harness/versions.ts';
+import { programOf } from '../../harness/versions.ts';
 import { startEtcd } from '../../peers/etcd_cluster.ts';
 import { startKvorum } from '../../peers/kvorum_cluster.ts';
 import { findRocksDbNode } from '../../peers/peer_programs.ts';
@@ -45,7 +44,6 @@ class SteadyRun {
   readonly failures: string[] = [];
   readonly #emit: Emit;
   readonly #options: BenchOptions;
-  #release: UnpackedProgram | undefined;
 
   constructor(emit: Emit, options: BenchOptions) {
     this.#emit = emit;
@@ -63,8 +61,8 @@ class SteadyRun {
     for (const peer of this.#selected(writes.ttlMs === undefined ? [...VERSIONS, ROCKSDB] : VERSIONS)) {
       const node = peer === ROCKSDB ? findRocksDbNode(this.#options) : process.execPath;
       if (node === undefined) continue;
-      await this.#inDirectory(`${name}, ${peer}`, (directory) => {
-        const library = peer === ROCKSDB ? undefined : this.#programOf(peer).index;
+      await this.#inDirectory(`${name}, ${peer}`, async (directory) => {
+        const library = peer === ROCKSDB ? undefined : (await programOf(peer, this.#options.checkout)).index;
         const task: WritesTask = {
           peer,
           library,
@@ -87,7 +85,7 @@ class SteadyRun {
         const options = { ...this.#options, directory };
         const cluster = await (peer === ETCD
           ? startEtcd(options)
-          : startKvorum(options, { command: this.#programOf(peer).main }));
+          : startKvorum(options, { command: (await programOf(peer, this.#options.checkout)).main }));
         if (cluster === undefined) return;
         try {
           const client = 'store' in cluster ? cluster.store : cluster.client;
@@ -112,12 +110,6 @@ class SteadyRun {
   #selected(peers: readonly string[]): string[] {
     const { systems } = this.#options;
     return peers.filter((peer) => systems.length === 0 || systems.includes(peer));
-  }
-
-  #programOf(version: string): UnpackedProgram {
-    if (version !== EARLIER_RELEASE) return builtProgram(this.#options.checkout);
-    this.#release ??= unpackProgram(EARLIER_RELEASE);
-    return this.#release;
   }
 
   async #inTurns(name: string, entrants: readonly Entrant[]): Promise<void> {

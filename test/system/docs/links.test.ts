@@ -43,8 +43,10 @@ test('resolves every link in the Markdown files', () => {
 
 test('resolves every page that code, alerts and messages name', () => {
   const mentionsOf = (file: string): string[] => textOf(file).match(/\bdocs\/[\w/]+\.md(#[\w-]+)?/g) ?? [];
-  // This file names the pages of earlier manuals.
-  const current = FILES.filter((path) => path !== 'test/releases/example_settings.ts');
+  // These name the pages of the previous release's manual.
+  const current = FILES.filter(
+    (path) => !/^test\/releases\/(example_settings|intended_breaks|types)\./.test(path),
+  );
   assert.equal(
     brokenIn(
       current.filter((path) => /\.(ts|ya?ml|json|md|txt|service|tpl)$/.test(path)),

@@ -78,13 +78,12 @@ export class PagePrograms {
   }
 
   /** Runs a page's programs in order. Each must exit with 0 and write nothing to standard error. */
-  async run(blocks: readonly Block[], nodeFlags: readonly string[] = []): Promise<void> {
+  async run(blocks: readonly Block[]): Promise<void> {
     for (const block of blocks) {
       const name = moduleNameOf(block);
       if (name !== undefined) writeFileSync(join(this.#directory, name), block.text);
     }
-    for (const block of blocks)
-      if (moduleNameOf(block) === undefined) await this.#runProgram(block, nodeFlags);
+    for (const block of blocks) if (moduleNameOf(block) === undefined) await this.#runProgram(block);
   }
 
   async stop(): Promise<void> {
@@ -92,7 +91,7 @@ export class PagePrograms {
     await this.#nats?.stop();
   }
 
-  async #runProgram({ page, line, text }: Block, nodeFlags: readonly string[]): Promise<void> {
+  async #runProgram({ page, line, text }: Block): Promise<void> {
     const { code } = await transform(`${prelude(text)}\n${text}\nawait store.close();`, {
       loader: 'ts',
       target: 'node20',
@@ -110,7 +109,7 @@ export class PagePrograms {
     const options = { cwd: this.#directory, env: { ...env, ...home }, timeout: LIMIT_MS };
     // Node 20 calls its mock timers experimental.
     const flags = text.includes('mock.timers') ? ['--disable-warning=ExperimentalWarning'] : [];
-    const { stderr } = await promisify(execFile)(process.execPath, [...nodeFlags, ...flags, file], options);
+    const { stderr } = await promisify(execFile)(process.execPath, [...flags, file], options);
     assert.is(stderr, '', `${page}:${line}`);
   }
 }

@@ -7,7 +7,7 @@ import { connect } from '../../../src/client/connect.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { MemberInfo, NodeStatus } from '../../../src/wire/messages/messages.ts';
 import { startSeaweed } from '../../backup/seaweed.ts';
-import { unpackProgram } from '../../releases/kept_program.ts';
+import { PREVIOUS_RELEASE, unpackProgram } from '../../releases/kept_program.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { Command, kvorum, type ProcessResult } from '../../support/processes.ts';
 import { eventually } from '../../support/waiting.ts';
@@ -17,7 +17,6 @@ import { DrilledNodes, IDS } from './drilled_nodes.ts';
 import { ORDERS_PREFIX, Orders } from './orders.ts';
 import type { Report } from './report.ts';
 
-export const FIRST_RELEASE = '0.1.0';
 const PASSWORD = 'correct horse';
 const CALL_LIMIT_MS = 30_000;
 const CALLERS = 8;
@@ -38,8 +37,8 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
   const run = commandsOf(nodes);
   let store: Store;
 
-  await report.step(`Three nodes of release ${FIRST_RELEASE}, with users and rights`, async (tell) => {
-    const { main } = unpackProgram(FIRST_RELEASE);
+  await report.step(`Three nodes of release ${PREVIOUS_RELEASE}, with users and rights`, async (tell) => {
+    const { main } = unpackProgram();
     await Promise.all(IDS.map((place) => nodes.start(place, { security: 'off', main })));
     const first = await open(nodes, {});
     await enableAuth(first);
