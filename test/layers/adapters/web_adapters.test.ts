@@ -85,6 +85,18 @@ function sessionApp(store: Store, gate: Gate): express.Express {
     })
     .get('/name', (request, response) => response.send(request.session.name ?? 'nobody'))
     .get('/slow', (_, response) => gate.wait().then(() => response.end()))
+    .get('/slow/save', async (request, response) => {
+      request.session.name ??= 'new';
+      if ('early' in request.query) {
+        await promisify(request.session.save).call(request.session);
+        response.write('sent');
+      }
+      await gate.wait();
+      request.session.name += ' again';
+      response.end();
+    })
+    .get('/regenerate', (request, response) => request.session.regenerate(() => response.end()))
+    .get('/clear', (request, response) => request.sessionStore.clear!(() => response.end()))
     .get('/logout', (request, response) => request.session.destroy(() => response.end()));
 }
 
@@ -103,6 +115,35 @@ test('does not bring an Express session back when a slow request touches it afte
   await gate.during(site.get('/slow'), () => site.get('/logout'));
   assert.is(await site.get('/name'), 'nobody');
   assert.is(await store.count(), 0);
+});
+
+for (const ending of ['logout', 'regenerate', 'clear'])
+  test(`does not bring an Express session back when a slow request saves it after ${ending} elsewhere`, async () => {
+    await using store = await open({ memory: true });
+    const gate = new Gate();
+    const [here, elsewhere] = [sessionApp(store, gate), sessionApp(store, gate)];
+    using site = await visit(express().use('/elsewhere', elsewhere).use(here));
+    await site.get('/login/ann/1');
+    await gate.during(site.get('/slow/save'), () => site.get('/name'));
+    assert.is(await site.get('/name'), 'ann again');
+    await gate.during(site.get('/slow/save'), () => site.get(`/elsewhere/${ending}`));
+    assert.is(await site.get('/name'), 'nobody');
+  });
+
+test('does not bring a new Express session back when its request has saved it before the logout', async () => {
+  await using store = await open({ memory: true });
+  const gate = new Gate();
+  using site = await visit(sessionApp(store, gate));
+  await gate.during(site.get('/slow/save?early'), () => site.get('/clear'));
+  assert.is(await store.count(), 0);
+});
+
+test('stores a loaded session under another id', async () => {
+  await using store = await open({ memory: true });
+  const sessions = promised(new KvorumSessionStore(store));
+  await sessions.set('a', lasting(1));
+  await sessions.set('b', (await sessions.get('a'))!);
+  assert.equal(await hoursLeft(store), [1, 1]);
 });
 
 test('keeps the newer data and expiry of an Express session when a slow request touches it', async () => {
