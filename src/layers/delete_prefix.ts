@@ -24,7 +24,7 @@ export async function deletePrefix(store: Store, prefix: AnyKey): Promise<Delete
   const ofRecords = await deleteRecords(store, prefix);
   if (ofRecords !== undefined) return ofRecords;
   try {
-    return await store.deleteRange({ prefix });
+    return await store.deleteRange({ prefix, raw: true });
   } catch (error) {
     if (!hasCode(error, 'REQUEST_TOO_LARGE')) throw error;
     return deleteInBatches(store, prefix);
@@ -40,7 +40,7 @@ async function deleteInBatches(store: Store, prefix: AnyKey): Promise<DeletePref
     const [first, last] = [keys.at(0), keys.at(-1)];
     if (first === undefined) return { deleted, revision };
     try {
-      const part = await store.deleteRange({ gte: first, lte: last });
+      const part = await store.deleteRange({ gte: first, lte: last, raw: true });
       deleted += part.deleted;
       revision = part.revision;
     } catch (error) {
