@@ -28,11 +28,11 @@ export class Snapshot {
   /** The options for a read at the snapshot's revision. Undefined until the first response has fixed it. */
   at: ReadOptions | undefined;
   readonly #core: StoreCore;
-  readonly #callOptions: CallOptionsOf;
+  readonly callOptions: CallOptionsOf;
 
   constructor(core: StoreCore, callOptions: CallOptionsOf, at?: ReadOptions) {
     this.#core = core;
-    this.#callOptions = callOptions;
+    this.callOptions = callOptions;
     this.at = at;
   }
 
@@ -42,12 +42,12 @@ export class Snapshot {
   }
 
   #get(key: Uint8Array, at: ReadOptions, options?: ChannelOptions): MaybePromise<GetResponse> {
-    return this.#core.channel.get(new KeyRequest(key, at), this.#callOptions(options));
+    return this.#core.channel.get(new KeyRequest(key, at), this.callOptions(options));
   }
 
   scan(request: ScanPageRequest, options?: ChannelOptions): MaybePromise<ScanPageResponse> {
     const read = (at: ReadOptions) =>
-      this.#core.channel.scan({ ...request, ...at }, this.#callOptions(options));
+      this.#core.channel.scan({ ...request, ...at }, this.callOptions(options));
     return this.at === undefined ? this.#first(read) : read(this.at);
   }
 

@@ -17,8 +17,8 @@ import { hasCode, invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import { withRestarts } from '../../foundation/restarted_read.ts';
 import { below } from '../../foundation/tuple_layout.ts';
-import { type CollectionContext, scanOf, type Tx } from './context.ts';
-import { CANNOT_WRITE, type IndexBuilder, waitFor } from './index_builder.ts';
+import { CANNOT_WRITE, type CollectionContext, scanOf, type Tx } from './context.ts';
+import { type IndexBuilder, waitFor } from './index_builder.ts';
 import { type Computable, storedEntriesOf } from './indexes.ts';
 import { bytesOf, idAfter, type KeyRange } from './keys.ts';
 import { allOf, MAX_READS_IN_FLIGHT, Match, Matches, type Reader, readerOf, readRecords } from './matches.ts';
@@ -70,7 +70,7 @@ export class Finds {
   ): MaybePromise<Found | undefined> {
     const context = this.#context;
     const known = context.registry.remembered?.indexes.live.find(({ name }) => name === index.name);
-    const isComplete = index.unique && known?.isReady && known.isDeclared;
+    const isComplete = index.unique && known?.isReady && known.isDeclared && !this.#builder.isInDoubt(known);
     if (!isComplete) return undefined;
     const withEntry = (entry: Uint8Array | undefined): MaybePromise<Found | undefined> => {
       const id = entry && ownerOf({ value: entry });
@@ -222,13 +222,18 @@ export class Finds {
     const { index } = selection;
     const reverse = Boolean(options.reverse);
     const ranges = options.cursor ? rangesAfter(selection, reverse, options.cursor) : selection.ranges;
+    let isVerified = false;
     for (let maxMarks = joined === undefined ? MAX_OVERLAID_MARKS : Number.POSITIVE_INFINITY; ; ) {
-      let isReady = false;
+      let [isReady, isInDoubt] = [false, false];
+      const mayRead = (live: LiveIndex): boolean => {
+        [isReady, isInDoubt] = [true, !isVerified && this.#builder.isInDoubt(live)];
+        return !isInDoubt;
+      };
       const run = async (tx: Tx, snapshot?: Snapshot): Promise<T | typeof NOT_READY> => {
         const reader = snapshot ? readerOf(context, snapshot, context.core.ports.clock.wallMs()) : tx;
         const matches = new Matches(reader, context.keys, selection, reverse, ranges);
         const [extra, scanned] = await Promise.all([
-          index ? this.#marked(tx, reader, index, maxMarks, () => (isReady = true)) : [],
+          index ? this.#marked(tx, reader, index, maxMarks, mayRead) : [],
           matches.scan(size),
         ]);
         if (extra === undefined) return NOT_READY;
@@ -242,6 +247,11 @@ export class Finds {
         : joined.exclusively(() => run(joined)));
       if (result !== NOT_READY) return result;
       const { name } = index!;
+      if (isInDoubt) {
+        await waitFor(context, () => this.#builder.verify(name), options);
+        isVerified = true;
+        continue;
+      }
       await waitFor(context, () => this.#builder.complete(name), options).catch((error: unknown) => {
         if (!isReady || !hasCode(error, ...CANNOT_WRITE)) throw error;
       });
@@ -252,13 +262,13 @@ export class Finds {
     }
   }
 
-  /** Returns the entries of the marked records. Undefined if the index is filling, or has too many marks. */
+  /** Returns the entries of the marked records. Undefined if the index is filling or in doubt, or has too many marks. */
   async #marked(
     tx: Tx,
     reader: Reader,
     index: Computable,
     maxMarks: number,
-    onReady: () => void,
+    mayRead: (ready: LiveIndex) => boolean,
   ): Promise<readonly Match[] | undefined> {
     const context = this.#context;
     const { keys, registry } = context;
@@ -271,10 +281,9 @@ export class Finds {
     const registered = indexes.all.find(isOwn)!;
     if (!isLive(registered))
       throw invalidArgument(`the index ${index.name} of ${keys.name} was dropped: ready() rebuilds it`);
-    const { isDeclared, isReady }: LiveIndex = indexes.live.find(isOwn)!;
-    if (!isDeclared) throw registry.mismatch(registered);
-    if (!isReady) return undefined;
-    onReady();
+    const live = indexes.live.find(isOwn)!;
+    if (!live.isDeclared) throw registry.mismatch(registered);
+    if (!live.isReady || !mayRead(live)) return undefined;
     if (flag === undefined) return [];
     this.#builder.completeInBackground(index.name);
     const matches: Match[] = [];

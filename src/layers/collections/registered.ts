@@ -10,6 +10,8 @@ export interface Registered {
   readonly fields?: readonly string[] | undefined;
   /** The programs that have the function heed marks, which those of release 0.3.0 do not. */
   readonly marks?: true | undefined;
+  /** Of the source texts of functions that fit the entries (index_functions.ts). */
+  readonly digests?: readonly string[] | undefined;
   readonly state: 'filling' | 'ready' | 'dropping' | 'dropped';
 }
 
@@ -22,9 +24,9 @@ const isText = (value: unknown): boolean => typeof value === 'string' && !/\p{Cs
 
 function isRegistered(value: unknown): value is Registered {
   if (!isObject(value)) return false;
-  const { name, unique, state, fields = [''] } = value;
+  const { name, unique, state, fields = [''], digests = [] } = value;
   const hasFields = Array.isArray(fields) && fields.length > 0 && fields.every(isText);
-  return isText(name) && typeof unique === 'boolean' && isText(state) && hasFields;
+  return isText(name) && typeof unique === 'boolean' && isText(state) && hasFields && Array.isArray(digests);
 }
 
 /** Returns undefined for bytes that no collection has written. */

@@ -10,7 +10,7 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
-import { byFields, type Computable, type Declaration, type Definition } from './indexes.ts';
+import { type By, byFields, type Computable, type Declaration, type Definition } from './indexes.ts';
 import type { CollectionKeys } from './keys.ts';
 import { parseRegistry, type Registered } from './registered.ts';
 import { SharedPaths } from './shared_paths.ts';
@@ -20,6 +20,9 @@ export interface LiveIndex extends Definition {
   readonly isReady: boolean;
   /** The program declares it as it is registered. */
   readonly isDeclared: boolean;
+  readonly digests: Registered['digests'];
+  /** The program declares it with a function that the registry does not list. */
+  readonly hasNewFunction: boolean;
   /** A mark is not enough for a new value: the index is ready and unique, or some programs ignore marks. */
   readonly needsEntries: boolean;
   /** Undefined if the program lacks its function. */
@@ -47,8 +50,15 @@ export const fieldsOf = ({ name, computed, fields }: Registered): readonly strin
 export const isDeclaredAs = (one: Registered, declared: Definition | undefined): boolean =>
   declared?.unique === one.unique && JSON.stringify(declared.fields) === JSON.stringify(fieldsOf(one));
 
-export function registered({ name, unique, fields }: Definition, state: Registered['state']): Registered {
-  if (fields === undefined) return { name, unique, computed: true, marks: true, state };
+export const digestOfFunction = (by: By): string =>
+  process.getBuiltinModule('node:crypto').createHash('sha256').update(String(by)).digest('hex').slice(0, 16);
+
+export function registered(
+  { name, unique, fields, by }: Declaration,
+  state: Registered['state'],
+): Registered {
+  if (fields === undefined)
+    return { name, unique, computed: true, marks: true, digests: [digestOfFunction(by)], state };
   const isNamed = fields.length === 1 && fields[0] === name;
   return isNamed ? { name, unique, computed: false, state } : { name, unique, fields, state };
 }
@@ -107,7 +117,7 @@ export class Registry {
       );
     const paths = this.#isTool ? new SharedPaths() : { byFields };
     const live = all.filter(isLive).map((one): LiveIndex => {
-      const { name, unique } = one;
+      const { name, unique, digests } = one;
       const [fields, own] = [fieldsOf(one), this.declared.get(name)];
       const isDeclared = isDeclaredAs(one, own);
       const by = isDeclared ? own!.by : fields && paths.byFields(fields);
@@ -115,7 +125,20 @@ export class Registry {
       const pending = this.#keys.key('pending', name);
       const isReady = one.state === 'ready';
       const needsEntries = (unique && isReady) || (fields === undefined && !one.marks);
-      return { name, unique, fields, isReady, isDeclared, needsEntries, computable, pending };
+      const hasNewFunction =
+        isDeclared && fields === undefined && !digests?.includes(digestOfFunction(own!.by));
+      return {
+        name,
+        unique,
+        fields,
+        isReady,
+        isDeclared,
+        digests,
+        hasNewFunction,
+        needsEntries,
+        computable,
+        pending,
+      };
     });
     const isComplete = (own: Declaration): boolean =>
       all.some((one) => one.name === own.name && !this.needsMarksNote(one));
