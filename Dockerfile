@@ -1,5 +1,6 @@
 # docker build -t kvorum .
 # docker run -p 7400:7400 -v kvorum:/var/lib/kvorum kvorum
+# Clients outside the container need a login or a certificate: docs/operations/kubernetes.md#the-image.
 # Three nodes: compose.yaml. Kubernetes: docs/operations/kubernetes.md.
 
 FROM node:26-bookworm-slim AS build
@@ -23,7 +24,7 @@ COPY --from=build /kvorum/build/esm /opt/kvorum/build/esm
 ENV NODE_ENV=production \
     KVORUM_DATA=/var/lib/kvorum/node \
     KVORUM_SERVER_CLIENT_LISTEN=0.0.0.0:7400 \
-    KVORUM_SERVER_PEER_LISTEN=0.0.0.0:7401 \
+    KVORUM_DEFAULT_PEER_LISTEN=0.0.0.0:7401 \
     KVORUM_SERVER_ETCD_LISTEN=none \
     KVORUM_PROBES_LISTEN=0.0.0.0:7402
 EXPOSE 7400 7401 7402

@@ -13,10 +13,10 @@ import {
   schemeOf,
   splitPeerAddress,
 } from '../foundation/address.ts';
-import { KvError, messageOf } from '../foundation/errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { Bus } from '../foundation/nats/bus.ts';
 import { NatsBus } from '../foundation/nats/nats_bus.ts';
-import { BoundedWarnings, type Logger, weighty } from '../foundation/observability/logger.ts';
+import { BoundedWarnings, type Logger } from '../foundation/observability/logger.ts';
 import type { Ports } from '../foundation/ports.ts';
 import { checkPrivateFile } from '../foundation/private_file.ts';
 import type { Config } from '../foundation/settings/config.ts';
@@ -30,14 +30,18 @@ import type { PeerTls } from './security/server_security.ts';
 const POLL_MS = 10;
 const MAX_POLLS = 200;
 
-/** Connects to the configured NATS servers. Returns undefined if there are none. */
+/**
+ * Connects to the configured NATS servers. Returns undefined if there are none.
+ * @throws KvError CONFIG_INVALID if other users can read a key
+ */
 export function openBus({ nats }: Config, ports: Ports, logger: Logger): NatsBus | undefined {
   const servers = nats.servers
     .split(',')
     .map((server) => server.trim())
     .filter((server) => server !== '');
   if (servers.length === 0) return undefined;
-  for (const file of [nats.tlsKeyFile, nats.nkeyFile, nats.credentialsFile]) warnIfShared(file, logger);
+  for (const file of [nats.tlsKeyFile, nats.nkeyFile, nats.credentialsFile])
+    if (file !== undefined) checkPrivateFile(file);
   // Rate-limit the warnings: anyone who may publish to this node can trigger them.
   const warnings = new BoundedWarnings(logger, ports.clock);
   const report = (message: string, facts: Readonly<Record<string, unknown>>): void =>
@@ -51,18 +55,6 @@ export function openBus({ nats }: Config, ports: Ports, logger: Logger): NatsBus
 export async function awaitFirstAttempt(bus: Bus, ports: Ports): Promise<void> {
   for (let polls = 0; polls < MAX_POLLS && !bus.connected && bus.problem === undefined; polls++)
     await sleep(ports, POLL_MS);
-}
-
-/**
- * Warns if other users can read a credentials file. This is not an error, because releases before 0.3
- * accepted such files.
- */
-function warnIfShared(file: string | undefined, logger: Logger): void {
-  try {
-    if (file !== undefined) checkPrivateFile(file);
-  } catch (error) {
-    logger.warn(messageOf(error), weighty('KVORUM_INSECURE'));
-  }
 }
 
 export interface NetworkOptions {

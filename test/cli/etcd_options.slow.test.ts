@@ -46,10 +46,9 @@ test('names every equivalent when the settings file is one of etcd', async () =>
 
 test('warns once without values, and reports the configured version, when started with variables', async () => {
   const env = {
-    ETCD_CERT_FILE: 'secret',
+    ETCD_CLIENT_CERT_AUTH: 'false',
     ETCD_DATA_DIR: 'secret',
     ETCD_MAX_TXN_OPS: 'secret',
-    ETCD_ROOT_PASSWORD: 'secret',
     KVORUM_SERVER_ETCD_VERSION: '3.6.5',
   };
   const node = new Command(['serve', '--data', temporaryDirectory(), ...ANY_PORTS], { env });
@@ -63,9 +62,9 @@ test('warns once without values, and reports the configured version, when starte
   assert.equal(
     stderr.split('\n').filter((line) => line.includes('ETCD_')),
     [
-      "kvorum: etcd's variables have no effect. ETCD_CERT_FILE: use KVORUM_TLS_CERT_FILE; " +
+      "kvorum: etcd's variables have no effect. ETCD_CLIENT_CERT_AUTH: use KVORUM_TLS_CLIENT_CERT_AUTH; " +
         "ETCD_DATA_DIR: use KVORUM_DATA (not etcd's directory); " +
-        'ETCD_MAX_TXN_OPS: use KVORUM_LIMITS_MAX_TXN_OPERATIONS; ETCD_ROOT_PASSWORD: no equivalent. ' +
+        'ETCD_MAX_TXN_OPS: use KVORUM_LIMITS_MAX_TXN_OPERATIONS. ' +
         'See docs/operations/coming_from_etcd.md',
     ],
   );

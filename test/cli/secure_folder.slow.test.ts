@@ -12,6 +12,7 @@ import {
   Command,
   killAll,
   kvorum,
+  localBasePort,
   MAIN,
   reuseCommandProcess,
   temporaryDirectory,
@@ -40,12 +41,21 @@ async function serveWith(folder: string) {
   return { node, endpoint, run, audit: join(data, 'audit') };
 }
 
-test('warns when a node starts without the CRL, and when the CRL is recreated', async () => {
+test('refuses a local cluster without the CRL, and says when the CRL is recreated', async () => {
   const folder = newFolder();
   const list = join(folder, 'revoked.pem');
   rmSync(list);
-  const { node } = await serveWith(folder);
-  assert.match((await node.stop()).stderr, /revoked\.pem is missing, so this node accepts revoked/);
+  const local = await kvorum([
+    'local',
+    '--secure',
+    '--certs-dir',
+    folder,
+    '--data',
+    temporaryDirectory(),
+    '--base-port',
+    String(await localBasePort(3)),
+  ]);
+  assert.match(local.stderr, 'revoked.pem is missing');
   for (const command of ['init', 'revoke']) {
     assert.match((await kvorum(['certs', command, '--dir', folder])).stderr, 'revoked.pem was missing');
     rmSync(list);

@@ -18,6 +18,8 @@ export type ClientLimit =
   | 'descriptors'
   /** The heap for connections, calls and watches. */
   | 'memory'
+  /** A client on another machine, while authentication is disabled. */
+  | 'protected'
   /** Connections that have not sent anything yet. */
   | 'silent_connections'
   /** The stream and frame limits of an HTTP/2 connection. */
@@ -38,6 +40,7 @@ export class RejectionLog {
     connections_per_address: 0,
     descriptors: 0,
     memory: 0,
+    protected: 0,
     silent_connections: 0,
     streams: 0,
     tls: 0,

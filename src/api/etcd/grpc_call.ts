@@ -137,9 +137,9 @@ export function beginCall(
 const overloadedError = ({ message }: Error): GrpcError =>
   new GrpcError(CODE.RESOURCE_EXHAUSTED, `grpc: too many requests in flight: ${message}`);
 
-/** Ends a call for which the node has no room. */
+/** Ends a call before it starts. An error without a status means that the node has no room for it. */
 export const refuseCall = (stream: Http2Stream, error: Error): void =>
-  sendError(stream, overloadedError(error));
+  sendError(stream, error instanceof GrpcError ? error : overloadedError(error));
 
 /** Sends a trailers-only error response. */
 function sendError(stream: Http2Stream, error: GrpcError, more: readonly string[] = []): void {

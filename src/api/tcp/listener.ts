@@ -9,12 +9,14 @@
  *   open.
  */
 
+import type { KvError } from '../../foundation/errors.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
 import type { ByteStream, StreamListener } from '../../foundation/streams/byte_stream.ts';
 import { listenTcp } from '../../foundation/streams/net_streams.ts';
-import type { ApiName } from '../../service/caller.ts';
+import type { ApiName, RemoteEnd } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
-import { Admission, type ApiOptions } from '../admission/admission.ts';
+import { Admission, type AdmittedClient, type ApiOptions } from '../admission/admission.ts';
+import { REFUSED_TIMEOUT_MS, sendRefusal } from '../admission/refusal.ts';
 import { CERTIFICATES_CHANGED, hasClientCertificate, ReconnectQueue } from '../reconnect_queue.ts';
 import { type ConnectionContext, ListenerConnection } from './connection.ts';
 
@@ -32,6 +34,8 @@ export interface TcpListenerOptions extends ApiOptions {
   readonly batchesWrites?: boolean | undefined;
   /** True for a data directory's socket, which only the owner of the files can reach. */
   readonly isInDirectory?: boolean | undefined;
+  /** Returns a promise for a client that has to wait, which resolves with an error if it is refused. */
+  readonly refusalOf?: ((remote: RemoteEnd) => Promise<KvError | undefined> | undefined) | undefined;
 }
 
 export interface TcpListener {
@@ -40,6 +44,8 @@ export interface TcpListener {
   connections(): number;
   /** Asks clients that presented a certificate to reconnect, so that it is verified again. */
   recheckCertificates(): void;
+  /** Ends the streams of these clients, and asks them to disconnect. Running calls complete. */
+  dismiss(isAffected: (remote: RemoteEnd) => boolean, reason: string): void;
   close(): Promise<void>;
 }
 
@@ -103,6 +109,13 @@ class ClientListener implements TcpListener {
     this.reconnectQueue.begin([...this.open].filter(({ caller }) => hasClientCertificate(caller)));
   }
 
+  dismiss(isAffected: (remote: RemoteEnd) => boolean, reason: string): void {
+    for (const connection of this.open) {
+      const { address: remoteAddress, certificateName } = connection.caller;
+      if (isAffected({ remoteAddress, certificateName })) connection.goAway(reason, LINGER_MS);
+    }
+  }
+
   close(): Promise<void> {
     this.closing ??= this.shutDown();
     return this.closing;
@@ -131,7 +144,25 @@ class ClientListener implements TcpListener {
       return;
     }
     const client = this.admission.admit(socket);
-    if (client !== undefined) this.open.add(new ListenerConnection(socket, client, this.context));
+    if (client === undefined) return;
+    const verdict = this.options.refusalOf?.(socket);
+    if (verdict === undefined) this.open.add(new ListenerConnection(socket, client, this.context));
+    else {
+      socket.pause();
+      void verdict.then((refusal) => this.resume(socket, client, refusal));
+    }
+  }
+
+  private resume(socket: ByteStream, client: AdmittedClient, refusal: KvError | undefined): void {
+    if (socket.destroyed || this.closing !== undefined) socket.destroy();
+    else if (refusal === undefined) {
+      this.open.add(new ListenerConnection(socket, client, this.context));
+      socket.resume();
+    } else {
+      const timer = this.options.ports.timers.after(REFUSED_TIMEOUT_MS, () => socket.destroy());
+      socket.on('close', () => timer.cancel());
+      sendRefusal(socket, refusal);
+    }
   }
 
   private closed(connection: ListenerConnection, reason: string): void {

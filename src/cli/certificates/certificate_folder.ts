@@ -8,7 +8,7 @@ import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { hostname } from 'node:os';
-import { basename, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { isNatsName } from '../../foundation/address.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import {
@@ -27,7 +27,14 @@ import {
 } from '../../security/certificates/revocation_list.ts';
 import { COMMAND_NAME } from '../command_name.ts';
 import { note } from '../terminal/output.ts';
-import { makeFolder, type NewFile, readBytes, readCertificate, writeFiles } from './certificate_files.ts';
+import {
+  ignoreKeys,
+  makeFolder,
+  type NewFile,
+  readBytes,
+  readCertificate,
+  writeFiles,
+} from './certificate_files.ts';
 import { authorityFiles, type FilePair, holderFiles, SHARED_NODE, signingFiles } from './folder_layout.ts';
 
 /** Node certificates carry the URI `kvorum://CLUSTER/ID`. The CA certificate carries `kvorum://CLUSTER`. */
@@ -292,6 +299,7 @@ function save(
   mayReplace: boolean,
   copies: readonly NewFile[] = [],
 ): void {
+  ignoreKeys(dirname(keyFile));
   writeFiles(
     [
       { path: keyFile, text: issued.keyPem, secret: true },

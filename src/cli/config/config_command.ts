@@ -42,10 +42,8 @@ export function addConfigCommands(program: Command): void {
     .addHelpText('after', '\nExample:\n  KVORUM_NODE_LOG_LEVEL=warn kvorum config print --config kvorum.yaml')
     .action(async (options: SettingOptions & { given?: boolean }) => {
       const { settingsAsYaml, settingsAsJson } = await import('./config_file.ts');
-      const { unknownVariables } = await import('./effective_settings.ts');
       const settings = await readSettings(options, certsDirOf(globals()));
       checkScheme(settings.config);
-      for (const line of unknownVariables(process.env)) note(`kvorum: ${line}`);
       if (globals().json) printJson(settingsAsJson(settings, options.given === true));
       else print(settingsAsYaml(settings, options.given === true));
     });

@@ -10,6 +10,9 @@ import { settingOfFlag } from './setting_options.ts';
 
 /** Variables that Kubernetes and Docker set for a service named `etcd...`, and that images set. */
 const NOT_SETTINGS = /_(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT(_\d+_.+)?)$|^ETCD_VER(SION)?$/;
+/** The variables without which a node would be less protected than etcd was. */
+const OF_SECURITY =
+  /^ETCD_((PEER_)?(CLIENT_)?((CERT|KEY|CRL|CA|TRUSTED_CA)_FILE|CERT_(AUTH|ALLOWED_.+)|AUTO_TLS)|CIPHER_SUITES|TLS_M.._VERSION|AUTH_TOKEN|HOST_WHITELIST|ROOT_PASSWORD(_FILE)?)$/;
 
 /** @throws KvError CONFIG_INVALID, which names all of etcd's flags among the arguments */
 export function refuseEtcdFlags(args: readonly string[]): void {
@@ -26,7 +29,10 @@ export function refuseEtcdFlags(args: readonly string[]): void {
     );
 }
 
-/** Returns one warning about all `ETCD_*` variables, or undefined if none is set. */
+/**
+ * Returns one warning about all `ETCD_*` variables, or undefined if none is set.
+ * @throws KvError CONFIG_INVALID if one of them asks for protection
+ */
 export async function etcdVariablesWarning(
   environment: NodeJS.ProcessEnv,
   serve: Command,
@@ -37,15 +43,26 @@ export async function etcdVariablesWarning(
     if (name !== undefined) return variableOf(section, name);
     return serve.options.find(({ long }) => long === ours)?.envVar ?? '';
   };
-  const found = Object.keys(environment)
-    .filter(
-      (variable) => variable.startsWith('ETCD_') && environment[variable] && !NOT_SETTINGS.test(variable),
-    )
-    .sort()
-    .map((variable) => {
+  const adviceOn = (variables: readonly string[]): string => {
+    const lines = variables.map((variable) => {
       const name = stableName(variable.slice('ETCD_'.length).toLowerCase().replaceAll('_', '-'));
       const [ours, remark] = ETCD_OPTIONS.get(name) ?? [`--${name}`];
       return advice(variable, [variableFor(ours), remark]);
     });
-  return found.length === 0 ? undefined : `etcd's variables have no effect. ${found.join('; ')}. See ${PAGE}`;
+    return `${lines.join('; ')}. See ${PAGE}`;
+  };
+  const found = Object.keys(environment)
+    .filter(
+      (variable) => variable.startsWith('ETCD_') && environment[variable] && !NOT_SETTINGS.test(variable),
+    )
+    .sort();
+  const refused = found.filter(
+    (one) => OF_SECURITY.test(one) && !/^(false|0)$/i.test(environment[one] ?? ''),
+  );
+  if (refused.length > 0)
+    throw new KvError(
+      'CONFIG_INVALID',
+      `etcd's variables of security would not protect this node: unset them. ${adviceOn(refused)}`,
+    );
+  return found.length === 0 ? undefined : `etcd's variables have no effect. ${adviceOn(found)}`;
 }

@@ -3,6 +3,7 @@
  * a log offline read the settings as `kvorum serve` does.
  */
 import { type Command, Option } from 'commander';
+import { KvError } from '../../foundation/errors.ts';
 import type { OfflineConfig } from '../../node/offline/offline_store.ts';
 import type { EffectiveSettings, SettingsSource } from './effective_settings.ts';
 import type { NodeFacts } from './folder_settings.ts';
@@ -78,7 +79,7 @@ const OPTIONS = {
   insecure: {
     flags: '--insecure [yes|no]',
     setting: ['server', 'insecure'],
-    about: 'suppress the warning about remote connections without TLS',
+    about: 'trust the network: serve other machines without a login, and peers without TLS',
   },
   authToken: {
     flags: '--auth-token <words>',
@@ -192,7 +193,11 @@ export async function readSettings(
     const { readConfigFile } = await import('./config_file.ts');
     sources.push(readConfigFile(options.config));
   }
-  const { environmentSettings, effectiveSettings } = await import('./effective_settings.ts');
+  const { environmentSettings, effectiveSettings, unknownVariables } = await import(
+    './effective_settings.ts'
+  );
+  const unknown = unknownVariables(process.env);
+  if (unknown.length > 0) throw new KvError('CONFIG_INVALID', unknown.join('\n'));
   sources.push(environmentSettings(process.env), optionSettings(options));
   const settings = effectiveSettings(sources);
   if (certsDir === undefined) return settings;

@@ -7,6 +7,8 @@ export const NODE_VARIABLES = {
   cluster: 'KVORUM_CLUSTER',
   join: 'KVORUM_JOIN',
   joinFile: 'KVORUM_JOIN_FILE',
+  /** Set by the image: the default of `server.peerListen` on a node whose options show that it has peers. */
+  defaultPeerListen: 'KVORUM_DEFAULT_PEER_LISTEN',
 } as const;
 
 export const CONFIG_VARIABLE = 'KVORUM_CONFIG';

@@ -27,7 +27,11 @@ export function dialTcpUnref(address: string): ByteStream {
 
 export function listenTcp(address: string, events: ListenEvents<Socket>): Promise<StreamListener> {
   const { host, port } = splitHostPort(address);
-  const server = createServer(SOCKET_OPTIONS, (socket) => events.accept(socket));
+  const server = createServer(SOCKET_OPTIONS, (socket) => {
+    // A connection that was reset has no address, but may still have data, and would pass for a local one.
+    if (socket.remoteAddress === undefined) socket.destroy();
+    else events.accept(socket);
+  });
   return new Promise((resolve, reject) => {
     server.once('error', (cause) => {
       reject(listenFailed(address, cause));

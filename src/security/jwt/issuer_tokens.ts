@@ -76,7 +76,8 @@ export class IssuerTokens {
   /** @throws KvError UNAUTHENTICATED, UNAVAILABLE */
   async check(token: string, atMs = this.#clock.wallMs()): Promise<CheckedToken> {
     const { payload, key } = await this.#verifyWithRefresh(token, atMs).catch(throwTokenError);
-    const { userClaim, userPrefix, rolesClaim } = this.#settings;
+    const { userClaim, rolesClaim } = this.#settings;
+    const userPrefix = this.#settings.userPrefix === '-' ? '' : this.#settings.userPrefix;
     const user = claimOf(payload, userClaim);
     if (typeof user !== 'string' || user === '')
       throw invalidTokenError(`claim "${userClaim}" must be a non-empty string`);

@@ -8,7 +8,7 @@
  */
 import { constants, createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { existsSync, readFileSync, statSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import { checkPrivateFile } from '../../foundation/private_file.ts';
@@ -115,8 +115,24 @@ function expiryOf({ subject, validTo }: X509Certificate, what: Expiry['what'], f
   return { what, file, subject, untilMs: Date.parse(validTo) };
 }
 
-export const defaultCrlFile = ({ caFile }: TlsFiles): string | undefined =>
+const defaultCrlFile = ({ caFile }: TlsFiles): string | undefined =>
   caFile === undefined ? undefined : join(dirname(caFile), CRL_FILE_NAME);
+
+/**
+ * Refuses a certificate folder without its list, because a node would accept revoked certificates.
+ * @param isFolder By default, a folder is recognized by the `ca.pem` that `kvorum certs init` writes.
+ * @throws KvError CONFIG_INVALID
+ */
+export function requireRevocationList(files: TlsFiles, isFolder = false): void {
+  const [{ caFile, crlFile }, list] = [files, defaultCrlFile(files)];
+  if (caFile === undefined || list === undefined || crlFile !== undefined || existsSync(list)) return;
+  const isOurs = ({ subjectAltName }: X509Certificate): boolean => /kvorum:\/\//.test(subjectAltName ?? '');
+  if (isFolder || (basename(caFile) === 'ca.pem' && readCertificates(caFile, false).some(isOurs)))
+    throw fileError(
+      list,
+      'is missing, so revoked certificates would be accepted: copy it from the folder that has ca-key.pem. If nothing was ever revoked, `kvorum certs revoke` without a file creates it there',
+    );
+}
 
 function findRevocationList(files: TlsFiles): string | undefined {
   const path = defaultCrlFile(files);

@@ -117,7 +117,7 @@ test('finds nested JWT claims when their names contain dots', async () => {
     JSON.stringify(await keySet({ a: first })),
   );
   const userOf = async (userClaim: string, claims: Readonly<Record<string, unknown>>): Promise<string> =>
-    userOrError(await open({ jwks, userClaim }), tokenOf(claims, first, 'a'));
+    userOrError(await open({ jwks, userClaim, userPrefix: '-' }), tokenOf(claims, first, 'a'));
   assert.is(
     await userOf('kubernetes.io.account.name', { 'kubernetes.io': { account: { name: 'web' } } }),
     'web',
