@@ -6,6 +6,7 @@ import { collection } from '../../../src/layers/collections.ts';
 import { rateLimit } from '../../../src/layers/limiter.ts';
 import { mirror } from '../../../src/layers/mirror.ts';
 import { queue } from '../../../src/layers/queue.ts';
+import { tracing } from '../../../src/otel.ts';
 import { rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
 import { warningsOf } from './words.ts';
@@ -44,6 +45,11 @@ const REFUSED: readonly [call: (store: Store) => unknown, says: string][] = [
   [(s) => loosely(queue(s, 'q'), 'enqueue', 1, { jobId: 'a' }), 'enqueue has no option jobId: use id'],
   [(s) => loosely(queue(s, 'q'), 'enqueueMany', [], { delayMs: 5 }), 'give the options with each job'],
   [(s) => loosely(queue(s, 'q'), 'work', () => {}, { limiter: {} }), 'work has no option limiter'],
+  [(s) => loosely(queue(s, 'q'), 'retryAllDead', { count: 5 }), 'has no option count'],
+  [(s) => loosely(queue(s, 'q'), 'cancel', 'a', { force: true }), 'has no option force'],
+  [() => loosely(library, 'open', { memory: true, tracer: true }), 'tracer of open is true'],
+  [() => loosely(library, 'connect', { name: 5 }), 'name of connect is 5'],
+  [() => tracing({ keys: 'false' as never }), 'keys of tracing is "false"'],
   [(s) => loosely(library, 'queue', s, 'q', { defaultJobOptions: {} }), 'queue has no option'],
   [(s) => loosely(collection(s, 'c'), 'put', 1, {}, { merge: true }), 'has no option merge'],
   [(s) => loosely(library, 'mirror', s, 'a', { filter: 'x' }), 'mirror has no option filter'],
