@@ -15,7 +15,7 @@ import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts
 import { type KeyFlags, keyIn, keysToWatch, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 import { parseLeaseId } from './lease_commands.ts';
 import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
-import { warnOfBypass, writeRecord } from './record_writes.ts';
+import { RAW_OPTION, writeRecord } from './record_writes.ts';
 import { printValue, withKeptTypes } from './rich_values.ts';
 
 interface DeleteFlags extends KeyFlags {
@@ -64,10 +64,10 @@ export function addDataCommands(program: Command): void {
           const ttlMs = flags.ttl === undefined ? undefined : parseDurationMs('--ttl', flags.ttl);
           const lease = flags.lease === undefined ? undefined : parseLeaseId(flags.lease);
           const given = value === '-' ? await standardInput() : value;
-          const { keepTtl, appendRevision } = flags;
-          const options = { ttlMs, lease, keepTtl, appendRevision };
+          const { keepTtl, appendRevision, raw } = flags;
+          const options = { ttlMs, lease, keepTtl, appendRevision, raw };
           const name = await keyIn(store, key, appendRevision ? { tuple: false } : flags, 'creates');
-          const data = flags.raw || appendRevision ? given : await withKeptTypes(store, name, given);
+          const data = raw || appendRevision ? given : await withKeptTypes(store, name, given);
           const record = appendRevision
             ? undefined
             : await writeRecord(store, name, data, { ttlMs, lease, keepsTtl: keepTtl });
@@ -134,6 +134,7 @@ export function addDataCommands(program: Command): void {
     .argument('[amount]', 'a whole number, which may be negative', '1')
     .option('--ttl <time>', 'time to live of the key: 5s, 10m, 2h (default: the key keeps its expiry)')
     .option('--keep-ttl', 'an existing key keeps its expiry; --ttl applies only to a new one')
+    .option(...RAW_OPTION)
     .option(...TUPLE_OPTION)
     .option(...TEXT_OPTION)
     .addHelpText(
@@ -206,14 +207,13 @@ async function increment(
       'INVALID_ARGUMENT',
       `the amount is ${JSON.stringify(amount)}, allowed: a whole number within ±${Number.MAX_SAFE_INTEGER}`,
     );
-  const { ttl, keepTtl } = flags;
+  const { ttl, keepTtl, raw } = flags;
   if (keepTtl && ttl === undefined)
     throw new KvError('INVALID_ARGUMENT', '--keep-ttl needs --ttl: without it a counter keeps its expiry');
   const ttlMs = ttl === undefined ? undefined : parseDurationMs('--ttl', ttl);
   const add = async (store: Store): Promise<number> => {
     const counter = await keyIn(store, key, flags, 'creates');
-    warnOfBypass(store, [counter]);
-    return store.increment(counter, { by, ttlMs, keepTtl });
+    return store.increment(counter, { by, ttlMs, keepTtl, raw });
   };
   const value = await withStore(globals, add, { creates: true });
   if (globals.json) printJson({ key, value });

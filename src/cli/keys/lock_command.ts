@@ -56,7 +56,7 @@ The command receives KVORUM_LOCK_KEY, KVORUM_LOCK_FENCE and KVORUM_LOCK_LEASE in
 Examples:
   kvorum lock jobs/nightly -- ./nightly.sh
   kvorum lock jobs/nightly --wait 0 -- ./nightly.sh
-  kvorum lock jobs/nightly --wait 5000 -- sh -c 'echo "fence $KVORUM_LOCK_FENCE"'`,
+  kvorum lock jobs/nightly --wait 5s -- sh -c 'echo "fence $KVORUM_LOCK_FENCE"'`,
     )
     .action((name: string, command: string[], flags: AcquireFlags) =>
       withStore(globals(), async (store) => {

@@ -1,12 +1,11 @@
 /** Sends the key commands through a collection's rules, which are loaded only for a key of one. */
 
 import { internalsOf } from '../../client/internals.ts';
-import { keyText, prefixRange, storedKeyOf } from '../../client/requests/key_range.ts';
+import { storedKeyOf } from '../../client/requests/key_range.ts';
 import { checkValue } from '../../client/requests/operations.ts';
 import type { AnyKey, Store, Value } from '../../client/types/store_types.ts';
-import { collectionKeyOf, collectionsAround } from '../../layers/collections/keys.ts';
+import { collectionKeyOf } from '../../layers/collections/keys.ts';
 import type { Item } from '../../layers/collections/loader.ts';
-import { note } from '../terminal/output.ts';
 
 /**
  * Returns undefined, and writes nothing, if the key belongs to no collection. Without a value, deletes it.
@@ -32,15 +31,5 @@ export async function writeRecord(
   return { revision, deleted: old !== undefined };
 }
 
-/** For the commands that write keys exactly as they are told. */
-export function warnOfBypass(store: Store, keys: readonly AnyKey[]): void {
-  for (const given of keys) {
-    const { start } = prefixRange(given, internalsOf(store).limits);
-    const [around] = [...collectionsAround(start)].filter(([, parts]) => parts.length > 0);
-    if (around === undefined) continue;
-    note(
-      `warning: ${keyText(start)} belongs to a collection, and this command bypasses its indexes; put and del keep them, and "kvorum collection check --repair" mends them`,
-    );
-    return;
-  }
-}
+/** For the commands that cannot keep a collection's indexes, and so refuse its keys. */
+export const RAW_OPTION = ['--raw', 'allow keys of a collection, and bypass its indexes'] as const;

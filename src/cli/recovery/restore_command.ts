@@ -71,7 +71,7 @@ export function addRestore(program: Command, parent = program): void {
     )
     .option('--encrypt-key-file <file>', "file with the backup's encryption key")
     .option('--generation <n>', 'archive generation to restore, as shown by kvorum backup list')
-    .option('--at <time>', 'point in time to restore: 2026-12-18T10:00Z, "2026-12-18 10:00", 10:00, "2h ago"')
+    .option('--at <time>', 'point in time to restore: 2026-12-18T10:00Z, 10:00+01:00, "2h ago"')
     .option('--revision <n>', 'revision to restore')
     .addOption(configOption())
     .optionsGroup('For a new cluster:')

@@ -51,6 +51,7 @@ const RULES: readonly Rule[] = [
       '`kvorum backup verify --to PLACE` lists every damaged object; `kvorum backup list` shows other points to restore.',
   },
   // These messages name their own remedy.
+  { when: ({ message }) => message.includes('ask for a stale snapshot') },
   { reasons: ['etcd'] },
   { codes: ['CORRUPT'], reasons: ['interrupted', 'foreignAuditLog'] },
   { codes: ['CORRUPT'], command: /^restore/, advice: 'Restore from another snapshot or backup.' },
@@ -113,6 +114,10 @@ const RULES: readonly Rule[] = [
   {
     reasons: ['certificateRevoked', 'certificateExpired'],
     advice: 'The user needs a new certificate: `kvorum certs client NAME` issues one.',
+  },
+  {
+    when: ({ message }) => message.includes('pass raw: true'),
+    advice: '`kvorum put` and `del` keep the indexes of a record; `kvorum txn --raw` bypasses them.',
   },
   {
     when: ({ message }) => message.includes('over TLS only: connect'),

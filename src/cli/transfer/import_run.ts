@@ -122,7 +122,7 @@ export async function runImport(
       if (!globals.json) noteRefusals(writer.loader);
     }
     const shortfall = ending === 'complete' ? source.shortfall?.() : undefined;
-    if (shortfall !== undefined) throw new KvError('UNSUPPORTED', shortfall);
+    if (shortfall !== undefined) throw new KvError('INVALID_ARGUMENT', shortfall);
   };
 
   try {

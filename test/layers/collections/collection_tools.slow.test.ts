@@ -239,7 +239,8 @@ served('keeps the indexes when put and del write records, and refuses their keys
     ['put', ...key('indexes'), '[]'],
   ])
     assert.match((await cli(...args))[1], 'derives its index keys');
-  assert.match((await cli('incr', ...key('record', 9)))[1], 'bypasses its indexes');
+  assert.match((await cli('incr', ...key('record', 9)))[1], 'kvorum txn --raw');
+  assert.is((await cli('incr', '--raw', ...key('record', 9)))[0], 0);
   assert.match((await cli('del', ...key('record', 2)))[1], 'deleted');
   assert.match((await cli('del', '--prefix', ...key('record')))[1], 'deleted 2');
   await users.ready();

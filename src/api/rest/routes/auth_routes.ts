@@ -102,7 +102,8 @@ function keysOf(query: ParsedParams<typeof GRANT_QUERY>, kind: z.output<typeof p
   );
   // An unset variable must not widen a grant.
   if (end?.length === 0) throw invalidArgument('end is empty: use start alone for a range without an end');
-  return { key, prefix, start, end, permission: kind } as GrantKeys;
+  const given = Object.entries({ key, prefix, start, end }).filter(([, bound]) => bound !== undefined);
+  return { ...Object.fromEntries(given), permission: kind } as GrantKeys;
 }
 
 export const AUTH_ROUTES: readonly Route[] = [

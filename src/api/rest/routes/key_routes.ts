@@ -6,6 +6,7 @@
 import * as z from 'zod';
 import { internalsOf } from '../../../client/internals.ts';
 import { edited } from '../../../client/plain_view.ts';
+import { refuseCollectionKey } from '../../../client/requests/collection_keys.ts';
 import { MARK } from '../../../client/stored_value.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../../foundation/errors.ts';
@@ -93,8 +94,16 @@ const WITHOUT_RULES = 'write the value from a program, or give the node a larger
 const ENTRY_HEAP_BYTES = 300;
 
 const RULES_QUERY = {
-  keepIndexes: flag.describe("A key of a collection is written through the collection's rules, or refused."),
+  raw: flag.describe("Writes a key of a collection as it is, without keeping the collection's indexes."),
+  keepIndexes: flag.describe('The opposite of `raw`. Default: true.'),
 };
+
+/** @throws KvError INVALID_ARGUMENT */
+function keepsIndexes({ raw, keepIndexes }: ParsedParams<typeof RULES_QUERY>): boolean {
+  if (raw !== undefined && raw === keepIndexes)
+    throw invalidArgument('specify either raw or keepIndexes, not both');
+  return keepIndexes ?? !raw;
+}
 
 const Page = component(
   'Page',
@@ -158,7 +167,7 @@ function plainRecord(record: StoredRecord): StoredRecord {
 async function withKeptTypes(
   { api, request, options }: Pick<RoutedRequest, 'api' | 'request' | 'options'>,
   key: Uint8Array,
-  keepsIndexes: boolean | undefined,
+  followsRules: boolean,
 ): Promise<Uint8Array> {
   const { record } = await api.service.get(
     { key, ...readOptionsOf({ level: undefined, revision: undefined, at: undefined }) },
@@ -166,7 +175,7 @@ async function withKeptTypes(
   );
   // Without types to keep, only the check of the body is left, which a collection makes itself.
   const hasTypes = record !== undefined && bufferOf(record.value).includes(MARK);
-  if (!hasTypes && keepsIndexes && collectionKeyOf(key)?.section === 'record') return request.body;
+  if (!hasTypes && followsRules && collectionKeyOf(key)?.section === 'record') return request.body;
   const { bytes, losses } = await withHeapShare({ api, options }, WITHOUT_RULES, async (hold) => {
     hold('values', parsedBytesOf(request.body) + (record === undefined ? 0 : parsedBytesOf(record.value)));
     return edited(record?.value, request.body);
@@ -352,12 +361,12 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
             'appendRevision creates a new key and cannot be combined with a condition',
           );
         const life = { ttlMs, keepsTtl: keepTtl, lease };
+        const followsRules = keepsIndexes(query);
         const value =
-          query.keepTypes && !appendRevision
-            ? await withKeptTypes(call, key, query.keepIndexes)
-            : request.body;
-        const record = query.keepIndexes && !appendRevision && (await writeRecord(call, key, value, life));
+          query.keepTypes && !appendRevision ? await withKeptTypes(call, key, followsRules) : request.body;
+        const record = followsRules && !appendRevision && (await writeRecord(call, key, value, life));
         if (record) return record;
+        if (followsRules) refuseCollectionKey(key);
         const operation = {
           ...plainPut(key, value, ttlMs, lease),
           ...(appendRevision ? { appendRevision } : keepTtl && { keepTtl }),
@@ -380,8 +389,10 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
       answer: WriteResponse,
       async handle(call) {
         const key = storedKey(requireKey(call));
-        const record = call.query.keepIndexes && (await writeRecord(call, key, undefined, {}));
+        const followsRules = keepsIndexes(call.query);
+        const record = followsRules && (await writeRecord(call, key, undefined, {}));
         if (record) return record;
+        if (followsRules) refuseCollectionKey(key);
         const operation: Operation = { type: 'delete', key, end: undefined, prevKv: false };
         const { revision, results } = await writeIf(call, conditionOf(key, call.headers), operation);
         const [result] = results;
@@ -406,7 +417,7 @@ async function writeRecord(
   if (call.id.session !== 0)
     throw new KvError(
       'INVALID_ARGUMENT',
-      'keepIndexes may take several writes, so it needs If-Match instead of an idempotency key',
+      'a record of a collection may take several writes, so it needs If-Match instead of an idempotency key',
     );
   const { 'if-match': match, 'if-none-match': none = [] } = call.headers;
   const holds = (revision = 0): boolean =>

@@ -38,6 +38,7 @@ export const flag = z
   .transform((text) => YES.test(text))
   .optional()
   .meta({ type: 'boolean' });
+export const raw = z.boolean().optional().describe('Allows keys of a collection, and bypasses its indexes.');
 export const leaseText = z.string().describe('Hexadecimal.');
 
 export const WriteResponse = component('Written', z.object({ revision }));

@@ -6,7 +6,6 @@
  */
 import { findSimilarWord } from '../../../foundation/did_you_mean.ts';
 import { invalidArgument } from '../../../foundation/errors.ts';
-import { showValue } from '../../../foundation/schema_issues.ts';
 import { LEVELS } from './parameters.ts';
 
 /** No caller writes all the marks of a result as options. */
@@ -18,6 +17,7 @@ const OTHER_RESULTS = [
   ['lease', 'ttlMs'],
   ['id', 'fence', 'attempt', 'payload'],
 ];
+const MAX_SHOWN_LENGTH = 64;
 const LOGIN_FIELD = /^(user(name)?|pass(word)?|token)$/;
 
 export interface GivenNames {
@@ -27,18 +27,19 @@ export interface GivenNames {
 
 export class KnownNames {
   readonly names: readonly string[];
-  readonly #refusal: string;
+  readonly #call: string;
 
-  /** @param refusal Begins the message, such as `GET /v1/kv has no parameter`. */
-  constructor(refusal: string, names: readonly string[]) {
-    this.#refusal = refusal;
+  /** @param call The request's name in messages. */
+  constructor(call: string, names: readonly string[]) {
+    this.#call = call;
     this.names = names;
   }
 
   /** @throws KvError INVALID_ARGUMENT */
   check(name: string, given: GivenNames, strict: boolean | undefined): void {
     if (this.names.includes(name) || (!strict && this.#asksNothing(name, given))) return;
-    throw invalidArgument(`${this.#refusal} ${showValue(name)}${adviceOn(name, this.names)}`);
+    const shown = JSON.stringify(name.slice(0, MAX_SHOWN_LENGTH)).slice(1, -1);
+    throw invalidArgument(`${this.#call} has no option ${shown}${adviceOn(name, this.names)}`);
   }
 
   /** @throws KvError INVALID_ARGUMENT */

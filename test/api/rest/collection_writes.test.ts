@@ -1,0 +1,65 @@
+/** Every REST route that writes a record keeps its collection's indexes or refuses, unless it is raw. */
+import * as assert from 'uvu/assert';
+import { encodeTuple } from '../../../src/client/requests/tuples.ts';
+import { collection } from '../../../src/layers/collections.ts';
+import { test } from '../../support/suite.ts';
+import { startTestServer, type TestServer } from '../conformance/one_server.ts';
+import { RestClient } from './rest_client.ts';
+
+let testServer: TestServer;
+let rest: RestClient;
+test.before(async () => {
+  testServer = await startTestServer();
+  rest = new RestClient(testServer.tcp);
+});
+test.after(() => testServer.stop());
+
+const keyOf = (...parts: string[]): string => Buffer.from(encodeTuple(['collection', ...parts])).toString();
+const urlOf = (...parts: string[]): string => `kv?key=${encodeURIComponent(keyOf(...parts))}`;
+const putOf = (email: string): RequestInit => ({ method: 'PUT', body: JSON.stringify({ email }) });
+
+async function filled(name: string) {
+  const indexes = { email: { unique: true } };
+  const users = collection<{ email: string }>(testServer.server.store, name, { indexes });
+  for (const id of ['ann', 'bob']) await users.put(id, { email: id });
+  await users.ready();
+  return users;
+}
+
+test('keeps the indexes in a put, a delete and the delete of a tree', async () => {
+  const users = await filled('kept');
+  await rest.json(urlOf('kept', 'record', 'ann'), putOf('new'));
+  assert.is((await users.findOne('email', 'new'))?.id, 'ann');
+  await rest.json(urlOf('kept', 'record', 'eve'), putOf('bob'), 409);
+  await rest.json(urlOf('kept', 'record', 'bob'), { method: 'DELETE' });
+  assert.equal((await users.check()).problems, []);
+  await rest.json(`tree?prefix=${encodeURIComponent(keyOf('kept', 'record'))}`, { method: 'DELETE' });
+  assert.is(await testServer.server.store.count({ prefix: ['collection', 'kept', 'index'] }), 0);
+});
+
+test('refuses the writes that cannot keep the indexes', async () => {
+  await filled('refused');
+  const { revision } = await rest.json('status');
+  const key = keyOf('refused', 'record', 'ann');
+  await rest.post('batch', { operations: [{ type: 'put', key, value: '{}' }] }, 400);
+  await rest.post('txn', { then: [], else: [{ type: 'txn', then: [{ type: 'delete', key }] }] }, 400);
+  await rest.post('txn', { then: [{ type: 'deleteRange', prefix: keyOf('refused', 'record') }] }, 400);
+  await rest.post('increment', { key: keyOf('refused', 'record', 'count') }, 400);
+  await rest.json(`${urlOf('refused', 'record', 'ann')}&appendRevision`, putOf('new'), 400);
+  await rest.json(urlOf('refused', 'index', 'email', 'ann'), { method: 'DELETE' }, 400);
+  await rest.json(`${urlOf('refused', 'record', 'ann')}&raw&keepIndexes`, putOf('new'), 400);
+  assert.is((await rest.json('status')).revision, revision);
+});
+
+test('bypasses the indexes when the request says that it is raw', async () => {
+  const users = await filled('raw');
+  await rest.json(`${urlOf('raw', 'record', 'a')}&raw`, putOf('ann'));
+  await rest.json(`${urlOf('raw', 'record', 'b')}&keepIndexes=false`, putOf('ann'));
+  const put = (id: string) => [{ type: 'put', key: keyOf('raw', 'record', id), value: '{"email":"ann"}' }];
+  await rest.post('batch', { operations: put('c'), raw: true });
+  await rest.post('txn', { then: put('d'), raw: true });
+  for (const id of 'abcd') assert.equal(await users.get(id), { email: 'ann' });
+  assert.equal(await rest.post('increment', { key: keyOf('raw', 'record', 'n'), raw: true }), { value: 1 });
+});
+
+test.run();
