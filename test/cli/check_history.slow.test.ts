@@ -96,7 +96,7 @@ test('check-history exits with 2 and no stack trace on unreadable or undecidable
     [[`${directory}/absent.jsonl`], '', /absent\.jsonl: ENOENT/],
     [[directory], '', /EISDIR/],
     [['-', '--model', 'queue'], '', /--model is queue, allowed: register, cas-register, kv, txn/],
-    [['-', '--time-limit', '0'], '', /--time-limit is 0, allowed: seconds above 0/],
+    [['-', '--time-limit', '0'], '', /--time-limit is "0", allowed: a time/],
     [['-', '--bogus'], '', /unknown option/],
     [[], '', /missing required argument/],
   ];
@@ -116,7 +116,7 @@ test('check-history exits with 2 when its search times out', async () => {
   // A hard case for any checker: 100 operations of unknown outcome on one key, with non-unique values.
   const plan = { operations: 3_000, processes: 10, keys: 1, values: 3, writes: 0.4, cas: 0.2, unknown: 100 };
   const lines = simulate(plan, seeded(1)).map((event) => JSON.stringify(event));
-  const { status, stdout } = await run(['-', '--time-limit', '0.2'], lines.join('\n'));
+  const { status, stdout } = await run(['-', '--time-limit', '0.2s'], lines.join('\n'));
   assert.is(status, 2, stdout);
   assert.match(
     stdout,

@@ -118,7 +118,7 @@ test('the CLI promotes a learner, transfers leadership and removes a member', as
   assert.is(added, 'added as learner 4\n');
   const status = await kvorum(['status', '--endpoints', nodes[0]!.endpoint]);
   assert.match(status.stderr, new RegExp(`node 4 at 127\\.0\\.0\\.1:${ports[6]} does not answer`));
-  assert.match(await fails('member', 'promote', '4', '--timeout', '1500'), /LEARNER_NOT_READY|caught up/);
+  assert.match(await fails('member', 'promote', '4', '--timeout', '1500ms'), /LEARNER_NOT_READY|caught up/);
   await succeeds('member', 'remove', '4');
 });
 
@@ -169,9 +169,9 @@ test('kvorum status shows the remaining members and no leader when quorum is los
   const left = nodes.find(({ id }) => id !== leader.id && id !== 3)!;
   await gone.command.stop('SIGKILL');
   const status = await kvorum(['status', '--endpoints', left.endpoint]);
-  assert.is(status.status, 0, status.stderr);
+  assert.is(status.status, 1, status.stderr);
   assert.match(status.stderr, /no leader; if quorum/);
-  const put = await kvorum(['put', 'a', '1', '--endpoints', left.endpoint, '--timeout', '500']);
+  const put = await kvorum(['put', 'a', '1', '--endpoints', left.endpoint, '--timeout', '500ms']);
   assert.is(put.status, 1);
   assert.match(put.stderr, /`kvorum status`/);
 });

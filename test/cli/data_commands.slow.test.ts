@@ -111,7 +111,7 @@ test('kvorum put appends the revision to the key, or keeps its TTL, when asked t
 });
 
 test('expires a key that was put with --ttl', async () => {
-  await succeeds(['put', 'session', 'alice', '--ttl', '700']);
+  await succeeds(['put', 'session', 'alice', '--ttl', '700ms']);
   const expired = await eventually('the key to expire', async () => {
     const ended = await run(['get', 'session']);
     return ended.status === 2 ? ended : undefined;
@@ -218,14 +218,7 @@ test('kvorum txn prints the results of nested transactions and ranges', async ()
   await succeeds(['put', 'nest/b', '2']);
   const words = [
     ...['--if', 'version prefix nest/ = 1', '--then', 'get-prefix nest/ sort=value descend limit=1 counted'],
-    ...[
-      '--then',
-      'put nest/a 3 prev',
-      '--then',
-      'touch nest/x 1000',
-      '--then',
-      'del-range nest/b nest/c prev',
-    ],
+    ...['--then', 'put nest/a 3 prev', '--then', 'touch nest/x 1s', '--then', 'del-range nest/b nest/c prev'],
     ...['--then', 'txn if "exists nest/x" then "get nest/x" else "get-prefix nest/ keys"'],
   ];
   const out = await succeeds(['txn', ...words]);
@@ -313,7 +306,7 @@ test('kvorum bench prints its throughput and deletes its keys', async () => {
 
 test('a failed command exits with 1 and gives advice, as JSON on stderr with --json', async () => {
   const [port] = await freePorts(1);
-  const nobody = ['--endpoints', `127.0.0.1:${port}`, '--timeout', '400'];
+  const nobody = ['--endpoints', `127.0.0.1:${port}`, '--timeout', '400ms'];
   const human = await kvorum(['get', 'a', ...nobody]);
   assert.is(human.status, 1);
   assert.is(human.stdout, '');

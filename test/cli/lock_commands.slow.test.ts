@@ -84,9 +84,9 @@ test.after(async () => {
 });
 
 test('the CLI grants, shows and renews a lease, and revokes it with its keys', async () => {
-  const id = await succeeds(['lease', 'grant', '60000']);
+  const id = await succeeds(['lease', 'grant', '60000ms']);
   assert.match(id, /^[0-9a-f]{1,16}$/);
-  assert.is(await succeeds(['lease', 'grant', '60000', '--id', 'beef']), 'beef');
+  assert.is(await succeeds(['lease', 'grant', '60000ms', '--id', 'beef']), 'beef');
   await succeeds(['put', 'session/7', 'alice', '--lease', id]);
   assert.match(await succeeds(['lease', 'ttl', id, '--keys']), /^\d+ ms left of 60000 ms\nsession\/7$/);
   const shown = JSON.parse(await succeeds(['lease', 'ttl', id, '--keys', '--json']));
@@ -107,7 +107,7 @@ test('the CLI grants, shows and renews a lease, and revokes it with its keys', a
   assert.match(again.stderr, /LEASE_NOT_FOUND/);
   const lost = start(['lease', 'keep-alive', 'beef']);
   await lost.line(/kept alive/);
-  await succeeds(['lease', 'grant', '12000', '--id', 'cafe']);
+  await succeeds(['lease', 'grant', '12000ms', '--id', 'cafe']);
   const short = start(['lease', 'keep-alive', 'cafe']);
   await short.line(/kept alive/);
   await succeeds(['lease', 'revoke', 'cafe']);
@@ -149,7 +149,7 @@ test('on a signal, kvorum lock forwards it and releases the lock, or leaves the 
   const trap = 'trap "echo asked; exit 3" TERM; echo runs; while :; do sleep 0.05; done';
   const holder = start(['lock', 'job', '--', 'sh', '-c', trap]);
   await holder.line(/runs/);
-  const late = await run(['lock', 'job', '--wait', '200', '--', 'true']);
+  const late = await run(['lock', 'job', '--wait', '200ms', '--', 'true']);
   assert.is(late.status, 1);
   assert.match(late.stderr, /TIMEOUT/);
   const waiter = start(['lock', 'job', '--', 'true']);
@@ -176,7 +176,7 @@ test('kvorum lock stops its command on losing the lock, and takes over from a de
   const ended = await loser.ended;
   assert.is(ended.status, 1);
   assert.match(ended.stderr, /lock lost[\s\S]*LEASE_EXPIRED/);
-  const dead = start(['lock', 'lost', '--ttl', '1000', '--', 'sh', '-c', 'echo "runs $$"; exec sleep 60']);
+  const dead = start(['lock', 'lost', '--ttl', '1000ms', '--', 'sh', '-c', 'echo "runs $$"; exec sleep 60']);
   const pid = Number((await dead.line(/runs/)).split(' ')[1]);
   dead.child.kill('SIGKILL');
   await succeeds(['lock', 'lost', '--', 'true']);

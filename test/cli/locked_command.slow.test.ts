@@ -209,7 +209,7 @@ test('takes a free lock with --wait 0, and exits with its own status when the lo
     ['lock free --wait 0 -- echo ran', 0, 'ran\n'],
     ['lock busy --wait 0 -- echo ran', 75, ''],
     ['elect busy me --wait 0', 75, ''],
-    ['lock busy --wait 1 --held-status 0 -- echo ran', 0, ''],
+    ['lock busy --wait 1ms --held-status 0 -- echo ran', 0, ''],
     ['lock free --wait 0 --held-status 256 -- echo ran', 1, ''],
     ['lock free --held-status 9 -- echo ran', 1, ''],
   ] as const) {

@@ -92,7 +92,7 @@ test('a raised alarm rejects writes until the CLI clears it', async () => {
 
 test('restores a snapshot of a running cluster into a working node with all the data', async () => {
   for (let i = 0; i < 20; i++) await run(0, 'put', `kept/${i}`, `value ${i}`);
-  const lease = JSON.parse((await run(0, 'lease', 'grant', '600000', '--json')).stdout).lease;
+  const lease = JSON.parse((await run(0, 'lease', 'grant', '600000ms', '--json')).stdout).lease;
   await run(0, 'put', 'leased', 'x', '--lease', lease);
   await run(0, 'quota', 'set', 'kept/', '--keys', '20');
   const file = join(directory, 'backup.snapshot');

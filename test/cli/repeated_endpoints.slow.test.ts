@@ -96,7 +96,7 @@ test('fails over when the last accepts connections and never answers', async () 
 test('fails over in commands for operators and in the shell, whose lines may name their own', async () => {
   const flags = flagsOf([a, down]);
   assert.match((await kvorum([...flags, 'member', 'list'])).stdout, down);
-  const input = `put line v\nget line\nget line --endpoints ${down} --timeout 300\n`;
+  const input = `put line v\nget line\nget line --endpoints ${down} --timeout 300ms\n`;
   const { stdout, stderr } = await kvorum([...flags, 'shell'], { input });
   assert.match(stdout, /^v$/m);
   assert.match(stderr, /line 3 failed/);

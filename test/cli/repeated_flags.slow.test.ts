@@ -65,9 +65,9 @@ const FLAGS = treeOf(PROGRAM)
       .map((option) => ({ path: commandPath(command), option, command }));
   });
 
-test('accumulates a list, and takes the last value of any other flag with a warning', () => {
+test('accumulates a list, refuses a second selection, and takes the last value of any other flag with a warning', () => {
   const lists = new Set<string>();
-  const refused: unknown[] = [];
+  const refused = new Set<string>();
   for (const { path, option } of FLAGS.filter(({ option }) => option.required || option.optional)) {
     const [first, second] = option.argChoices ?? ['71', '72'];
     const {
@@ -75,7 +75,7 @@ test('accumulates a list, and takes the last value of any other flag with a warn
       error,
       warnings = '',
     } = parsed(path, option, [option.long!, first!, `${option.long}=${second}`]);
-    if (error !== undefined) refused.push(option.long);
+    if (error !== undefined) refused.add(option.flags);
     // Its warning depends on what the nodes answer.
     else if (option.long === '--endpoints') assert.equal([value, warnings], [second, '']);
     else if (value === second) {
@@ -87,7 +87,18 @@ test('accumulates a list, and takes the last value of any other flag with a warn
       lists.add(option.flags);
     }
   }
-  assert.equal(refused, ['--redis-match', '--redis-sessions']);
+  assert.equal([...refused].sort(), [
+    '--collection <name>',
+    '--end <key>',
+    '--from <url>',
+    '--operation <name>',
+    '--prefix <prefix>',
+    '--redis-match <pattern>',
+    '--redis-sessions [prefix]',
+    '--start <key>',
+    '--state <state>',
+    '--to <key>',
+  ]);
   assert.equal([...lists].sort(), [
     '--action <names>',
     '--cluster <list>',
@@ -158,7 +169,7 @@ test('reaches only the cluster of the last --endpoints, even when that one is do
   const [earlier, last] = [await start(), await start()];
   try {
     const alias = ['--endpoints', earlier.clientAddress];
-    const down = ['--endpoints', `127.0.0.1:${await freePort()}`, '--timeout', '500'];
+    const down = ['--endpoints', `127.0.0.1:${await freePort()}`, '--timeout', '500ms'];
     const failed = await kvorum([...alias, ...down, 'put', 'k', 'v', '--json']);
     assert.is(failed.status, 1);
     assert.ok(JSON.parse(failed.stderr).error, 'the error output is one document');

@@ -73,7 +73,7 @@ test('parses each txn operation, and rejects invalid ones', () => {
   assert.equal(parseOperation('put a ""'), { type: 'put', key: 'a', value: '' });
   assert.equal(parseOperation('del a'), { type: 'delete', key: 'a' });
   assert.equal(parseOperation('get a'), { type: 'get', key: 'a' });
-  assert.equal(parseOperation('put a b prev keep-lease ttl=5'), {
+  assert.equal(parseOperation('put a b prev keep-lease ttl=5ms'), {
     type: 'put',
     key: 'a',
     value: 'b',
@@ -83,7 +83,7 @@ test('parses each txn operation, and rejects invalid ones', () => {
   });
   assert.equal(parseOperation('keep a prev'), { type: 'put', key: 'a', ignoreValue: true, prevKv: true });
   assert.equal(parseOperation('increment a'), { type: 'increment', key: 'a' });
-  assert.equal(parseOperation('increment a ttl=5 by=-2 keep-ttl'), {
+  assert.equal(parseOperation('increment a ttl=5ms by=-2 keep-ttl'), {
     type: 'increment',
     key: 'a',
     by: -2,
@@ -140,7 +140,7 @@ test('parses each txn operation, and rejects invalid ones', () => {
     'increment a by=1.5',
     'increment a prev',
     'touch a',
-    'touch a 1 2',
+    'touch a 1s 2',
     'txn',
     'txn if "exists a"',
     'txn then',
@@ -193,6 +193,11 @@ test('prints bytes as text or else base64, and sizes table columns to the widest
 test('accepts a printed lease ID with a 0x prefix, even when its top bit is set', () => {
   for (const lease of [16n, 2n ** 63n - 1n, -(2n ** 63n), -1n])
     assert.is(Reflect.get(parseCondition(`lease a = 0x${leaseText(lease)}`), 'lease'), lease);
+});
+
+test('rejects a duration without a unit in an operation', () => {
+  for (const text of ['touch a 3600', 'put a b ttl=3600', 'increment a ttl=3600'])
+    assert.throws(() => parseOperation(text), /write 3600s or 3600ms/);
 });
 
 test.run();

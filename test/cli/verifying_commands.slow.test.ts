@@ -140,7 +140,7 @@ test('audit show parses --since like every other time option', () =>
     ['audit', 'show', at('audit'), '--operation', 'put', '--since'],
     [
       [['2 hours ago'], 0, /put colour/],
-      [['3600000'], 0, /put colour/],
+      [['3600000'], 1, /allowed: a time such as/],
       [['now'], 0, /^$/],
       [['2026-02-30'], 1, /allowed: a time such as/],
     ],

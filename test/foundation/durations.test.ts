@@ -1,10 +1,10 @@
 /** Tests the parsing of human-readable durations. */
 import * as assert from 'uvu/assert';
-import { formatDuration, parseDurationMs, parseRetentionMs } from '../../src/foundation/durations.ts';
+import { formatDuration, parseDurationMs } from '../../src/foundation/durations.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { test } from '../support/suite.ts';
 
-test('parses durations with a unit in any case, and defaults to milliseconds', () => {
+test('parses durations with a unit in any case', () => {
   const typed: readonly [text: string, ms: number][] = [
     ['500ms', 500],
     ['5s', 5_000],
@@ -13,7 +13,6 @@ test('parses durations with a unit in any case, and defaults to milliseconds', (
     ['10m', 600_000],
     ['10min', 600_000],
     ['2d', 172_800_000],
-    ['30000', 30_000],
   ];
   for (const [text, ms] of typed) assert.is(parseDurationMs('--ttl', text), ms, text);
   assert.is(parseDurationMs('touch', '0', 0), 0);
@@ -27,19 +26,20 @@ test('parses durations with a unit in any case, and defaults to milliseconds', (
   }
 });
 
-test('reads the unit M as minutes, except in a retention period', () => {
-  assert.is(parseDurationMs('--ttl', '6M'), 360_000);
-  assert.throws(() => parseRetentionMs('--keep', '6M'), /minutes or months: write 6m or 180d/);
-  assert.equal([parseRetentionMs('--keep', '6MIN'), parseRetentionMs('--keep', '6MS')], [360_000, 6]);
+test('refuses the unit M, and names the spellings for minutes and for months', () => {
+  assert.throws(() => parseDurationMs('--ttl', '6M'), /minutes or months: write 6m or 180d/);
+  assert.equal([parseDurationMs('--keep', '6MIN'), parseDurationMs('--keep', '6MS')], [360_000, 6]);
 });
 
-test('rejects a retention period without a unit when it is below one day', () => {
-  for (const text of ['30', ' 0.5 ', '2592000'])
-    assert.throws(() => parseRetentionMs('--keep', text), /needs a unit/);
-  assert.equal(
-    [parseRetentionMs('--keep', '30d'), parseRetentionMs('--keep', '604800000')],
-    [2_592_000_000, 604_800_000],
-  );
+test('refuses a number without a unit unless its name ends in Ms', () => {
+  for (const text of ['30', ' 0.5 ', '604800000'])
+    assert.throws(() => parseDurationMs('--keep', text), /needs a unit: write [\d.]+s or [\d.]+ms/);
+  assert.is(parseDurationMs('tickMs', '30'), 30);
+});
+
+test('refuses a timestamp in seconds or milliseconds', () => {
+  for (const text of ['1799175891s', '1799175891123ms'])
+    assert.throws(() => parseDurationMs('--ttl', text), /timestamp/);
 });
 
 test('formats durations without rounding', () => {

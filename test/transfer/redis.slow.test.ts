@@ -126,7 +126,10 @@ test('gives every string its bytes and expiry, and counts the rest, when a datab
   await redis.pipeline().hset('h', 1, 1).xadd('x', '*', 1, 1).exec();
   const data = newDirectory();
   const startedMs = Date.now();
-  const { leftOut, stderr } = await imported(data, [url]);
+  const partial = await kvorum(['--data', newDirectory(), 'import', '--from', url]);
+  assert.is(partial.status, 1);
+  assert.match(partial.stderr, /leaves out .*lists.*--redis-partial/);
+  const { leftOut, stderr } = await imported(data, [url, '--redis-partial']);
   // An expiry travels as a TTL, so it may move by as long as the import takes.
   const importMs = Date.now() - startedMs;
   assert.equal(leftOut, {
@@ -140,7 +143,7 @@ test('gives every string its bytes and expiry, and counts the rest, when a datab
     streams: 1,
   });
   assert.match(stderr, `leaving out base64:${btoa('huge\n')}, one of the values over 8 MiB`);
-  const again = await imported(data, [url]);
+  const again = await imported(data, [url, '--redis-partial']);
   assert.equal([again.written, again.unchanged], [0, keys.length]);
 
   await using store = await open({ path: data });
@@ -172,7 +175,7 @@ test('turns hashes into JSON, and leaves out those that JSON cannot hold, when a
   await redis.hset('huge', 'x', 'x'.repeat(MAX_VALUE_BYTES));
   await redis.hset('huge when escaped', 'x', '\0'.repeat(MAX_VALUE_BYTES / 4));
   const data = newDirectory();
-  const { written, leftOut } = await imported(data, [url, '--redis-hashes']);
+  const { written, leftOut } = await imported(data, [url, '--redis-hashes', '--redis-partial']);
   assert.equal([written, leftOut], [2, { 'hashes that are not UTF-8': 2, 'values over 8 MiB': 2 }]);
   await using store = await open({ path: data });
   const [large, small] = [await store.getEntry('large'), await store.getEntry('small')];

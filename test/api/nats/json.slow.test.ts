@@ -5,6 +5,8 @@
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
+import { encodeTuple } from '../../../src/client/requests/tuples.ts';
+import { collection } from '../../../src/layers/collections.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { test } from '../../support/suite.ts';
 import { NatsLab } from './nats_lab.ts';
@@ -48,7 +50,7 @@ if (binaries !== undefined) {
     assert.is(missing.body.code, 'NOT_FOUND');
   });
 
-  for (const life of [{ ttl: '1h' }, { ttl: 3_600_000 }, { ttlMs: 3_600_000 }])
+  for (const life of [{ ttl: '1h' }, { ttlMs: 3_600_000 }])
     test(`takes ${JSON.stringify(life)} in every call with a time to live`, async () => {
       const key = `life/${JSON.stringify(life)}`;
       const put = { type: 'put', key, value: '1' };
@@ -62,7 +64,7 @@ if (binaries !== undefined) {
         ['txn', { then: [{ type: 'increment', key, ...life }] }],
       ] as const;
       for (const [call, body] of writes) {
-        await ask('put', { key, value: '1', ttlMs: 0 });
+        await ask('put', { key, value: '1' });
         assert.not.ok((await ask('get', { key })).body.expiresAtMs);
         assert.is((await ask(call, body)).body.code, undefined, call);
         const leftMs = (await ask('get', { key })).body.expiresAtMs - Date.now();
@@ -93,9 +95,9 @@ if (binaries !== undefined) {
       assert.is((await ask('get', `{"key":${key}}`)).body.value, '7');
   });
 
-  test('lists the allowed fields of a NATS JSON call, and rejects invalid JSON', async () => {
+  test('names the nearest field of a NATS JSON call, and rejects invalid JSON', async () => {
     const wrong = await ask('compact', { revison: 5 });
-    assert.is(wrong.header('Nats-Service-Error'), 'unknown field "revison", allowed: revision, physical');
+    assert.is(wrong.header('Nats-Service-Error'), 'the call has no option revison: use revision');
     assert.is((await ask('get', '{"key":')).header('Nats-Service-Error-Code'), '400');
     assert.is((await ask('snapshot', {})).header('Kvorum-Code'), 'UNSUPPORTED');
     const bytes = await lab.message('put', Uint8Array.of(0));
@@ -123,6 +125,33 @@ if (binaries !== undefined) {
       (await ask('member-update', { clientAddress: '127.0.0.1:7999' })).header('Kvorum-Code'),
       'INVALID_ARGUMENT',
     );
+  });
+
+  test('refuses a NATS put with an unclear or zero time to live', async () => {
+    for (const life of [{ ttl: 3600 }, { ttl: '6M' }, { ttlMs: 0 }])
+      assert.is((await ask('put', { key: 'unclear', value: '1', ...life })).body.code, 'INVALID_ARGUMENT');
+    assert.is((await ask('get', { key: 'unclear' })).body.code, 'NOT_FOUND');
+  });
+
+  test('takes an entry back over NATS, unless it would lose its expiry', async () => {
+    await ask('put', { key: 'back', value: '1', ttl: '1h' });
+    const entry = (await ask('get', { key: 'back' })).body;
+    assert.match((await ask('put', { ...entry, value: '2' })).body.detail, 'add keepTtl or ttl');
+    await ask('put', { ...entry, value: '2', keepTtl: true, level: 'eventual' });
+    const { value, expiresAtMs } = (await ask('get', { key: 'back' })).body;
+    assert.equal([value, expiresAtMs], ['2', entry.expiresAtMs]);
+    assert.ok((await ask('delete', entry)).body.revision);
+  });
+
+  test('keeps the indexes of a collection that a NATS call writes to', async () => {
+    const { store } = lab.testServer.server;
+    const users = collection<{ email: string }>(store, 'users', { indexes: { email: { unique: true } } });
+    await users.put(1, { email: 'old' });
+    const keyBase64 = Buffer.from(encodeTuple(['collection', 'users', 'record', 1])).toString('base64');
+    await ask('put', { keyBase64, value: '{"email":"new"}' });
+    assert.is((await users.findOne('email', 'new'))?.id, 1);
+    const operations = [{ type: 'delete', key: keyBase64, keyEncoding: 'base64' }];
+    assert.is((await ask('batch', { operations })).body.code, 'INVALID_ARGUMENT');
   });
 
   test('a lock request over NATS does not wait unless the client gives a wait time', async () => {

@@ -41,8 +41,8 @@ test("REST increment keeps the counter's TTL unless a new one is given", async (
   await rest.post('increment', { key: 'brief', ttlMs: 900_000, keepTtl: true });
   const { results } = await rest.post('txn', { then: [{ type: 'increment', key: 'brief', by: -2 }] });
   assert.equal([results, await expiry()], [[{ type: 'increment', value: 1 }], first]);
-  assert.equal(await rest.post('increment', { key: 'brief', ttlMs: 0 }), { value: 2 });
-  assert.is(await expiry(), undefined);
+  await rest.post('increment', { key: 'brief', ttlMs: 0 }, 400);
+  assert.is(await expiry(), first);
 });
 
 test('REST increment rejects a non-numeric value, an invalid key or an unknown field', async () => {

@@ -4,7 +4,6 @@ import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import { richCodec } from '../../../src/client/rich_codec.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { queue } from '../../../src/layers/queue.ts';
-import { warningsOf } from '../../client/options/words.ts';
 import { claimed, drain } from '../../layers/queue/queue_lab.ts';
 import { killAll, kvorum, reuseCommandProcess } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
@@ -343,10 +342,9 @@ test('says that a queue is empty when its name may be misspelt, and still pauses
   assert.equal(await rest.post('queues/mails/resume'), { paused: false });
 });
 
-test('warns on the node when a request has a timestamp in place of a duration', async () => {
-  const ms = Date.parse('2027-03-01');
-  for (const request of [() => add(`delay=${ms}`), () => rest.post('increment', { key: 'n', ttlMs: ms })])
-    assert.match((await warningsOf(request)).join(), 'looks like the timestamp');
+test('refuses a timestamp in place of a delay', async () => {
+  const { detail } = await rest.post(`queues/mails/jobs?delay=${Date.parse('2027-03-01')}ms`, {}, 400);
+  assert.match(detail, 'timestamp');
 });
 
 test.run();

@@ -146,10 +146,16 @@ test('answers each line and exits when the pipe stays open', async () => {
 });
 
 test('deletes everything without a question when there is no terminal', async () => {
-  const lines = ['put a 1', 'del --all', 'put a 1', `txn --then 'del-prefix ""'`, 'count'];
+  const lines = ['put a 1', 'del --all', 'put a 1', `txn --then 'del-prefix ""' --yes`, 'count'];
   assert.match((await run(lines.join('\n'))).stdout, /deleted 1\n0\n$/);
   const { stderr } = await run(`del a --yes\ntxn --then 'del a' --yes`);
   assert.is(stderr.split('--yes applies only').length, 3);
+});
+
+test('refuses an empty prefix in a txn without a terminal, unless it has --yes', async () => {
+  const { stdout, stderr } = await run(`put a 1\ntxn --then 'del-prefix ""'\nget a`);
+  assert.match(stderr, 'the prefix is empty; add --yes');
+  assert.not.match(stdout, 'deleted');
 });
 
 test('incr adds signed amounts, and keeps or sets the expiry as asked', async () => {

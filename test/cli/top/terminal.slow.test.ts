@@ -141,7 +141,7 @@ test('kvorum top prints a single table when the output is not an interactive ter
   );
   assert.is(leader, 1);
   assert.is(all[0].writesPerSecond, 0);
-  assert.is((await kvorum(['top', '--interval', '5', '--endpoints', node.endpoint])).status, 1);
+  assert.is((await kvorum(['top', '--interval', '5ms', '--endpoints', node.endpoint])).status, 1);
 });
 
 test.after(killAll);

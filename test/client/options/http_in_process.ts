@@ -31,7 +31,6 @@ export function httpOf(
     ports,
     service,
     methods,
-    strict: limits.strict,
     onError,
     maxValues: maxRequestValues(limits),
   });

@@ -1,24 +1,22 @@
 /**
- * Crosses every REST route, JSON call over NATS and path of etcd's JSON gateway with every option name. Each
- * name has an effect, is refused, or is warned of. The routes come from the servers' own tables.
+ * Crosses every REST route and JSON call over NATS with every option name. Each
+ * name has an effect or is refused. The routes come from the servers' own tables.
  */
 
 import * as assert from 'uvu/assert';
-import { GATEWAY_PATHS } from '../../../src/api/etcd/gateway.ts';
 import { jsonRequest, ROUTE_BY_CALL } from '../../../src/api/nats/json_calls.ts';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
 import type { Route } from '../../../src/api/rest/routing/route.ts';
-import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { BusMessage } from '../../../src/foundation/nats/bus.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
-import { codeOf, codeOfSync, failureOf, rejects } from '../../support/outcomes.ts';
+import { codeOfSync, failureOf, rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
 import { until } from '../../support/waiting.ts';
 import { crossSite } from './crossing.ts';
 import { httpOf, type Send } from './http_in_process.ts';
 import { BODY_SITES } from './sites.ts';
-import { knownWords, ownName, PUBLIC_NAMES, WORDS, warningsOf } from './words.ts';
+import { knownWords, ownName, WORDS } from './words.ts';
 import { LEASE, startWorld, type World } from './world.ts';
 
 type Query = Readonly<Record<string, string | undefined>>;
@@ -103,7 +101,7 @@ async function observed(route: Route, query: Query): Promise<string> {
 }
 
 for (const route of ROUTES)
-  test(`REST route ${nameOf(route)} honors, rejects or warns about every parameter`, async () => {
+  test(`REST route ${nameOf(route)} honors or rejects every parameter`, async () => {
     await using world = await startWorld();
     using http = httpOf(world);
     const names = Object.keys(route.parameters.query);
@@ -118,29 +116,30 @@ for (const route of ROUTES)
     assert.equal(known.sort(), names.toSorted());
     if (route.body === undefined && route.bytes === undefined) {
       assert.equal(
-        await knownWords((fields) => send({ strict: '1' }, JSON.stringify(fields)), {}, PUBLIC_NAMES),
+        await knownWords(
+          (fields) => send({ strict: '1' }, JSON.stringify(fields)),
+          {},
+          WORDS.filter((word) => word !== 'strict' && !names.includes(word)),
+        ),
         [],
       );
       await rejects(send({ strict: '1' }, 'ttl=5s'), 'INVALID_ARGUMENT');
     }
-    const own = { [ownName()]: '1' };
-    assert.match((await failureOf(send({ ...own, strict: '1' }))).message, 'has no option applicationField');
-    if (route.isStrict) return assert.match((await failureOf(send(own))).message, 'has no option');
-    assert.is((await warningsOf(() => codeOf(send(own)))).length, 1);
+    assert.match((await failureOf(send({ [ownName()]: '1' }))).message, 'has no option applicationField');
 
     if (names.length === 0) return;
     const plain = await observed(route, base);
-    assert.is(await observed(route, { ...base, ...own }), plain);
     for (const name of names) {
-      assert.ok(synonymsOf(name), `${name} is not in the vocabulary`);
       assert.match(
         (await failureOf(http.send(route.method, `${urlOf(route, { [name]: '1' })}&${name}=0`))).message,
         'twice',
       );
       // This store has no queue. api/rest/inspection.test.ts pages through some.
       if (route.path.startsWith('/v1/queues')) continue;
-      // It has no collection either. collection_tools.slow.test.ts writes to one.
-      if (name === 'keepIndexes') continue;
+      // It has no collection either. api/rest/collection_writes.test.ts writes to one.
+      if (name === 'keepIndexes' || name === 'raw') continue;
+      // It always has a leader. cli/broken_cluster.slow.test.ts asks a node without one.
+      if (name === 'stale') continue;
       // Nor has it a rich value. cli/rich_values.slow.test.ts reads and writes one.
       if (name === 'plain' || name === 'keepTypes') continue;
       // Nor a voter that is down. api/member_removal.slow.test.ts forces a removal beside one.
@@ -181,8 +180,8 @@ function restStore(world: World): Store {
 }
 
 for (const site of BODY_SITES)
-  test(`the JSON body of ${site.name} honors, rejects or warns about every field`, () =>
-    crossSite(site, restStore, (name) => !name.endsWith('Encoding')));
+  test(`the JSON body of ${site.name} honors or rejects every field`, () =>
+    crossSite(site, restStore, (name) => !name.endsWith('Encoding') && name !== 'raw'));
 
 test('decodes every field of a key selection that is marked as base64', async () => {
   await using world = await startWorld();
@@ -202,9 +201,9 @@ test('REST bodies reject every unknown field when the server is strict', async (
   const { send } = httpOf(world);
   const addresses = { peerAddress: '127.0.0.1:1', clientAddress: '127.0.0.1:2' };
   const bodies: Readonly<Record<string, object>> = {
-    'POST /v1/txn': { compare: [], then: [], else: [] },
-    'POST /v1/batch': { operations: [] },
-    'POST /v1/increment': { key: 'n', by: 1, ttlMs: 0, keepTtl: true },
+    'POST /v1/txn': { compare: [], then: [], else: [], raw: true },
+    'POST /v1/batch': { operations: [], raw: true },
+    'POST /v1/increment': { key: 'n', by: 1, ttlMs: 1, keepTtl: true, raw: true },
     'POST /v1/members': addresses,
     'PUT /v1/members/{id}': addresses,
     'POST /v1/users': { name: 'n', password: null },
@@ -235,34 +234,13 @@ test('a JSON call over NATS forwards each field to its REST route or rejects it'
   }
 });
 
-test("the JSON gateway accepts a message's own fields, and rejects or warns about others", async () => {
-  await using world = await startWorld();
-  await using strict = await startWorld(true);
+test('the JSON gateway ignores unknown fields and parameters, even on a strict server', async () => {
+  await using world = await startWorld(true);
   using http = httpOf(world);
-  using strictHttp = httpOf(strict);
-  for (const [path, method] of Object.entries(GATEWAY_PATHS)) {
-    const fields = http.methods.get(method)!.request.fields.map(({ name }) => name);
-    const isField = (word: string): boolean =>
-      fields.some(
-        (name) => name === word || name.replace(/_(\w)/g, (_, next: string) => next.toUpperCase()) === word,
-      );
-    const others = WORDS.filter((word) => !isField(word));
-    assert.equal(
-      await knownWords((body) => post(strictHttp.send, `/v3/${path}`, body), {}, others),
-      [],
-      path,
-    );
-    await rejects(post(http.send, `/v3/${path}?prefix=true`, {}), 'INVALID_ARGUMENT');
-  }
-  const put = { key: base64('a'), value: base64('2') };
-  const nested = (more: object): object => ({ success: [{ request_put: { ...put, ...more } }] });
-  assert.match(
-    (await failureOf(post(http.send, '/v3/kv/txn', nested({ ttl: 5 })))).message,
-    'has no option ttl',
-  );
-  assert.is((await warningsOf(() => post(http.send, '/v3/kv/txn', nested({ [ownName()]: 1 })))).length, 1);
+  const unknown = Object.fromEntries(['ttl', 'prefix', ownName()].map((name) => [name, 5]));
+  const put = { key: base64('a'), value: base64('2'), ...unknown };
+  await post(http.send, '/v3/kv/txn?prefix=true', { success: [{ request_put: put }], ...unknown });
   assert.is(Buffer.from((await world.store.get('a'))!).toString(), '2');
-  await rejects(post(strictHttp.send, '/v3/kv/txn', nested({ [ownName()]: 1 })), 'INVALID_ARGUMENT');
 });
 
 test('rejects a request when part of it would be ignored or misread', async () => {
@@ -270,28 +248,21 @@ test('rejects a request when part of it would be ignored or misread', async () =
   const { send } = httpOf(world);
   const before = await world.observe(() => undefined);
   const put = `{"key":"YQ==","value":"Mg=="}`;
-  const many = JSON.stringify(
-    Object.fromEntries(
-      Array.from({ length: 10_001 }, (_, at) => [`applicationField${at % 2}${'x'.repeat(64)}${at}`, 1]),
-    ),
-  );
   const requests: readonly [says: string, ...Parameters<Send>][] = [
     ['remove key or end', 'GET', '/v1/kv?key=a&end=z'],
     ['has no option expires', 'PUT', '/v1/kv/a?expires=5'],
     ['ttlMs is "5s"', 'PUT', '/v1/kv/a?ttlMs=5s'],
-    ['either ttl or ttlMs', 'PUT', '/v1/kv/a?ttl=5s&ttlMs=9000&strict'],
-    ['either ttl or ttlMs', 'POST', '/v1/leases?ttl=5s&ttlMs=0&strict'],
+    ['either ttl or ttlMs', 'PUT', '/v1/kv/a?ttl=5s&ttlMs=9000'],
+    ['either ttl or ttlMs', 'POST', '/v1/leases?ttl=5s&ttlMs=0'],
     ['has no option recurse', 'DELETE', '/v1/kv/a?recurse'],
     ['has no option end', 'DELETE', '/v1/kv?key=a&end=z'],
     ['has no option cas', 'DELETE', '/v1/kv/a?cas=2'],
     ['has no option revision', 'GET', '/v1/watch?revision=2'],
     ['has no option by', 'POST', '/v1/increment?by=5', { body: '{"key":"a"}' }],
-    ['has no option prefix', 'GET', '/v1/kv', { body: '{"prefix":"p"}' }],
-    ['has no option id', 'POST', '/v1/leases?ttl=5s', { body: 'id=9' }],
+    ['takes prefix in the URL', 'GET', '/v1/kv', { body: '{"prefix":"p"}' }],
+    ['takes id in the URL', 'POST', '/v1/leases?ttl=5s', { body: 'id=9' }],
     ['has no option compare', 'POST', '/v1/batch', { body: '{"operations":[],"compare":[]}' }],
-    ['has no option prefix', 'POST', '/v3/kv/deleterange', { body: '{"key":"YQ==","prefix":true}' }],
-    ['has no option revision', 'POST', '/v3/watch', { body: '{"create_request":{"revision":2}}' }],
-    ['has no time zone', 'GET', '/v1/kv?at=2026-01-02T10:00&strict'],
+    ['with a time zone', 'GET', '/v1/kv?at=2026-01-02T10:00'],
     ['remove key or prefix', 'GET', '/v1/watch?key=a&prefix=p'],
     ['either key or keyBase64', 'DELETE', '/v1/kv?key=a&keyBase64=eg'],
     ['either prefix or prefixBase64', 'PUT', '/v1/quotas?prefix=a&prefixBase64=eg'],
@@ -320,16 +291,13 @@ test('rejects a request when part of it would be ignored or misread', async () =
     ],
     ['not valid JSON', 'POST', '/v1/increment', { body: Buffer.from('{"key":"\u00ff"}', 'latin1') }],
     ['unpaired UTF-16 surrogate', 'POST', '/v1/increment', { body: '{"key":"\\ud800"}' }],
-    ['has no option content', 'DELETE', '/v1/kv/a?strict', { body: 'text' }],
+    ['takes no body', 'DELETE', '/v1/kv/a', { body: 'text' }],
     ['too many messages', 'POST', '/v3/kv/put', { body: `${put}\n${put}` }],
     ['conflicts with range_end', 'POST', '/v3/kv/range', { body: '{"range_end":"YQ==","rangeEnd":"eg=="}' }],
     ['conflicts with version', 'POST', '/v3/kv/txn', { body: '{"compare":[{"version":1,"value":"eg=="}]}' }],
-    ['unknown fields', 'POST', '/v3/kv/put', { body: many }],
   ];
-  await warningsOf(async () => {
-    for (const [says, ...request] of requests)
-      assert.match((await rejects(send(...request), 'INVALID_ARGUMENT')).message, says);
-  });
+  for (const [says, ...request] of requests)
+    assert.match((await rejects(send(...request), 'INVALID_ARGUMENT')).message, says);
   assert.is(await world.observe(() => undefined), before);
 });
 

@@ -60,7 +60,7 @@ export async function checkHistories(directory: string): Promise<string[]> {
   const findings: string[] = [];
   for (const { file, model } of HISTORY_FILES) {
     const words = ['check-history', join(directory, file), '--model', model];
-    const command = new Command([...words, '--time-limit', String(CHECK_SECONDS)]);
+    const command = new Command([...words, '--time-limit', `${CHECK_SECONDS}s`]);
     const timer = setTimeout(() => command.child.kill('SIGKILL'), 2 * CHECK_SECONDS * 1000);
     const { status, stdout, stderr } = await command.ended;
     clearTimeout(timer);

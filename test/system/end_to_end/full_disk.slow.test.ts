@@ -78,7 +78,7 @@ test('fails writes with NO_SPACE but serves reads on a full disk, and recovers w
 
   assert.is(Buffer.from((await store.get('before')) ?? '').toString(), 'there was room');
   assert.ok(await store.get('fill/00000', { level: 'eventual' }));
-  const flags = ['--endpoints', node.endpoint, '--timeout', '1500'];
+  const flags = ['--endpoints', node.endpoint, '--timeout', '1500ms'];
   // The store may have freed some space, and it accepts writes that still fit. Only a few of this size can.
   let larger = 0;
   await eventually('the disk to be full for good', async () => {

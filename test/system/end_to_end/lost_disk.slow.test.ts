@@ -34,7 +34,15 @@ test('an initial member with a wiped disk refuses to start, and can rejoin as a 
 
   await cluster.start(1);
   assert.is(Buffer.from((await store.get('order'))!).toString(), 'paid');
-  const removed = await kvorum(['member', 'remove', '2', '--endpoints', endpointOf(1), '--timeout', '20000']);
+  const removed = await kvorum([
+    'member',
+    'remove',
+    '2',
+    '--endpoints',
+    endpointOf(1),
+    '--timeout',
+    '20000ms',
+  ]);
   assert.is(removed.status, 0, removed.stderr);
   rmSync(data, { recursive: true });
   await cluster.start(2, { bootstrap: ['--join', endpointOf(1)] });

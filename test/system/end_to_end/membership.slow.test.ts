@@ -53,7 +53,7 @@ async function start(n: number, args: string[] = [], name = `node-${n + 1}`): Pr
 }
 
 async function succeeds(args: string[], endpoint: string): Promise<ProcessResult> {
-  const ended = await kvorum([...args, '--endpoints', endpoint, '--timeout', '20000']);
+  const ended = await kvorum([...args, '--endpoints', endpoint, '--timeout', '20000ms']);
   if (ended.status !== 0) await printClusterState();
   assert.is(ended.status, 0, `kvorum ${args.join(' ')}: ${ended.stderr}`);
   return ended;
@@ -62,7 +62,7 @@ async function succeeds(args: string[], endpoint: string): Promise<ProcessResult
 /** Prints each node's status and recent stderr, to help diagnose a failure. */
 async function printClusterState(): Promise<void> {
   for (const n of [0, 1, 2]) {
-    const status = await kvorum(['status', '--json', '--endpoints', endpointOf(n), '--timeout', '3000']);
+    const status = await kvorum(['status', '--json', '--endpoints', endpointOf(n), '--timeout', '3000ms']);
     console.log(`${endpointOf(n)}: ${status.stdout}${status.stderr}`);
   }
   for (const { name, node } of started) {

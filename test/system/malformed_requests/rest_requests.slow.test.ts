@@ -51,7 +51,7 @@ const QUERIES: readonly Row<string>[] = [
   ['a time without its unit', 'PUT /v1/kv/a?ttl=5parsecs', INVALID],
   ['a time below 0', 'PUT /v1/kv/a?ttl=-5s', INVALID],
   ['a lease that nobody granted', 'PUT /v1/kv/a?lease=77', '404 LEASE_NOT_FOUND'],
-  ['a lease for ever', `POST /v1/leases?ttl=${Number.MAX_SAFE_INTEGER}`, '400 LEASE_TTL_TOO_LARGE'],
+  ['a lease for ever', `POST /v1/leases?ttlMs=${Number.MAX_SAFE_INTEGER}`, '400 LEASE_TTL_TOO_LARGE'],
   ['a lease without its time', 'POST /v1/leases', INVALID],
   ['history up to a revision to come', 'POST /v1/compact?revision=9999', '400 FUTURE_REVISION'],
   ['leadership for nobody', 'POST /v1/leader?to=77', '404 MEMBER_NOT_FOUND'],
