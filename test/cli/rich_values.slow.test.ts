@@ -98,7 +98,7 @@ test('refuses a contradicting wrapper from people, and reports one that is store
   }
   assert.equal([await storedText(record), await storedText('bad')], ['absent', 'absent']);
 
-  await server.server.store.put(record, NULL_DATE);
+  await server.server.store.put(record, NULL_DATE, { raw: true });
   await cli('put', 'bad', NULL_DATE, '--raw');
   for (const args of [
     ['get', 'bad', '--plain'],
@@ -153,7 +153,7 @@ test('warns when imported rows take a type from their records', async () => {
 test('brings back a damaged record byte for byte when a whole export is imported', async () => {
   const { store } = server.server;
   await collection(store, 'kept', { codec, indexes: { at: {} } }).put(1, { at: AT });
-  await store.put(['collection', 'kept', 'record', 2], NULL_DATE);
+  await store.put(['collection', 'kept', 'record', 2], NULL_DATE, { raw: true });
   const file = join(temporaryDirectory(), 'keys.jsonl');
   await cli('export', file, '--prefix', '["collection", "kept"]', '--tuple');
   await store.deleteRange({ prefix: ['collection', 'kept'] });

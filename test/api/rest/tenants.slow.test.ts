@@ -165,6 +165,7 @@ scenario('takes an overlong list of indexes for no registry', async (store) => {
     await store.put(
       ['collection', 'c', 'indexes'],
       JSON.stringify(Array.from({ length }, (_, at) => index(at))),
+      { raw: true },
     );
     return collection(store, 'c')
       .indexes()
@@ -181,13 +182,14 @@ scenario('refuses keepIndexes only for a record that the heap cannot hold', asyn
   for (const a of [1, 2]) await save(1, JSON.stringify({ a, text: 'x'.repeat(8_000_000) }), 200);
   const large = `{"a":1,"b":${objects(2_600_000)}}`;
   for (const _ of [1, 2]) assert.match((await save(2, large, 413)).detail, 'heap');
-  await store.put(['collection', 'c', 'record', 3], large);
+  await store.put(['collection', 'c', 'record', 3], large, { raw: true });
   await save(3, '{"a":1}', 413);
 
   const wide = (at: number) => ({ name: `i${at}`, unique: false, fields: ['a', 'b'], state: 'filling' });
   await store.put(
     ['collection', 'c', 'indexes'],
     JSON.stringify(Array.from({ length: 500 }, (_, at) => wide(at))),
+    { raw: true },
   );
   const values = Array.from({ length: 31 }, (_, at) => `${at}`.padEnd(400, 'x'));
   assert.match((await save(4, JSON.stringify({ a: values, b: values }), 413)).detail, 'heap');

@@ -145,8 +145,11 @@ test('counts what a find returns after a delete without the function in a full s
   await store.maintenance.setQuota(prefix, { maxKeys: await store.count({ prefix }) });
   await until(
     async () =>
-      (await codeOf(store.put([...prefix, 'probe'], '').then(() => store.delete([...prefix, 'probe'])))) ===
-      'QUOTA_EXCEEDED',
+      (await codeOf(
+        store
+          .put([...prefix, 'probe'], '', { raw: true })
+          .then(() => store.delete([...prefix, 'probe'], { raw: true })),
+      )) === 'QUOTA_EXCEEDED',
   );
   await collection(store, 'users').delete(0);
   assert.equal([await users.count('even', true), await idsOf(users.find('even', true))], [2, [2, 4]]);
@@ -158,7 +161,7 @@ testBoth(
   async (store) => {
     const users = usersOf(store);
     for (const { id, value } of numbered(3)) await users.put(id, value);
-    await store.delete(['collection', 'users', 'record', 1]);
+    await store.delete(['collection', 'users', 'record', 1], { raw: true });
     assert.equal(await idsOf(users.findRange('n', {})), [0, 2]);
     await until(async () => (await users.count('n', {})) === 2);
   },

@@ -124,8 +124,8 @@ testBoth('pages through bounds in both orders when an index has a dotted path', 
 testBoth('ignores entries when their records do not match', async (store) => {
   const users = usersOf(store);
   for (const id of [1, 2, 3]) await users.put(id, { email: `e${id}`, city: 'Oslo' });
-  await raw(store).delete([...USERS, 'record', 1]);
-  await raw(store).put([...USERS, 'record', 2], { email: 'other' });
+  await raw(store).delete([...USERS, 'record', 1], { raw: true });
+  await raw(store).put([...USERS, 'record', 2], { email: 'other' }, { raw: true });
   assert.is((await users.findOne('city', 'Oslo'))?.id, 3);
   assert.is(await codeOf(users.put(4, { email: 'e2' })), 'fine');
 });

@@ -12,6 +12,11 @@ function testBoth(title: string, schema: unknown, body: (options: object) => Pro
   for (const option of ['schema', 'stored']) test(`${title} (${option})`, () => body({ [option]: schema }));
 }
 
+/** For a schema that changes the stored record, which only `stored` may do. */
+function testStored(title: string, stored: unknown, body: (options: object) => Promise<void>): void {
+  test(title, () => body({ stored }));
+}
+
 const user = z.object({ name: z.string(), role: z.enum(['admin', 'user']).default('user') });
 const valibotUser = v.object({ name: v.string(), role: v.optional(v.picklist(['admin', 'user']), 'user') });
 const promoted = (old: Row): Row => (old['isAdmin'] ? { ...old, role: 'admin' } : old);
@@ -65,7 +70,7 @@ for (const [form, schema] of Object.entries(READERS))
   });
 
 for (const [form, schema] of Object.entries({ ...READERS, ...HIDDEN_READERS }))
-  testBoth(`demotes an admin whose old field is read by ${form}`, schema, async (options) => {
+  testStored(`demotes an admin whose old field is read by ${form}`, schema, async (options) => {
     for (const old of [{}, { role: 'admin' }])
       for (const call of ['update', 'transaction', 'migrate']) {
         await using users = await holding({ name: 'Ann', isAdmin: true, ...old, later: 1 }, options);
@@ -137,11 +142,10 @@ const OPEN_OBJECTS: Record<string, (remove: (row: Row) => Row) => unknown> = {
 };
 for (const [form, make] of Object.entries(OPEN_OBJECTS))
   test(`puts back no field that is removed from ${form}, and keeps an unknown one beside it`, async () => {
-    for (const [how, [remove, part, rest]] of Object.entries(REMOVALS))
-      for (const option of ['schema', 'stored']) {
-        await using rows = await holding({ part, later: 1 }, { [option]: make(remove) });
-        assert.equal(await rows.set({}), { part: rest, later: 1 }, `${how}, ${option}`);
-      }
+    for (const [how, [remove, part, rest]] of Object.entries(REMOVALS)) {
+      await using rows = await holding({ part, later: 1 }, { stored: make(remove) });
+      assert.equal(await rows.set({}), { part: rest, later: 1 }, how);
+    }
   });
 
 const named = z.object({ n: z.int(), card: z.any().optional() }).transform(withoutCard);
@@ -180,7 +184,7 @@ for (const [form, schema] of Object.entries({
     },
   );
 
-testBoth('stores what a consumed field has changed', READERS['a preprocess'], async (options) => {
+testStored('stores what a consumed field has changed', READERS['a preprocess'], async (options) => {
   await using users = await holding({ name: 'Ann', role: 'user', isAdmin: true }, options);
   assert.equal(await users.set({ name: 'Anne' }), { name: 'Anne', role: 'admin' });
 });

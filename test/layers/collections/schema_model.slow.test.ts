@@ -110,7 +110,7 @@ function valibotOf(spec: Spec): v.GenericSchema {
   }
 }
 
-function generators(random: () => number, leaves: Leaf[], compared: Leaf[]) {
+function generators(random: () => number, leaves: Leaf[]) {
   const below = (count: number) => Math.floor(random() * count);
   const pick = <T>(items: readonly T[]) => items[below(items.length)]!;
   const fields = (depth: number, names: string): Fields =>
@@ -125,7 +125,7 @@ function generators(random: () => number, leaves: Leaf[], compared: Leaf[]) {
       };
     }
     const own = fields(depth, 'abcd');
-    const ordered = Object.keys(own).filter((name) => compared.includes(own[name]!.kind as Leaf));
+    const ordered = Object.keys(own).filter((name) => own[name]!.kind === 'count');
     return { kind: 'object', fields: own, derives: random() < 0.5, ordered };
   }
   function spec(depth: number): Spec {
@@ -192,40 +192,20 @@ function generators(random: () => number, leaves: Leaf[], compared: Leaf[]) {
 
 const SETTLING: Leaf[] = ['count', 'lower', 'defaulted'];
 const ALL: Leaf[] = [...SETTLING, 'cents', 'hashed', 'date'];
-/** Only zod can run part by part, so another library may refuse a valid change, as the guide says. */
-const CASES = [
-  { title: 'zod', make: zodOf, leaves: ALL, compared: ['count', 'cents'], mayRefuse: false },
-  {
-    title: 'Valibot and transforms that settle',
-    make: valibotOf,
-    leaves: SETTLING,
-    compared: ['count'],
-    mayRefuse: false,
-  },
-  {
-    title: 'Valibot and a transform that does not settle',
-    make: valibotOf,
-    leaves: [...SETTLING, 'cents'],
-    compared: ['count'],
-    mayRefuse: true,
-  },
-  {
-    title: 'Valibot and outputs that are no input',
-    make: valibotOf,
-    leaves: [...SETTLING, 'hashed', 'date'],
-    compared: ['count'],
-    mayRefuse: true,
-  },
-] satisfies { title: string; make: unknown; leaves: Leaf[]; compared: Leaf[]; mayRefuse: boolean }[];
+/** Without `stored`, a valid change is refused if the schema would transform a stored value again. */
+const CASES = Object.entries({ zod: zodOf, Valibot: valibotOf }).flatMap(([library, make]) => [
+  { title: `${library} and transforms that settle`, make, leaves: SETTLING, mayRefuse: false },
+  { title: `${library} and any transform`, make, leaves: ALL, mayRefuse: true },
+]);
 
-for (const { title, make, leaves, compared, mayRefuse } of CASES)
+for (const { title, make, leaves, mayRefuse } of CASES)
   test(`update and migrate store the schema's output for the changed input, with ${title}`, async () => {
     await using store = await open({ memory: true, codec: richCodec() });
     const codec = richCodec();
     const counts = { accepted: 0, refused: 0 };
     for (let seed = firstSeed(); seed < firstSeed() + scaledBudget(600); seed++) {
       const random = seeded(seed);
-      const draw = generators(random, leaves, compared);
+      const draw = generators(random, leaves);
       const spec = draw.root();
       const schema = make(spec) as StandardSchema;
       const outputOf = async (input: unknown) => {

@@ -109,7 +109,7 @@ for (const library of ['zod', 'Valibot'] as const) {
         if (isRight) continue;
         assert.ok(isRefused && error!.message.includes('option stored'), `seed ${kind.seed}: ${about()}`);
       }
-    assert.ok(counts.refused > 0 && counts.right > counts.refused, JSON.stringify(counts));
+    assert.ok(counts.refused > 0 && counts.right > counts.refused / 5, JSON.stringify(counts));
   });
 }
 

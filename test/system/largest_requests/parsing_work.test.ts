@@ -25,8 +25,8 @@ test('prints no date to check a written wrapper', () => {
 async function save(count: number, index: object, value: Uint8Array, watch: () => void, overwrites = true) {
   const store = await open({ memory: true });
   const indexes = Array.from({ length: count }, (_, at) => ({ name: `i${at}`, unique: false, ...index }));
-  await store.put(['collection', 'c', 'indexes'], JSON.stringify(indexes));
-  if (overwrites) await store.put(['collection', 'c', 'record', 1], value);
+  await store.put(['collection', 'c', 'indexes'], JSON.stringify(indexes), { raw: true });
+  if (overwrites) await store.put(['collection', 'c', 'record', 1], value, { raw: true });
   const key = storedKey(encodeTuple(['collection', 'c', 'record', 1]));
   watch();
   const saving = writeOne(internalsOf(store).core, { place: collectionKeyOf(key)!, key, value });

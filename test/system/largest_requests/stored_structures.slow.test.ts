@@ -57,7 +57,10 @@ function scenario(title: string, run: (parts: NonNullable<typeof running>) => Pr
 
 async function putMany(store: Store, count: number, keyOf: (at: number) => Tuple, value: string) {
   for (let from = 0; from < count; from += 100)
-    await store.batch(times(100, (at) => ({ type: 'put', key: keyOf(from + at), value })));
+    await store.batch(
+      times(100, (at) => ({ type: 'put', key: keyOf(from + at), value })),
+      { raw: true },
+    );
 }
 
 async function repeatedCall(store: Store, queue: string) {
@@ -155,6 +158,7 @@ const putIndexes = (store: Store, name: string, count: number, more: (at: number
   store.put(
     ['collection', name, 'indexes'],
     JSON.stringify(times(count, (at) => ({ name: `i${at}`, unique: false, state: 'ready', ...more(at) }))),
+    { raw: true },
   );
 
 /** Returns the node's processor time. */
@@ -184,6 +188,7 @@ scenario('reads a large record once when many of its stale entries are in the wa
   await store.put(
     ['collection', 'stale', 'record', 'old'],
     JSON.stringify({ b: times(200_000, () => ({})) }),
+    { raw: true },
   );
   await putMany(store, 1_000, (at) => ['collection', 'stale', 'index', 'i0', at], '"old"');
   assert.ok((await save(parts, 'stale', { a: times(1_000, (at) => at) })) < MAX_BUSY_MS);
@@ -191,8 +196,8 @@ scenario('reads a large record once when many of its stale entries are in the wa
 
 scenario('deletes huge records by prefix, and leaves their entries to a sweep', async ({ store, rest }) => {
   await putIndexes(store, 'huge', 1, () => ({ fields: ['a'] }));
-  await store.put(['collection', 'huge', 'record', 1], `{"a":1,"b":${HUGE}}`);
-  await store.put(['collection', 'huge', 'record', 2], '{"a":2}');
+  await store.put(['collection', 'huge', 'record', 1], `{"a":1,"b":${HUGE}}`, { raw: true });
+  await store.put(['collection', 'huge', 'record', 2], '{"a":2}', { raw: true });
   const path = `tree?prefixBase64=${base64(['collection', 'huge', 'record'])}`;
   assert.is((await rest.json(path, { method: 'DELETE' })).deleted, 2);
   const mark = await store.get(['collection', 'huge', 'pending', 'i0', 1]);

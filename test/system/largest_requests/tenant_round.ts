@@ -252,10 +252,10 @@ export class TenantRound {
         batch.set(Buffer.from(put.key).toString('latin1'), put);
         bytes += put.key.length + put.value.length;
         if (bytes < BATCH_BYTES && batch.size < BATCH_PUTS) continue;
-        await store.batch([...batch.values()]);
+        await store.batch([...batch.values()], { raw: true });
         [batch, bytes] = [new Map(), 0];
       }
-      if (batch.size > 0) await store.batch([...batch.values()]);
+      if (batch.size > 0) await store.batch([...batch.values()], { raw: true });
     });
   }
 
