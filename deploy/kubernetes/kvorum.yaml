@@ -1,4 +1,4 @@
-# Three nodes: kubectl apply --namespace NAMESPACE --filename kvorum.yaml
+# Three nodes, which need the secret kvorum-tls: kubectl apply --namespace NAMESPACE --filename kvorum.yaml
 # Made by render.sh from the chart in ../helm/kvorum. docs/operations/kubernetes.md explains it.
 ---
 apiVersion: networking.k8s.io/v1
@@ -8,7 +8,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.9.0"
 spec:
   podSelector:
     matchLabels:
@@ -38,7 +38,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.9.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -54,7 +54,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.9.0"
 data:
   kvorum.json: "{}"
 ---
@@ -66,7 +66,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.9.0"
 data: {}
 
 ---
@@ -78,7 +78,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.9.0"
 spec:
   type: ClusterIP
   ports:
@@ -97,7 +97,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.9.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -124,9 +124,9 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.9.0"
   annotations:
-    kvorum/pod: "575c455ddee8bfed"
+    kvorum/pod: "3e744292f7a94605"
 spec:
   replicas: 3
   serviceName: kvorum-peers
@@ -172,7 +172,7 @@ spec:
                     app.kubernetes.io/instance: kvorum
       containers:
         - name: kvorum
-          image: "kvorum:0.8.0"
+          image: "kvorum:0.9.0"
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:
@@ -208,9 +208,26 @@ spec:
             # For `kubectl exec POD -- kvorum status`.
             - name: KVORUM_ENDPOINTS
               value: $(POD_NAME).kvorum-peers.$(POD_NAMESPACE).svc:7400
-            # A port has no TLS: the network of the cluster is trusted.
-            - name: KVORUM_SERVER_INSECURE
+            - name: KVORUM_TLS_CERT_FILE
+              value: /etc/kvorum/tls/tls.crt
+            - name: KVORUM_TLS_KEY_FILE
+              value: /etc/kvorum/tls/tls.key
+            - name: KVORUM_TLS_TRUSTED_CA_FILE
+              value: /etc/kvorum/tls/ca.crt
+            - name: KVORUM_TLS_CLIENT_CERT_AUTH
               value: "yes"
+            - name: KVORUM_PEER_TLS_CERT_FILE
+              value: /etc/kvorum/peer-tls/tls.crt
+            - name: KVORUM_PEER_TLS_KEY_FILE
+              value: /etc/kvorum/peer-tls/tls.key
+            - name: KVORUM_PEER_TLS_TRUSTED_CA_FILE
+              value: /etc/kvorum/peer-tls/ca.crt
+            - name: KVORUM_CACERT
+              value: /etc/kvorum/tls/ca.crt
+            - name: KVORUM_CERT
+              value: /etc/kvorum/tls/tls.crt
+            - name: KVORUM_KEY
+              value: /etc/kvorum/tls/tls.key
           ports:
             - name: client
               containerPort: 7400
@@ -260,6 +277,10 @@ spec:
               mountPath: /etc/kvorum/join
             - name: tmp
               mountPath: /tmp
+            - name: tls
+              mountPath: /etc/kvorum/tls
+            - name: peer-tls
+              mountPath: /etc/kvorum/peer-tls
       volumes:
         - name: settings
           configMap:
@@ -269,6 +290,15 @@ spec:
             name: kvorum-join
         - name: tmp
           emptyDir: {}
+        - name: tls
+          secret:
+            secretName: kvorum-tls
+            # Nodes reject private keys that everybody can read.
+            defaultMode: 288 # 0440
+        - name: peer-tls
+          secret:
+            secretName: kvorum-tls
+            defaultMode: 288 # 0440
   volumeClaimTemplates:
     - metadata:
         name: data

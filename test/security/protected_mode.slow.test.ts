@@ -162,6 +162,11 @@ test('is lifted by a client certificate, but not by TLS alone', async () => {
     assert.match((await rejects(put(server, anonymous), 'AUTH_FAILED')).message, WHY);
     if ('trustedCaFile' in tls) await put(server, { tls: { caFile, ...filesOf('client-root') } });
   }
+  const config = { tls: verifying, peerTls: verifying };
+  await using first = await start(config);
+  const joinAs = { tls: { ...filesOf('node-shared'), caFile } };
+  await using second = await start(config, { join: first.clientAddress, joinAs });
+  assert.is(second.clusterId, first.clusterId);
 });
 
 test.run();

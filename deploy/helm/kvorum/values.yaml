@@ -54,6 +54,7 @@ resources:
   limits:
     memory: 2Gi
 
+# Choose the protection: both secrets of `tls`, or `tls.peers` and `clientsLogIn`, or `insecure`.
 tls:
   # Secrets with tls.crt, tls.key and ca.crt, as cert-manager makes them; "": no TLS.
   clients:
@@ -62,6 +63,10 @@ tls:
     clientCertAuth: "yes"
   peers:
     secret: ""
+# Clients use passwords or tokens instead of certificates. Nodes refuse other pods until `kvorum auth enable`.
+clientsLogIn: false
+# Trusts the network: whoever reaches a pod can act as a node, and needs no login until `kvorum auth enable`.
+insecure: false
 
 # Where rights are enforced: a secret with username and password of a user with the action `members`, for pods that join.
 # Without backup.userSecret the backup logs in as this user, who then needs the action `backup` too.

@@ -34,6 +34,7 @@ const FULL_VALUES = {
   settings: { node: { historyHours: 24 } },
   extraEnv: [{ name: 'KVORUM_NODE_LOG_LEVEL', value: 'debug' }],
   tls: { clients: { secret: 'store-tls', clientCertAuth: false }, peers: { secret: 'peer-tls' } },
+  clientsLogIn: true,
   joinAs: { secret: 'joining' },
   imagePullSecrets: [{ name: 'registry' }],
   persistence: { storageClass: 'fast' },
@@ -134,6 +135,25 @@ test('the Helm chart rejects invalid values by name', () => {
     assert.is.not(status, 0, JSON.stringify(values));
     assert.match(output, message);
   }
+});
+
+test('the Helm chart needs a choice of protection, and trusts the network only when asked', () => {
+  if (helm === undefined) return;
+  const [peers, clients] = [{ secret: 'a' }, { secret: 'b' }];
+  for (const [values, choice] of [
+    [{ tls: {} }, /tls\.peers\.secret.*insecure=true/],
+    [{ tls: { clients } }, /tls\.peers\.secret/],
+    [{ settings: { peerTls: { mode: 'both' } } }, /settings\.peerTls\.mode/],
+    [{ tls: { peers } }, /tls\.clients\.secret.*clientsLogIn.*insecure=true/],
+    [{ tls: { peers, clients: { ...clients, clientCertAuth: 'optional' } } }, /clientsLogIn/],
+    [{ settings: { tls: { mode: 'both' } } }, /clientsLogIn/],
+  ] as const)
+    for (const flags of [[], ['--is-upgrade']])
+      assert.match(runHelm(helm, 'template', values, CHART, ...flags).output, choice);
+  const isInsecure = (values: object): boolean =>
+    variablesOf(nodesOf(render(helm, values))).some(({ name }) => name === 'KVORUM_SERVER_INSECURE');
+  const chosen = [{}, { tls: { peers }, clientsLogIn: true }, { tls: {}, insecure: true }];
+  assert.equal(chosen.map(isInsecure), [false, false, true]);
 });
 
 test('the Helm chart accepts a scaled-down or stopped cluster, and a backup to a mounted volume', () => {
@@ -252,7 +272,7 @@ test('the Helm chart includes the Prometheus alerts and the job name that they s
   );
 });
 
-test("the plain Kubernetes manifests match the Helm chart's default output", () => {
+test("the plain Kubernetes manifests match the Helm chart's output with TLS", () => {
   if (helm === undefined) return;
   const { output } = runHelm(helm, 'template');
   const plain = readFileSync(join(ROOT, PLAIN_MANIFESTS_PATH), 'utf8');

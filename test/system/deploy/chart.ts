@@ -29,7 +29,10 @@ export interface HelmResult {
   readonly output: string;
 }
 
-/** @param values the contents of the `--values` file */
+/** The choice of protection in the manual and in the plain manifests. */
+const WITH_TLS = { tls: { clients: { secret: 'kvorum-tls' }, peers: { secret: 'kvorum-tls' } } };
+
+/** @param values the contents of the `--values` file, with `WITH_TLS` unless they have `tls` */
 export function runHelm(
   helm: string,
   command: 'lint' | 'template',
@@ -40,7 +43,7 @@ export function runHelm(
   const home = mkdtempSync(join(ROOT, 'build/helm-'));
   try {
     const file = join(home, 'values.json');
-    writeFileSync(file, JSON.stringify(values));
+    writeFileSync(file, JSON.stringify({ ...WITH_TLS, ...values }));
     const name = command === 'template' ? ['kvorum'] : [];
     const args = [command, ...name, chart, '--values', file, '--namespace', 'stores', ...flags];
     const env = { HOME: home, KUBECONFIG: '/dev/null', PATH: process.env['PATH'] };

@@ -9,10 +9,10 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { StatefulSet } from 'kubernetes-types/apps/v1.js';
 import * as assert from 'uvu/assert';
+import { initFolder } from '../../../src/cli/certificates/certificate_folder.ts';
 import { connect } from '../../../src/index.ts';
-import { issueCertificate, makeAuthority } from '../../../src/security/certificates/authority.ts';
 import { requireBinaries } from '../../support/binaries.ts';
-import { statusOf, whenTestEnds } from '../../support/processes.ts';
+import { statusOf, temporaryDirectory, whenTestEnds } from '../../support/processes.ts';
 import { skipUnlessLoopbackRange } from '../../support/skip.ts';
 import { test } from '../../support/suite.ts';
 import { eventually } from '../../support/waiting.ts';
@@ -64,8 +64,9 @@ async function waitUntilReady(pod: Pod): Promise<void> {
 }
 
 test('a cluster keeps accepting writes through the lifecycle events of its Kubernetes pods', async () => {
-  if (await skipUnlessLoopbackRange()) return;
-  const { pods, graceMs, mayJoin } = clusterOf(parseManifests(readFileSync(PLAIN_MANIFESTS_PATH, 'utf8')), 4);
+  const helm = requireBinaries(['helm'])?.helm;
+  if (helm === undefined || (await skipUnlessLoopbackRange())) return;
+  const { pods, graceMs, mayJoin } = clusterOf(render(helm, { tls: {}, insecure: true }), 4);
   const [first, second, third, fourth] = pods as [Pod, Pod, Pod, Pod];
   const founders = [first, second, third];
   const endpoints = founders.map(({ address }) => `${address}:7400`);
@@ -148,39 +149,34 @@ test('a cluster keeps accepting writes through the lifecycle events of its Kuber
   for (const pod of pods) pod.signal('SIGKILL');
 });
 
-test('one certificate works for all pods and ports, including a pod that joins later', async () => {
-  const helm = requireBinaries(['helm'])?.helm;
-  if (helm === undefined || (await skipUnlessLoopbackRange())) return;
-  const secret = 'kvorum-tls';
-  const tls = { clients: { secret }, peers: { secret } };
-  const { pods, image, files } = clusterOf(render(helm, { founders: 1, replicas: 2, tls }), 2);
-  const nowMs = Date.now();
-  const ca = makeAuthority({ name: 'test', nowMs });
-  const hosts = ['*.kvorum-peers.stores.svc', 'kvorum.stores.svc'];
-  const uris = ['kvorum://main'];
-  const pair = issueCertificate(ca, { commonName: 'kvorum', usage: 'node', hosts, uris, nowMs });
+test("the plain manifests run with the manual's certificate, including a pod that joins later", async () => {
+  if (await skipUnlessLoopbackRange()) return;
+  const manifests = parseManifests(readFileSync(PLAIN_MANIFESTS_PATH, 'utf8'));
+  const { pods, image, files, mayJoin } = clusterOf(manifests, 4);
+  const folder = temporaryDirectory();
+  initFolder(folder, { hosts: ['*.kvorum-peers.stores.svc', 'kvorum.stores.svc'] });
+  const read = (stem: string): string => readFileSync(join(folder, `${stem}.pem`), 'utf8');
   writeSecret(
-    join(files, secret),
-    { 'ca.crt': ca.certificatePem, 'tls.crt': pair.certificatePem, 'tls.key': pair.keyPem },
+    join(files, 'kvorum-tls'),
+    { 'ca.crt': read('ca'), 'tls.crt': read('node-shared'), 'tls.key': read('node-shared-key') },
     image.user,
   );
-  const [first, second] = pods as [Pod, Pod];
-  first.start();
-  await waitUntilReady(first);
-  second.start();
-  await waitUntilReady(second);
+  mayJoin(pods[3]!);
+  for (const group of [pods.slice(0, 3), pods.slice(3)]) {
+    for (const pod of group) pod.start();
+    for (const pod of group) await waitUntilReady(pod);
+  }
   const endpoints = pods.map(({ address }) => `${address}:7400`);
   await connect({ endpoints, timeoutMs: 1_000 }).then(
     () => assert.unreachable('clients need TLS'),
     () => undefined,
   );
-  const { certificatePem: cert, keyPem: key } = pair;
+  const [cert, key] = [read('client-root'), read('client-root-key')];
   await using store = await connect({
     endpoints,
-    tls: { ca: ca.certificatePem, cert, key, serverName: 'kvorum.stores.svc' },
+    tls: { ca: read('ca'), cert, key, serverName: 'kvorum.stores.svc' },
   });
   await store.put('a', 'b');
-  assert.not.match(first.output + second.output, /without TLS/);
   for (const pod of pods) pod.signal('SIGKILL');
 });
 

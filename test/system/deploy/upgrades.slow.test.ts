@@ -19,7 +19,7 @@ const binaries = requireBinaries(['helm', 'kube-apiserver']);
 /** Resolves to Helm's error, or to an empty text. */
 function upgrade({ kubeconfig }: ApiServer, values: string): Promise<string> {
   const env = { HOME: temporaryDirectory(), KUBECONFIG: kubeconfig };
-  const args = ['upgrade', '--install', 'kvorum', CHART, '--set', values];
+  const args = ['upgrade', '--install', 'kvorum', CHART, '--set', `insecure=true,${values}`];
   return new Promise((resolve) =>
     execFile(binaries!.helm, args, { env }, (error, _, stderr) => resolve(error === null ? '' : stderr)),
   );

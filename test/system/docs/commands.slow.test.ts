@@ -79,8 +79,8 @@ kvorum audit show one/audit | grep authRotate`,
   'docs/operations/nats.md': { before: ['', 'stop one', 'export KVORUM_ENDPOINTS=10.0.0.1:7400'] },
   'docs/operations/deploy.md': {
     before: [
-      'founders 2 3',
       '',
+      'KVORUM_CERTS_DIR=certs founders 2 3; kvorum put a b --certs-dir certs --endpoints 10.0.0.1:7400 --timeout 60s',
       'kvorum put a b; kvorum snapshot save backup.snap; stop one; stop two; stop kvorum; rm -r /var/lib/kvorum; kvorum serve --data /var/lib/kvorum; kvorum put a 1; kvorum put b 2; stop kvorum; damage /var/lib/kvorum/log/*',
     ],
   },

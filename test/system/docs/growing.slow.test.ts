@@ -36,8 +36,10 @@ await store.increment('visits');
 fs.writeFileSync('state', await stateOf(store));`;
 
 const OPEN = "const store = await open({ path: './shop' });";
+const TLS =
+  "{ caFile: 'certs/ca.pem', certFile: 'certs/client-root.pem', keyFile: 'certs/client-root-key.pem' }";
 const connectTo = (hosts: readonly number[]): string =>
-  `const store = await connect({ endpoints: ${JSON.stringify(hosts.map((host) => `10.0.0.${host}:7400`))}, timeoutMs: 30_000 });`;
+  `const store = await connect({ endpoints: ${JSON.stringify(hosts.map((host) => `10.0.0.${host}:7400`))}, tls: ${TLS}, timeoutMs: 30_000 });`;
 const SAME = "assert.equal(await stateOf(store), fs.readFileSync('state', 'utf8'));";
 
 /** Revisions go on where they were, and the lease and the history of the embedded store still work. */
@@ -59,10 +61,11 @@ await assert.rejects(open({ path: './shop' }), { code: 'CONFIG_INVALID', message
 test('keeps keys, revisions, history, leases and expiries on the way to three machines', () => {
   const shell = blocks.filter(({ language }) => language === 'sh');
   const embedded = blocks.find(({ language }) => language === 'js')!;
+  const serve = shell[0]!.text.trim().split('\n').at(-1)!;
   return runPage(PAGE, shell, {
     before: [
       [program(embedded.text), program(FILL)].join('\n'),
-      [program(connectTo([1]) + SAME), 'stop shop', program(OPEN + SAME), shell[0]!.text].join('\n'),
+      [program(connectTo([1]) + SAME), 'stop shop', program(OPEN + SAME), serve].join('\n'),
       'until [ "$(kvorum member list --endpoints 10.0.0.1:7400 | grep -c voter)" = 2 ]; do sleep 0.2; done',
     ],
     after: [
@@ -70,7 +73,7 @@ test('keeps keys, revisions, history, leases and expiries on the way to three ma
       'stop shop',
       program(connectTo([2, 3]) + SAME + GOES_ON),
       program(REFUSED),
-      shell[0]!.text,
+      serve,
       program(`${connectTo([1])}await store.put('back', 'x');`),
       'kvorum hash',
     ].join('\n'),

@@ -76,6 +76,17 @@ test('takes an application from one process to three, five and three, and restor
   const wipe = (n: number): void => rmSync(join(folder, `data-${n}`), { recursive: true });
   const backups = (): string[] => readdirSync(folder).filter((name) => name.endsWith('.snap'));
 
+  const untold = start(1);
+  assert.is(await untold.status, 1, 'a first process without its directory founds nothing');
+  assert.match(untold.stderr, 'an empty directory needs');
+  const found = (): Program => new Program(folder, 'member.js', './data-1', portOf(1), 'new');
+  const founder = found();
+  assert.is(await founder.line(), 'member 1, start 1');
+  await founder.stop('SIGKILL');
+  assert.is(await found().status, 1, 'a start command cannot keep `new`');
+  wipe(1);
+  for (const name of backups()) rmSync(join(folder, name));
+
   assert.is(await new Program(folder, 'alone.js').status, 0);
   const one = start(1);
   assert.is(await one.line(), 'member 1, start 101');

@@ -26,6 +26,19 @@
 {{- fail "podSecurityContext.runAsUser is 0: set another user, or runAsNonRoot: false" }}
 {{- end }}
 
+{{- if not $values.insecure }}
+{{- $settings := default dict $values.settings }}
+{{- $trusted := "or set insecure=true to trust the network, as a running cluster must until it has moved to TLS (docs/operations/kubernetes.md#tls)" }}
+{{- $hasPeerTls := or $values.tls.peers.secret (dig "peerTls" "certFile" "" $settings) }}
+{{- if not (and $hasPeerTls (eq (dig "peerTls" "mode" "require" $settings | toString) "require")) }}
+{{- fail (printf "any pod could act as a node: set tls.peers.secret and tls.clients.secret, and no settings.peerTls.mode, %s" $trusted) }}
+{{- end }}
+{{- $hasCertificates := and $values.tls.clients.secret (eq (include "kvorum.clientCertAuth" .) "yes") (eq (dig "tls" "mode" "require" $settings | toString) "require") }}
+{{- if not (or $hasCertificates $values.clientsLogIn) }}
+{{- fail (printf "nodes refuse clients without a certificate or a login: set tls.clients.secret with clientCertAuth yes, or set clientsLogIn=true and enable authentication, %s" $trusted) }}
+{{- end }}
+{{- end }}
+
 {{- include "kvorum.checkPod" (dict "prefix" "" "values" $values "volumes" (list "data" "settings" "join" "tmp" "tls" "peer-tls")) }}
 {{- with $values.backup }}
 {{- if .enabled }}

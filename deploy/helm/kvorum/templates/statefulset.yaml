@@ -111,8 +111,7 @@
             - name: KVORUM_PEER_TLS_TRUSTED_CA_FILE
               value: /etc/kvorum/peer-tls/ca.crt
             {{- end }}
-            {{- if not (and .Values.tls.clients.secret .Values.tls.peers.secret) }}
-            # A port has no TLS: the network of the cluster is trusted.
+            {{- if .Values.insecure }}
             - name: KVORUM_SERVER_INSECURE
               value: "yes"
             {{- end }}
