@@ -24,6 +24,7 @@ import { Memory } from './memory.ts';
 import {
   findTestFiles,
   groupIntoProcesses,
+  isInCoreRun,
   isInDefaultRun,
   LONG_FILES,
   needsRocksDb,
@@ -42,6 +43,7 @@ A file does not run again while all that it depends on is as it was when the fil
 
   WORD               only the files whose path contains one of the words, slow and long files included
   --quick            every file but *.slow.test.ts
+  --core             what .ci/run adds to a run without options: crashes, conformance, old data, installing
   --all              every file but the long ones
   --full             every file, and random tests with their full time budget
   --long             what --full adds to --all, without the emulated platforms
@@ -76,6 +78,7 @@ const MAX_FLAKY_FILES = 2;
 const flag = { type: 'boolean', default: false } as const;
 const OPTIONS = {
   quick: flag,
+  core: flag,
   all: flag,
   full: flag,
   long: flag,
@@ -100,7 +103,8 @@ const { values: options, positionals: words } = orUsage(() =>
 );
 
 const isDefaultRun =
-  words.length === 0 && !(options.quick || options.all || options.full || options.long || options.changed);
+  words.length === 0 &&
+  !(options.quick || options.core || options.all || options.full || options.long || options.changed);
 
 /** Ends the process with the usage if `read` finds fault with the command line. */
 function orUsage<T>(read: () => T): T {
@@ -148,6 +152,7 @@ function selectFiles(): TestFile[] {
   if (unmatched !== undefined) throw new Error(`no test file matches ${JSON.stringify(unmatched)}`);
   if (options.changed) return testsOfChanges(files, options.since);
   if (isDefaultRun) return files.filter(isInDefaultRun);
+  if (options.core) return files.filter(isInCoreRun);
   const long = files.filter(({ name }) => LONG_FILES.includes(name));
   if (options.long)
     return files.filter(

@@ -1,7 +1,15 @@
 /** Tests that the runner's lists match the test files, and that it finds what they need. */
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { CLUSTER_FILES, findTestFiles, LONG_FILES } from './test_files.ts';
+import {
+  CLUSTER_FILES,
+  CORE_FILES,
+  findTestFiles,
+  isInCoreRun,
+  isInDefaultRun,
+  LONG_FILES,
+  totalSeconds,
+} from './test_files.ts';
 import { hasBudget, usesPackage } from './test_needs.ts';
 
 test('every entry in the lists of long files and cluster files names an existing file', () => {
@@ -10,6 +18,20 @@ test('every entry in the lists of long files and cluster files names an existing
     [...LONG_FILES, ...CLUSTER_FILES].filter((name) => !names.includes(name)),
     [],
   );
+});
+
+test('every entry in the list of core files selects a file', () => {
+  const selected = findTestFiles().filter(isInCoreRun);
+  assert.equal(
+    CORE_FILES.filter((entry) => !selected.some(({ name }) => name.startsWith(entry))),
+    [],
+  );
+});
+
+test('the files of a plain .ci/run fit its 15 minutes by their recorded durations', () => {
+  // Two run at a time, and five minutes remain for installing, types, lint and the simulator.
+  const seconds = totalSeconds(findTestFiles().filter((file) => isInDefaultRun(file) || isInCoreRun(file)));
+  assert.ok(seconds / 2 <= 10 * 60, `${seconds} s`);
 });
 
 test('the package is built only for tests that reach it, directly or through a helper', () => {

@@ -9,6 +9,37 @@ export const projectRoot = fileURLToPath(new URL('../../../..', import.meta.url)
 /** The slow files that a plain `npm test` runs. Each starts three real nodes, and needs no other program. */
 export const CLUSTER_FILES: readonly string[] = ['system/end_to_end/paused_leader.slow.test.js'];
 
+/**
+ * What guards the core, and so runs in a plain `.ci/run` after `npm test`. An entry is a file, or a folder
+ * without its long files.
+ */
+export const CORE_FILES: readonly string[] = [
+  // Crashes and damage.
+  'system/end_to_end/',
+  'storage/log/',
+  'storage/trees/',
+  'storage/tables/tree_crash.slow.test.js',
+  'node/crash_points.slow.test.js',
+  'node/install_crash.slow.test.js',
+  'embedded/processes/faults.slow.test.js',
+  'backup/archive_damage.slow.test.js',
+  // Conformance.
+  'raft/',
+  'transports/',
+  'storage/tables_tree.slow.test.js',
+  'api/conformance/',
+  'api/etcd/differential/',
+  'system/rules/',
+  // Old data, and the upgrade.
+  'releases/opens.slow.test.js',
+  'releases/back.slow.test.js',
+  'releases/refusal.slow.test.js',
+  'releases/rolling.slow.test.js',
+  'storage/rocksdb/rocksdb_conversion.slow.test.js',
+  // Installing.
+  'system/package/install.slow.test.js',
+];
+
 /** Files that take long and seldom break. They run under `--full`, or when a word selects them. */
 export const LONG_FILES: readonly string[] = [
   // Installations, walk-throughs of the manual, other runtimes and other people's systems.
@@ -50,7 +81,6 @@ export const LONG_FILES: readonly string[] = [
   'api/etcd/etcdctl_leader_death.slow.test.js',
   'api/etcd/long_ranges.slow.test.js',
   'node/slow_disk.slow.test.js',
-  'releases/rolling.slow.test.js',
   'releases/rolling_tokens.slow.test.js',
   'server/memory_limit.slow.test.js',
 ];
@@ -103,6 +133,11 @@ export function isInDefaultRun({ name, slow, source, seconds }: TestFile): boole
   if (slow) return CLUSTER_FILES.includes(name);
   return seconds < DEFAULT_RUN_SECONDS && declaredBinaries(source).length === 0;
 }
+
+export const isInCoreRun = (file: TestFile): boolean =>
+  CORE_FILES.some((entry) => file.name.startsWith(entry)) &&
+  !LONG_FILES.includes(file.name) &&
+  !isInDefaultRun(file);
 
 export const needsRocksDb = ({ source }: TestFile): boolean =>
   declaredBinaries(source).includes('level-rocksdb');

@@ -27,27 +27,39 @@ test('the nightly workflow runs each part of the full run', () => {
   assert.equal(jobs.split(/,? /), parts);
 });
 
-/** Runs .ci/run with programs that do nothing, and returns each step that runs the usual test files. */
-function usualRuns(words: string[], variables: NodeJS.ProcessEnv = {}): string[] {
+/** Runs .ci/run with programs that do nothing. Returns each step, and the options that choose its tests. */
+function stepsOf(words: string[], variables: NodeJS.ProcessEnv = {}): string[] {
   const folder = temporaryDirectory();
   for (const name of ['npm', 'node'])
     writeFileSync(join(folder, name), `#!/bin/sh\necho "${folder}/${name} $*"\n`, { mode: 0o755 });
   const env = { PATH: `${folder}:${process.env['PATH']}`, ...variables };
   const { status, stdout, stderr } = spawnSync(join(ROOT, '.ci/run'), words, { env, encoding: 'utf8' });
   assert.is(status, 0, stdout + stderr);
-  const runs = stdout.matchAll(/^=== (\S+)\n\S+ test --silent -- (.*--all\b(?! --install-only).*)/gm);
-  return [...runs].map(([, step, options]) =>
-    `${step} ${options!.match(/--(rerun|coverage|memory \S+)/g)?.join(' ') ?? ''}`.trim(),
+  assert.match(stdout, /\n0 passed, 0 failed\n$/);
+  return [...stdout.matchAll(/^=== (\S+)\n(.*)/gm)].map(([, step, command]) =>
+    [step, ...(command!.match(/--(core|all|long|coverage|memory \S+)/g) ?? [])].join(' '),
   );
 }
 
-test('the full run has the usual test files twice, and each part has them when it runs alone', () => {
+const CHECKS = ['install', 'types', 'lint', 'simulator'];
+
+test('a plain run has the checks, npm test and the core files', () => {
   if (skipUnlessLinux('the tools of .ci/run')) return;
-  assert.equal(usualRuns(['--full']), ['coverage --rerun --coverage', 'node26']);
-  assert.equal(usualRuns(['--full', 'coverage']), ['coverage --rerun --coverage']);
-  assert.equal(usualRuns(['--full', 'node26']), ['node26']);
-  assert.equal(usualRuns([]), ['tests --rerun']);
-  assert.equal(usualRuns([], { FILL_MEMORY: 'passes' }), ['tests --rerun --memory passes']);
+  assert.equal(stepsOf([]), [...CHECKS, 'tests', 'core --core']);
+  assert.equal(stepsOf([], { FILL_MEMORY: 'passes' }).slice(-2), [
+    'tests --memory passes',
+    'core --core --memory passes',
+  ]);
+});
+
+test('the full run has every test file, Node 26 and the gate, and a part runs alone', () => {
+  if (skipUnlessLinux('the tools of .ci/run')) return;
+  assert.equal(stepsOf(['--full']), [
+    ...CHECKS,
+    ...['coverage --all --coverage', 'long --long', 'planted-bugs', 'seeds-twice', 'seeds', 'gate'],
+    ...['programs --all', 'node26 --all', 'nodes', 'npm-test-node22', 'npm-test-node24', 'platforms'],
+  ]);
+  assert.equal(stepsOf(['--full', 'coverage']), ['install', 'coverage --all --coverage']);
 });
 
 test.run();
