@@ -37,7 +37,7 @@ function stepsOf(words: string[], variables: NodeJS.ProcessEnv = {}): string[] {
   assert.is(status, 0, stdout + stderr);
   assert.match(stdout, /\n0 passed, 0 failed\n$/);
   return [...stdout.matchAll(/^=== (\S+)\n(.*)/gm)].map(([, step, command]) =>
-    [step, ...(command!.match(/--(core|all|long|coverage|memory \S+)/g) ?? [])].join(' '),
+    [step, ...(command!.match(/--(core|all|long|coverage|memory \S+)(?!\S)/g) ?? [])].join(' '),
   );
 }
 
