@@ -255,7 +255,7 @@ class ChangeWriter {
       compare: changes.map(({ key, present }) => ({ key, modRevision: present?.modRevision ?? 0 })),
       then: undos.map((change) => undoOperation(change, nowMs)),
     };
-    const response = await this.#options.store.txn(request).catch((error: unknown) => {
+    const response = await this.#options.store.txn(request, { raw: true }).catch((error: unknown) => {
       if (error instanceof KvError && error.code === 'LEASE_NOT_FOUND') return undefined;
       throw error;
     });

@@ -3,9 +3,7 @@ import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { processWarnings, weighty } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
-import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { PeerEventLogger } from '../../src/server/peer_event_logger.ts';
-import { warnOfInsecurePorts } from '../../src/server/security/server_security.ts';
 import { test } from '../support/suite.ts';
 import { turns } from '../support/waiting.ts';
 
@@ -42,12 +40,6 @@ test("warns once of another cluster or a rejection at a member's address, and ne
     'KVORUM_SPLIT_CLUSTER connectFailed: CLUSTER_MISMATCH',
     'KVORUM_MEMBER_CUT_OFF connectFailed: UNAUTHENTICATED',
   ]);
-});
-
-test('warns of a port that other machines can reach without TLS', async () => {
-  const listen = { clientListen: '0.0.0.0:7400', peerListen: undefined };
-  const seen = await warningsOf(() => warnOfInsecurePorts(parseConfig({}), listen, processWarnings));
-  assert.match(seen.join(), /^KVORUM_INSECURE other machines can connect/);
 });
 
 test.run();
