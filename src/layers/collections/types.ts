@@ -67,8 +67,8 @@ export interface CollectionOptions<In, Out, Index extends string, Changed = In> 
   /** Validates every write, or with `stored` those of `put` and `putMany`. Its output is stored. */
   readonly schema?: StandardSchema<In, Out> | undefined;
   /**
-   * The form in which records are stored, for a `schema` that transforms. `update`, `migrate` and `check` run
-   * it in place of `schema`, and use its output. It must leave its own output as it is.
+   * The form in which records are stored. `update`, `migrate` and `check` run it in place of `schema`, and
+   * need it if `schema` transforms. It must leave its own output as it is.
    */
   readonly stored?: StandardSchema<Changed, Out> | undefined;
   /** `richCodec()` lets records hold dates, maps, sets, bigints and bytes. Default: rich if the store is. */
@@ -158,7 +158,7 @@ export interface CollectionCalls<
   /** Like `get`, with the record's revision and expiry. */
   getEntry(id: IdArgument<RecordId>, options?: Call): Promise<RecordEntry<Out, RecordId> | undefined>;
   /**
-   * Creates or replaces a record, and returns the stored value.
+   * Creates or replaces a record, and returns the stored value. It first waits for new unique indexes.
    * @throws KvError SCHEMA_VIOLATION, UNIQUE_VIOLATION, CONDITION_FAILED
    */
   put(id: IdArgument<RecordId>, value: In, options?: RecordPutOptions & Call): Promise<Out>;
@@ -254,7 +254,7 @@ export interface Collection<
   /**
    * Registers the declared indexes, dropped ones too, and resolves when they cover all records.
    * @throws KvError UNIQUE_VIOLATION if two records share a value of a new unique index, INVALID_ARGUMENT if
-   * this program's writes or finds would be refused
+   * this program's writes or finds would be refused, as after a change of `by`
    */
   ready(options?: CallOptions): Promise<void>;
   /** Lists the registered indexes, declared or not. */
