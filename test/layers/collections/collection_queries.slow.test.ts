@@ -123,7 +123,7 @@ testBoth('refuses the bounds of other libraries instead of returning every recor
     await rejects(users.list({ [word]: 1 }), 'INVALID_ARGUMENT');
   }
   const { message } = await rejects(users.findRange('n', { lessThan: 1 } as never), 'INVALID_ARGUMENT');
-  assert.match(message, /use lt$/);
+  assert.match(message, /lessThan.*\blt\b/);
 });
 
 testBoth('clears between bounds, and refuses a bound that is undefined', async (store) => {

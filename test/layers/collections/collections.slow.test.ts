@@ -234,12 +234,12 @@ testBoth('fails a find with CONFLICT when its transaction is older than the inde
   assert.is((await find())?.id, 2);
 });
 
-test('transforms each part once when a record is updated and read', async () => {
+test('transforms only in a put when a record is updated and read', async () => {
   const loud = z.string().transform((text) => `${text}!`);
+  const doubled = <Note extends { n: number }>(note: Note) => ({ ...note, double: note.n * 2 });
   const notes = collection(lab.client, 'notes', {
-    schema: z
-      .object({ title: loud, lines: z.array(loud), n: z.number() })
-      .transform((note) => ({ ...note, double: note.n * 2 })),
+    schema: z.object({ title: loud, lines: z.array(loud), n: z.number() }).transform(doubled),
+    stored: z.object({ title: z.string(), lines: z.array(z.string()), n: z.number() }).transform(doubled),
   });
   await notes.put(1, { title: 'a', lines: ['x'], n: 1 });
   await notes.update(1, (note) => ({ ...note!, n: 2 }));
@@ -247,8 +247,8 @@ test('transforms each part once when a record is updated and read', async () => 
     note!.lines.unshift('w');
     return note;
   });
-  assert.equal(await notes.get(1), { title: 'a!', lines: ['w!', 'x!'], n: 2, double: 4 });
-  assert.is((await notes.update(1, (note) => ({ ...note!, title: 'b' })))?.title, 'b!');
+  assert.equal(await notes.get(1), { title: 'a!', lines: ['w', 'x!'], n: 2, double: 4 });
+  assert.is((await notes.update(1, (note) => ({ ...note!, title: 'b' })))?.title, 'b');
   await rejects(
     notes.update(1, () => undefined),
     'INVALID_ARGUMENT',
@@ -310,11 +310,12 @@ test('refuses wrong arguments and writes nothing when it is used from JavaScript
 test('infers the input and output types when a schema converts a field', async () => {
   const sizes = collection(lab.client, 'sizes', {
     schema: z.object({ size: z.string().transform(Number) }),
+    stored: z.object({ size: z.number() }),
     indexes: { size: {}, even: { by: ({ size }) => size % 2 === 0 } },
   });
   const index: string extends Parameters<typeof sizes.find>[0] ? never : 'even' = 'even';
   await sizes.put(1, { size: '3' });
-  const updated = await sizes.update(1, (old) => ({ size: `${old!.size + 1}` }));
+  const updated = await sizes.update(1, (old) => ({ size: old!.size + 1 }));
   const size: number | undefined = (await sizes.findOne(index, true))?.value.size;
   assert.equal([size, updated], [4, { size: 4 }]);
 });

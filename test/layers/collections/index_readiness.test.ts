@@ -92,7 +92,7 @@ test('fails ready and finds under a changed by, until a repair has indexed the r
     () => store.transaction((tx) => users.in(tx).find('email', '250@a')),
   ];
   for (const call of calls)
-    assert.is((await rejects(call, 'INVALID_ARGUMENT')).details?.['reason'], 'changedIndex');
+    assert.is((await rejects(call, 'INVALID_ARGUMENT')).details['reason'], 'changedIndex');
   assert.is((await before.findOne('email', '250@A'))?.id, 250);
   await users.check({ repair: true });
   assert.is((await users.findOne('email', '250@a'))?.id, 250);

@@ -1,4 +1,7 @@
 /** Tests that the store's own writes refuse the keys of a collection, unless they are `raw`. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { createStorage } from 'unstorage';
 import * as assert from 'uvu/assert';
 import { encodeTuple, open, type RawOption, type Store } from '../../../src/index.ts';
@@ -61,6 +64,28 @@ for (const [name, write] of Object.entries(WRITES))
       assert.not.equal(await view.getEntry(key), before);
     }
   });
+
+test("refuses a reader thread's writes of a record's key, unless they are raw", async () => {
+  const path = mkdtempSync(join(tmpdir(), 'kvorum-plain-writes-'));
+  using _ = { [Symbol.dispose]: () => rmSync(path, { recursive: true }) };
+  await using store = await open({ path, readers: 1 });
+  const users = collection(store, 'users');
+  await users.put('ann', 5);
+  const program = (options: string): URL => {
+    const text = `export default async (reader) => {
+      const codes = [];
+      for (const [call, ...value] of [['put', '1'], ['putSync', '2'], ['deleteSync']])
+        await (async () => reader[call](${JSON.stringify(RECORD)}, ...value, ${options}))()
+          .catch((error) => codes.push(error.code));
+      return codes;
+    }`;
+    return new URL(`data:text/javascript,${encodeURIComponent(text)}`);
+  };
+  assert.equal(await store.readers[0]!.run(program('{}')), Array(3).fill('INVALID_ARGUMENT'));
+  assert.is(await users.get('ann'), 5);
+  assert.equal(await store.readers[0]!.run(program('{ raw: true }')), []);
+  assert.is(await users.get('ann'), undefined);
+});
 
 test('deletes a range only when it covers no collection in part', async () => {
   await using store = await open({ memory: true });
