@@ -12,6 +12,7 @@ import { freePorts } from '../support/free_ports.ts';
 import { codeOf, rejects } from '../support/outcomes.ts';
 import { temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 
 const WHY = /protected mode: .*auth enable.*--insecure/;
 const ROOT = { user: 'root', password: 'password of root' };
@@ -142,6 +143,16 @@ test('refuses with a retryable error while the node knows no leader', async () =
   assert.is(response.status, 503);
   assert.match(await response.text(), 'cannot tell yet');
   assert.match(await grpc(clientListen, '/etcdserverpb.KV/Range'), /^14 this node cannot tell yet/);
+});
+
+test('refuses an anonymous call at once, since catching up may reveal that authentication is off', async () => {
+  await using server = await start();
+  await enableAuth(server);
+  const second = await start({}, { join: server.clientAddress, joinAs: ROOT });
+  await until(async () => (await server.members()).every(({ role }) => role === 'voter'), 'two voters');
+  await second.stop();
+  const response = await fetch(`http://${server.clientAddress}/v1/kv/a`, { method: 'PUT', body: 'b' });
+  assert.is(response.status, 401);
 });
 
 test('is lifted by a client certificate, but not by TLS alone', async () => {
