@@ -99,7 +99,8 @@ test('certs init adds missing files and changes no existing file when run again'
   const older = contents();
   const { made } = JSON.parse((await kvorum(['certs', 'init', '--certs-dir', folder, '--json'])).stdout);
   assert.equal(made, [join(folder, 'audit-pub.pem'), join(folder, 'audit-key.pem')]);
-  assert.equal(contents().slice(2), older);
+  const others = contents().filter((one) => !one.startsWith('audit-'));
+  assert.equal(others, older);
 });
 
 test('issues a node certificate without a node ID, by default for the local host names', () => {

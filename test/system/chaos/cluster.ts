@@ -170,6 +170,8 @@ export class Cluster {
     const command = new Command(words, {
       env: {
         KVORUM_CHAOS_CLOCK: member.clockFile,
+        // In network namespaces, clients and peers are not on loopback.
+        KVORUM_SERVER_INSECURE: 'yes',
         ...this.#options.certificates?.environment(member.slot, member.addresses),
       },
       launcher: this.#options.network.commandPrefix(member.slot),
