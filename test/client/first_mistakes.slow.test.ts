@@ -1,18 +1,14 @@
 /** What a newcomer tries first either works, or gets a message that names the remedy. */
 // alone: each warning appears once in a process
 import dns from 'node:dns';
-import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { connect, jsonCodec, open, startServer, startTestCluster, stringCodec } from '../../src/index.ts';
+import { connect, jsonCodec, open, startTestCluster, stringCodec } from '../../src/index.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { COMPILERS, compile } from '../releases/compilers.ts';
 import { freePort } from '../support/free_ports.ts';
 import { codeOf, rejects } from '../support/outcomes.ts';
-import { temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { warningsOf } from './options/words.ts';
-
-const LISTEN = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' } };
 
 test('names jsonCodec() when a value is no text, or a codec is a name or was not called', async () => {
   await using store = await open({ memory: true });
@@ -51,19 +47,6 @@ test("says that the data of BullMQ's add(name, data) is not stored", async () =>
     const adding = () => mails.in(tx).enqueue('mail', { subject: 1 } as never);
     assert.match((await warningsOf(adding)).join(), dropped);
   });
-});
-
-test('warns of a directory named :memory:, and of one that a build of Next.js deletes', async () => {
-  const warningsAt = async (name: string): Promise<string> => {
-    const path = join(temporaryDirectory(), name);
-    const ofOpen = await warningsOf(async () => (await open({ path })).close());
-    const ofServer = await warningsOf(async () => (await startServer({ path, config: LISTEN })).stop());
-    assert.equal(ofServer, ofOpen);
-    return ofOpen.join();
-  };
-  if (process.platform !== 'win32') assert.match(await warningsAt(':memory:'), 'memory: true');
-  assert.match(await warningsAt('.next/standalone/data'), /next build deletes/);
-  assert.is(await warningsAt('my.next/.nextcloud/memory'), '');
 });
 
 test('names the reason when every address of a host refuses the connection', async () => {

@@ -45,7 +45,7 @@ export async function buildDirectoryAtomically<T>(
     try {
       await makeDurableDirectory(disk, path);
       const built = await withLockedDirectory(disk, path, () => fill(disk, path, build));
-      await addGitignore(disk, path, (name) => !GIT_ENTRY.test(name));
+      await addGitignore(disk, path, () => true);
       return built;
     } catch (error) {
       if (isNew && (await disk.exists(path)) && (await disk.list(path)).length === 0)
@@ -80,8 +80,8 @@ async function fill<T>(disk: Disk, path: string, build: (tempPath: string) => Pr
     await clear(disk, path);
     const built = await build(tempPath);
     await moveEntries(disk, `${tempPath}/log`, `${path}/log`, () => true);
-    // Move the new store's other files into place, but not its `.gitignore` and `.npmignore`, which would
-    // replace the user's own. node.json moves last.
+    // Move the new store's other files into place, but not its `.gitignore`, which would replace the user's
+    // own. node.json moves last.
     await moveEntries(
       disk,
       tempPath,

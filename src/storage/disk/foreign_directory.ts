@@ -1,6 +1,7 @@
 /**
  * Recognizes directories in which a new store is a mistake: those of other databases, backup archives, and
  * the parents and parts of data directories. An empty store there would look like the loss of all data.
+ * It also recognizes paths that mean something else, or whose data would not last.
  *
  * Invariants:
  * - Nothing is written.
@@ -87,6 +88,24 @@ const MAGIC_NUMBERS: readonly (readonly [what: string, pattern: RegExp])[] = [
   ['data of LMDB', /^.{12,24}\xde\xc0\xef\xbe/s],
 ];
 
+const MISTAKEN_PATHS = [
+  [
+    /[/\\](file:)?:memory:/,
+    ':memory: would be a folder on disk: for a store in memory, use open({ memory: true })',
+  ],
+  [/[/\\]~([/\\]|$)/, 'only a shell expands ~: use an absolute path, such as join(homedir(), NAME)'],
+  [/[/\\]\.next([/\\]|$)/, 'next build deletes .next: use an absolute path outside the project'],
+] as const;
+
+/** @param path Absolute. @throws KvError INVALID_ARGUMENT */
+export function refuseMistakenPath(what: string, path: string): void {
+  const [, problem] = MISTAKEN_PATHS.find(([pattern]) => pattern.test(path)) ?? [];
+  if (problem !== undefined)
+    throw new KvError('INVALID_ARGUMENT', `cannot create ${what} in ${path}: ${problem}`, {
+      details: { file: path },
+    });
+}
+
 /**
  * @param isParent The stores go into subdirectories of `path`, so stores in there are expected.
  * @throws KvError INVALID_ARGUMENT; DiskError
@@ -94,6 +113,7 @@ const MAGIC_NUMBERS: readonly (readonly [what: string, pattern: RegExp])[] = [
 export async function refuseForeignDirectory(disk: Disk, path: string, isParent = false): Promise<void> {
   const isStore = await disk.exists(`${path}/node.json`);
   if (isStore && !isParent) return;
+  if (!isParent) refuseMistakenPath('a store', path);
   const layouts = isParent ? [STORE, ...LAYOUTS] : LAYOUTS;
   const found =
     (await findLayout(disk, path, layouts)) ??

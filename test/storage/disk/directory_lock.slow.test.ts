@@ -166,6 +166,14 @@ test('excludes a second process when one locks the directory by flock and the ot
   assert.match(await unable!.send('lock'), /^LOCKED/);
 });
 
+test('refuses a directory that neither a file lock nor a socket can lock', async () => {
+  if (process.platform !== 'linux') return skip('only Linux needs the flock command');
+  const root = newRoot();
+  fs.writeFileSync(`${root}/LOCK.socket`, 'in the way of the socket');
+  const opener = await LockProcess.start(root, { flock: false });
+  assert.match(await opener.send('lock'), /^IO .*cannot lock .*install the flock command/);
+});
+
 test('locks a data directory whose path exceeds the Unix socket path limit', async () => {
   for (const platform of ['linux', 'darwin'] as const) {
     const root = newRoot('x'.repeat(120));
