@@ -449,6 +449,11 @@ export class RangeSet {
     return found !== undefined && compareKeys(end, found.end) <= 0;
   }
 
+  /** Whether any key of [start, end) is in the set. */
+  overlaps(start: Uint8Array, end: Uint8Array): boolean {
+    return this.merged.some((one) => compareKeys(one.start, end) < 0 && compareKeys(start, one.end) < 0);
+  }
+
   /** Returns the last range that starts at or before `key`. */
   private floorRange(key: Uint8Array): CoveredRange | undefined {
     let low = 0;

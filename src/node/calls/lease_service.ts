@@ -119,10 +119,10 @@ export class NodeLeaseService implements LeaseService {
     if (!gate.auth.enabled) return;
     const user = gate.userOf(options?.identity);
     // The setting `auth.checkLeaseRights` says which calls need permission on a lease's keys. With `etcd`,
-    // only calls through etcd's API do, and those set `needsLeaseKeys`. The setting exists because programs
-    // written for earlier releases may renew other users' leases through Kvorum's own APIs.
+    // only calls through etcd's API do, and those set `needsLeaseKeys`.
     const scope = config.auth.checkLeaseRights;
     if (user === '' || !(scope === 'all' || (scope === 'etcd' && options?.needsLeaseKeys === true))) return;
+    if (permission === 'write') gate.checkLeaseUser(user, id);
     const { root, [permission]: granted } = gate.auth.permissionsOf(user);
     if (root || !stateMachine.leases.get(id)?.keys) return;
     const { start, end } = leaseRows(id);

@@ -220,8 +220,8 @@ test("an issuer's expired token renews leases, but brings back no role", async (
   assert.is(await lab.renew(lab.own, await tokenOf({ jti: 'unseen too' })), INVALID);
 });
 
-test("by default, Kvorum's own APIs renew any lease for any user, as in earlier releases", async () => {
-  await using lab = await startLab();
+test("with auth.checkLeaseRights: etcd, Kvorum's own APIs renew any lease for any user", async () => {
+  await using lab = await startLab({ auth: { checkLeaseRights: 'etcd' } });
   const path = `/v1/leases/${lab.other.toString(16)}/keep-alive`;
   const statuses = [await lab.post(path, {}), await lab.post(path, {}, `Bearer ${await lab.login()}`)];
   assert.equal(
@@ -230,6 +230,46 @@ test("by default, Kvorum's own APIs renew any lease for any user, as in earlier 
   );
   await using app = await connect({ endpoints: [lab.address], ...APP });
   (await app.leases.keepAlive(lab.other)).close();
+});
+
+test('lets a user who may write nothing renew and revoke only its own leases', async () => {
+  await using lab = await startLab();
+  const READER = { user: 'reader', password: 'pw' };
+  const { auth } = lab.store;
+  await auth.addRole('reader');
+  await auth.grant('reader', 'read', { prefix: '' });
+  await auth.addUser(READER.user, READER.password);
+  await auth.grantRole('reader', 'reader');
+  await using reader = await connect({ endpoints: [lab.address], ...READER });
+  const token = await lab.login(READER);
+  for (const lease of [await lab.leaseWith([]), lab.own]) {
+    await rejects(reader.leases.keepAlive(lease), 'PERMISSION_DENIED');
+    await rejects(reader.leases.revoke(lease), 'PERMISSION_DENIED');
+    assert.is(await lab.renew(lease, token), DENIED);
+    assert.is((await lab.gateway('lease/revoke', { ID: String(lease) }, token)).error, DENIED);
+    const request = { method: 'DELETE', headers: { authorization: `Bearer ${token}` } };
+    assert.is((await fetch(`http://${lab.address}/v1/leases/${lease.toString(16)}`, request)).status, 403);
+  }
+  const own = await reader.leases.grant(LONG);
+  (await reader.leases.keepAlive(own)).close();
+  await reader.leases.revoke(own);
+});
+
+test('keeps a lease with keepTtl for a user who may write the key, but not attach it', async () => {
+  await using lab = await startLab();
+  const lease = await lab.leaseWith(['drop/a', 'secret']);
+  await lab.store.auth.grant('app', 'write', { prefix: 'drop/' });
+  await using app = await connect({ endpoints: [lab.address], ...APP });
+  await app.put('drop/a', 'new', { keepTtl: true });
+  assert.is((await lab.store.getEntry('drop/a'))?.lease, lease);
+});
+
+test('refuses a Defragment without the action compaction', async () => {
+  await using lab = await startLab();
+  const errors = [];
+  for (const token of [undefined, 'made.up', await lab.login(), await lab.login(ROOT)])
+    errors.push((await lab.gateway('maintenance/defragment', {}, token)).error);
+  assert.equal(errors, [NO_USER, INVALID, DENIED, undefined]);
 });
 
 test('auth.checkLeaseRights: no restores the earlier rules', async () => {
@@ -241,14 +281,11 @@ test('auth.checkLeaseRights: no restores the earlier rules', async () => {
 });
 
 if (binaries !== undefined) {
-  test('with auth.checkLeaseRights: all, REST, TCP and NATS renew only for a user who may write the keys', async () => {
+  test('REST, TCP and NATS renew only for a user who may write the keys', async () => {
     const nats = await NatsServer.start(binaries['nats-server']);
     const client = await connectNats({ servers: nats.address });
     try {
-      await using lab = await startLab({
-        nats: { servers: nats.address },
-        auth: { checkLeaseRights: 'all' },
-      });
+      await using lab = await startLab({ nats: { servers: nats.address } });
       const bearer = `Bearer ${await lab.login()}`;
       const overRest = async (lease: bigint, token?: string): Promise<number> =>
         (await lab.post(`/v1/leases/${lease.toString(16)}/keep-alive`, {}, token)).status;

@@ -66,8 +66,8 @@ export function maintenanceService({ service, etcdVersion }: EtcdContext, ports:
         const waitMs = (call.timeoutMs ?? 0) * DEFRAGMENT_WAIT_SHARE;
         const ended = waitMs > 0 ? within(ports, waitMs, 'the defragmentation did not end', work) : work;
         await ended.catch((error: unknown) => {
-          // Up to 0.5.0 the call did nothing, so a job that lacks the right or the time must not fail.
-          if (!hasCode(error, 'PERMISSION_DENIED', 'UNAUTHENTICATED', 'USER_EMPTY', 'TIMEOUT')) throw error;
+          // The node goes on with the work, so a job that lacks the time has not failed.
+          if (!hasCode(error, 'TIMEOUT')) throw error;
         });
         return { header: headers.header() };
       }),

@@ -24,12 +24,13 @@ import {
 import { denial, keysDenial, leaseDenial, rootDenial } from '../../../kv/auth/denial.ts';
 import { type AuthChange, ROOT } from '../../../kv/model/auth_types.ts';
 import type { PlainCommand, Refusal } from '../../../kv/model/command.ts';
-import { USER_SPACE_END } from '../../../kv/model/keyspace.ts';
+import { USER_SPACE_END, USER_SPACE_START } from '../../../kv/model/keyspace.ts';
 import { type AdministrationCall, CALLS, COMMAND_CALLS } from '../../../service/calls.ts';
 import { type Identity, INTERNAL_IDENTITY, UNKNOWN_USER_GENERATION } from '../../../service/identity.ts';
 import type { MayAccess } from '../../../service/limits/quota_rate_limiter.ts';
 import { ACTIONS, type AdminAction, actionKey, actionOf } from '../../../wire/commands/actions.ts';
 import type { AuthRequest } from '../../../wire/messages/messages.ts';
+import { isDrawnFor } from './lease_ids.ts';
 
 export class AuthGate {
   readonly auth: AuthTable;
@@ -168,7 +169,20 @@ export class AuthGate {
    * @throws KvError SESSION_EXPIRED, or the errors of `checkKeys`
    */
   checkCommand(user: string, command: PlainCommand): void {
-    if (user !== '') throwIfRefused(checkCommandAccess(this.auth, user, command, noKeys));
+    if (user === '') return;
+    throwIfRefused(checkCommandAccess(this.auth, user, command, noKeys));
+    if (command.type === 'leaseRevoke') this.checkLeaseUser(user, command.lease);
+  }
+
+  /**
+   * A lease without keys needs no permission on any. So a user who may write nothing at all may renew and
+   * revoke only the leases that were granted to that user.
+   * @throws KvError PERMISSION_DENIED
+   */
+  checkLeaseUser(user: string, lease: bigint): void {
+    const { root, write } = this.auth.permissionsOf(user);
+    if (root || write.overlaps(USER_SPACE_START, USER_SPACE_END) || isDrawnFor(lease, user)) return;
+    throw refusalError(leaseDenial(user, 'write', lease));
   }
 }
 
