@@ -1,22 +1,28 @@
 /**
  * Checks that a data directory belongs to the cluster that `founders` or `join` names.
  *
- * Both options apply only to an empty directory. A node that has run alone therefore stays a cluster of its
- * own, with its own locks and keys. It keeps serving its data, but it warns and is not ready.
+ * Both options apply only to an empty directory. A node that has run alone would therefore stay a cluster of
+ * its own, with its own locks and keys.
  *
- * | the node                     | is ready                                                 |
- * | ---------------------------- | -------------------------------------------------------- |
- * | has peers                    | always, because the named address may have a new owner   |
- * | has had peers, and is alone  | unless a named address answers for another cluster       |
- * | has never had a peer         | only if the options name no node but itself              |
+ * | the node                    | starts                                               |
+ * | --------------------------- | ---------------------------------------------------- |
+ * | has peers                   | always, because a named address may have a new owner |
+ * | has had peers, and is alone | unless a named address answers for another cluster   |
+ * | has never had a peer        | only if the options name no node but itself          |
+ *
+ * If the other cluster appears later, a node that is alone keeps serving, but is not ready.
  */
 
+import { networkInterfaces } from 'node:os';
+import { resolveHost } from '../../transports/server_addresses.ts';
 import { ClusterClient } from '../client/cluster/cluster_client.ts';
 import { resolveTransport } from '../client/connect.ts';
-import { isSameAddress } from '../foundation/address.ts';
+import { isSameAddress, isWildcard, parseAddress } from '../foundation/address.ts';
 import { backoffMs } from '../foundation/backoff.ts';
+import { KvError } from '../foundation/errors.ts';
 import { type Logger, weighty } from '../foundation/observability/logger.ts';
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
+import { isAddress } from '../foundation/settings/config.ts';
 import { spelled } from '../foundation/spelling.ts';
 import type { KvorumNode } from '../node/node.ts';
 import { hasNoPeers } from '../raft/configuration.ts';
@@ -27,9 +33,9 @@ import type { JoinOptions } from './join.ts';
 const ASK_TIMEOUT_MS = 1_000;
 const FIRST_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 60_000;
-const STANDALONE = 'this node is standalone, and its data is not replicated';
 
 interface ClusterClaimOptions {
+  readonly path: string;
   readonly founders?: Founders | undefined;
   readonly join?: string | readonly string[] | undefined;
   readonly joinAs?: JoinOptions['joinAs'];
@@ -40,6 +46,7 @@ export class ClusterClaim {
   readonly #node: KvorumNode;
   readonly #options: ClusterClaimOptions;
   readonly #ports: Ports;
+  readonly #ownAddresses: readonly string[];
   /** The client addresses of the other nodes that the options name. */
   #named: readonly string[];
   /** Says which named address has answered for another cluster. */
@@ -54,6 +61,7 @@ export class ClusterClaim {
     this.#node = node;
     this.#options = options;
     this.#ports = ports;
+    this.#ownAddresses = ownAddresses;
     const { join, founders } = options;
     const listed = founders === undefined || founders.members.length === 1 ? [] : founders.members;
     const named = join === undefined ? listed.map(({ clientAddress }) => clientAddress) : [join].flat();
@@ -64,21 +72,30 @@ export class ClusterClaim {
     this.#named = named.filter((address) => address && !known.some((one) => isSameAddress(one, address)));
   }
 
-  /** The reason why this node is not ready, or undefined if it is. */
-  get problem(): string | undefined {
-    if (this.#named.length === 0 || !this.#isAlone) return undefined;
-    if (this.#otherCluster === undefined && !this.#neverHadPeers) return undefined;
-    return `${STANDALONE}: ${this.#cause}`;
+  /** Call it before the node listens. @throws KvError CONFIG_INVALID if the node must not start */
+  async check(): Promise<void> {
+    if (this.#named.length === 0 || !this.#isAlone) return;
+    if (this.#neverHadPeers) {
+      const areOwn = await Promise.all(this.#named.map((one) => isOneOf(one, this.#ownAddresses)));
+      if (!areOwn.includes(false)) return;
+    } else {
+      await this.#ask();
+      if (this.#otherCluster === undefined) return;
+    }
+    const found = `${this.#options.path} holds a store that has run alone, and would not be replicated`;
+    throw new KvError('CONFIG_INVALID', `${found}: ${this.#cause}; ${this.#remedy}`);
   }
 
-  /** Resolves when a node that is not ready has warned. REQUIRES: this node accepts clients. */
+  /** The reason why this node is not ready, or undefined if it is. */
+  get problem(): string | undefined {
+    if (this.#otherCluster === undefined || !this.#isAlone) return undefined;
+    return `this node is standalone, and its data is not replicated: ${this.#cause}`;
+  }
+
+  /** Begins to watch the named addresses. REQUIRES: this node accepts clients. */
   async start(): Promise<void> {
-    const isJoining = this.#options.join !== undefined;
-    if (this.#named.length === 0 || !(isJoining || this.#isAlone)) return;
-    if (!this.#neverHadPeers) return void this.#askRepeatedly(0);
-    // `join` may be another name of this node.
-    if (isJoining) await this.#askRepeatedly(0);
-    else this.#warn();
+    if (this.#named.length > 0 && (this.#options.join !== undefined || this.#isAlone))
+      void this.#askRepeatedly(0);
   }
 
   stop(): void {
@@ -110,36 +127,36 @@ export class ClusterClaim {
     return this.#otherCluster === undefined ? rule : `${rule}, and ${this.#otherCluster}`;
   }
 
-  #warn(): void {
-    const mismatch =
-      this.#otherCluster && `this node stays in cluster ${this.#node.identity.clusterId}: ${this.#cause}`;
-    const message = this.problem ?? mismatch;
-    if (message === undefined || this.#hasWarned) return;
-    this.#hasWarned = true;
-    const correctWith =
-      this.#options.join === undefined
-        ? `start the other nodes with ${spelled('join', '--join')} and empty directories, without ${spelled('founders', '--id and --cluster')}`
-        : `start it with an empty directory to join, or without ${spelled('join', '--join')} to keep this store`;
-    const listed = this.#options.founders?.members.length;
-    this.#options.logger.warn(message, weighty('KVORUM_SPLIT_CLUSTER', { listed, correctWith }));
+  get #remedy(): string {
+    return this.#options.join === undefined
+      ? `start it without ${spelled('founders', '--id and --cluster')}, and the other nodes with ${spelled('join', '--join')} and empty directories`
+      : `start it with an empty directory to join, or without ${spelled('join', '--join')} to keep this store`;
   }
 
-  /** Resolves after the first round, and repeats it while this node is alone. Never rejects. */
+  /** Asks again and again while this node is alone. Never rejects. */
   async #askRepeatedly(round: number): Promise<void> {
-    const { clusterId } = this.#node.identity;
-    const answers = await Promise.all(
-      this.#named.map(async (address) => ({ address, id: await this.#clusterAt(address) })),
-    );
+    await this.#ask();
     if (this.#isStopped) return;
-    const others = answers.filter(({ id }) => id !== clusterId);
-    this.#named = others.map(({ address }) => address);
-    const foreign = others.find(({ id }) => id !== undefined);
-    // A node that has had peers is ready again once the other cluster is gone.
-    this.#otherCluster = foreign && `the node at ${foreign.address} belongs to cluster ${foreign.id}`;
-    this.#warn();
+    if (this.#otherCluster !== undefined && !this.#hasWarned) {
+      this.#hasWarned = true;
+      const message =
+        this.problem ?? `this node stays in cluster ${this.#node.identity.clusterId}: ${this.#cause}`;
+      this.#options.logger.warn(message, weighty('KVORUM_SPLIT_CLUSTER', { correctWith: this.#remedy }));
+    }
     if (this.#named.length === 0 || !this.#isAlone) return;
     const delayMs = backoffMs(FIRST_RETRY_MS, MAX_RETRY_MS, round);
     this.#timer = this.#ports.timers.after(delayMs, () => void this.#askRepeatedly(round + 1));
+  }
+
+  async #ask(): Promise<void> {
+    const answers = await Promise.all(
+      this.#named.map(async (address) => ({ address, id: await this.#clusterAt(address) })),
+    );
+    const others = answers.filter(({ id }) => id !== this.#node.identity.clusterId);
+    this.#named = others.map(({ address }) => address);
+    const foreign = others.find(({ id }) => id !== undefined);
+    // The node is ready again once the other cluster is gone.
+    this.#otherCluster = foreign && `the node at ${foreign.address} belongs to cluster ${foreign.id}`;
   }
 
   /** Returns the cluster id from a node's handshake, which needs neither a leader nor a login. */
@@ -161,4 +178,18 @@ export class ClusterClaim {
       if (client !== undefined) this.#clients.delete(client);
     }
   }
+}
+
+/** Whether `address` is another name for one of this machine's `own` addresses. */
+async function isOneOf(address: string, own: readonly string[]): Promise<boolean> {
+  if (!isAddress(address)) return false;
+  const { host, port } = parseAddress(address);
+  const hosts = await resolveHost(host);
+  for (const one of own.filter((one) => isAddress(one) && parseAddress(one).port === port)) {
+    const ownHosts = isWildcard(one)
+      ? Object.values(networkInterfaces()).flatMap((found = []) => found.map(({ address }) => address))
+      : await resolveHost(parseAddress(one).host);
+    if (ownHosts.some((ip) => hosts.includes(ip))) return true;
+  }
+  return false;
 }

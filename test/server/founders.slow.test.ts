@@ -1,13 +1,14 @@
 /** Tests what `founders` and `join` do to a directory that has members already. */
+import { createServer } from 'node:net';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { VACANT_RETRY_MS } from '../../src/node/checks/fork_check.ts';
+import { parseAddress } from '../../src/foundation/address.ts';
 import { type Server, type ServerOptions, startServer } from '../../src/server/start_server.ts';
 import { freePorts } from '../support/free_ports.ts';
+import { rejects } from '../support/outcomes.ts';
 import { temporaryDirectory } from '../support/processes.ts';
-import { RecordedLogger } from '../support/recorded_logger.ts';
 import { test } from '../support/suite.ts';
-import { eventually, sleep, turns, until } from '../support/waiting.ts';
+import { eventually, turns, until } from '../support/waiting.ts';
 
 const running = new Set<Machine>();
 let warnings: string[] = [];
@@ -77,7 +78,7 @@ test('a node that ran alone stays ready when join is an unset variable', async (
   assert.equal(warnings, []);
 });
 
-test('a node that ran alone warns and is not ready when given founders or join, and keeps its data', async () => {
+test('refuses founders and join for a directory that has run alone, and keeps its data', async () => {
   const [one, other] = await twoMachines();
   const founders = { members: [one.member, other.member] };
   const join = other.member.clientAddress;
@@ -85,43 +86,29 @@ test('a node that ran alone warns and is not ready when given founders or join, 
   for (const [options, otherRuns] of [
     [{ founders }, false],
     [{ join }, false],
+    [{ join: [one.member.clientAddress, join] as never }, false],
     [{ join }, true],
   ] as const) {
     if (otherRuns) await other.restart();
-    const { store } = await one.restart(options);
-    assert.match(warnings.pop() ?? 'no warning', /not replicated.*empty director/);
-    assert.match(await one.probe(), /\[-\]membership failed: this node is standalone/);
-    assert.match(await one.probe('/health'), 'standalone');
-    assert.is(await one.probe('/livez'), 'ok');
-    assert.ok(await store.get('key'));
+    const { message } = await rejects(one.restart(options), 'CONFIG_INVALID');
+    assert.match(message, /has run alone.*empty director/);
   }
-  const logger = new RecordedLogger();
-  await one.restart({ founders, logger });
-  assert.is(logger.lines.find(({ message }) => message.includes('not replicated'))?.facts?.['listed'], 2);
-  assert.match(logger.messagesAt('warn').join(), 'not replicated');
+  assert.ok(await (await one.restart()).store.get('key'));
   assert.equal(warnings, []);
 });
 
-test('a node that ran alone keeps its data when the other founders dial it', async () => {
+test('refuses a directory that has run alone before it opens a port', async () => {
   const [one, other] = await twoMachines();
-  const founders = { members: [one.member, other.member] };
-  await (await one.restart()).store.put('key', 'value');
-  const logger = new RecordedLogger();
-  await one.restart({ founders, logger });
-  await other.restart({ founders });
-  // The second dial is the evidence against an emptied node, and the fourth is the last quick one.
-  await until(() => warnings.length > 0, 'the rejection of a dial');
-  await sleep(4 * VACANT_RETRY_MS);
-  assert.equal(logger.messagesAt('error'), []);
-  await other.stop();
-  assert.ok(await (await one.restart()).store.get('key'));
-});
-
-test("a node that ran alone does not take the addresses of the list's first member", async () => {
-  const [first, one] = await twoMachines();
   await one.restart();
-  const { service } = await one.restart({ founders: { members: [first.member, one.member] } });
-  assert.equal(service.knownMembers(), [{ ...one.member, id: 1 }]);
+  await one.stop();
+  // An attempt to listen would fail with another error.
+  const [peer, client] = [one.member.peerAddress, one.member.clientAddress].map((address) =>
+    createServer().listen(parseAddress(address).port, '127.0.0.1'),
+  );
+  await rejects(one.restart({ join: other.member.clientAddress }), 'CONFIG_INVALID').finally(() => {
+    peer!.close();
+    client!.close();
+  });
 });
 
 test('a single node is ready and silent when founders or join name only itself', async () => {
@@ -139,13 +126,13 @@ test('a single node is ready and silent when founders or join name only itself',
   assert.equal(warnings, []);
 });
 
-test('a standalone node with founders becomes ready when another node joins it', async () => {
+test('starts the first member with a join that lists the member that has joined it', async () => {
   const [one, other] = await twoMachines();
   await one.restart();
-  await one.restart({ founders: { members: [one.member, other.member] } });
-  assert.is.not(await one.probe(), 'ok');
   await other.restart({ join: one.member.clientAddress, learner: true });
+  await one.restart({ join: [one.member.clientAddress, other.member.clientAddress] as never });
   await one.untilReady();
+  assert.equal(warnings, []);
 });
 
 test('the last member of a cluster is ready with its old options, until they lead to another cluster', async () => {
@@ -166,6 +153,7 @@ test('the last member of a cluster is ready with its old options, until they lea
     const { clusterId } = await new Machine(2, clientPort!, peerPort!).restart();
     await until(async () => (await one.probe()) !== 'ok', 'the other cluster to be noticed', 20_000);
     assert.match(warnings.join(), `cluster ${clusterId}`);
+    assert.match((await rejects(one.restart(options), 'CONFIG_INVALID')).message, `cluster ${clusterId}`);
   }
 });
 

@@ -76,12 +76,6 @@ interface ForkCheckOptions {
   readonly logger: Logger;
   /** Stops this node permanently. Without `remedy`, the error tells the operator to replace the member. */
   readonly stop: (problem: string, remedy?: string) => void;
-  /**
-   * True if this node was started with a list of initial members that includes other nodes. Those nodes dial
-   * this one even if its directory belongs to another cluster, so their dials do not prove that the directory
-   * was wiped.
-   */
-  readonly hasOtherFounders: boolean;
 }
 
 export class ForkCheck {
@@ -180,10 +174,6 @@ export class ForkCheck {
     const isNew =
       record.bootstrappedMs > 0 && Math.abs(clock.wallMs() - record.bootstrappedMs) < NEW_STORE_MS;
     if (!neverHadPeers || !isNew) return;
-    // Keep running if this node was started with a list of other initial members. With that list, a wiped
-    // directory would have bootstrapped together with them, not alone. So this store has run alone on purpose
-    // before, and may be the only copy of its data.
-    if (this.#options.hasOtherFounders) return;
     stop(
       `this store was bootstrapped empty at ${new Date(record.bootstrappedMs).toISOString()}, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory. Writes that this store accepted are not in that cluster`,
       `${replacement(to)}. To keep this store instead, stop the other cluster or choose another ${spelled('server.peerListen', '--peer-listen')}, and delete epochs.json`,

@@ -67,7 +67,6 @@ export class MemberChecks {
       clock,
       logger,
       stop,
-      hasOtherFounders: replicator.options.hasOtherFounders === true,
     });
     this.hashes = new HashCheck({
       raft,
