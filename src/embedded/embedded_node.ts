@@ -15,6 +15,7 @@ import type { Config } from '../foundation/settings/config.ts';
 import { VERSION } from '../foundation/version.ts';
 import { singleNodeIdentity } from '../node/directory/bootstrap.ts';
 import { KvorumNode, refuseMember } from '../node/node.ts';
+import type { NodeOptions } from '../node/node_options.ts';
 import { hasNoPeers } from '../raft/configuration.ts';
 import type { Disk } from '../storage/disk/disk.ts';
 import type { NodeDisk } from '../storage/disk/node_disk.ts';
@@ -26,7 +27,7 @@ import type { OpenSettings } from './open_options.ts';
 export const OPEN_NO_PROGRESS_MS = 60_000;
 const ADDRESS = 'embedded:0';
 
-export interface EmbeddedNodeOptions {
+export interface EmbeddedNodeOptions extends Pick<NodeOptions, 'givenNodeSettings'> {
   readonly path: string;
   readonly disk: Disk;
   readonly config: Config;
@@ -50,6 +51,7 @@ export async function startEmbeddedNode(options: EmbeddedNodeOptions): Promise<K
   const node = await KvorumNode.start({
     path,
     config,
+    givenNodeSettings: options.givenNodeSettings,
     ports,
     guardedTimers: withTimerBoundary(ports, logger).timers,
     disk,
@@ -81,7 +83,7 @@ export async function startEmbeddedNode(options: EmbeddedNodeOptions): Promise<K
   return node;
 }
 
-/** Imports the archiver only for a store that has a backup. @throws KvError as `prepareBackup` */
+/** Imports the archiver only for a store that has a backup. @throws KvError as `restartableBackup` */
 export async function backupOf(settings: OpenSettings): Promise<EmbeddedBackup | undefined> {
   const { backup } = settings.options;
   if (backup === undefined) return undefined;

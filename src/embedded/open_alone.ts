@@ -24,8 +24,12 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
     : new NodeDisk();
   const backup = await backupOf(settings);
   const time = options.memory ? new (await import('./test_time.ts')).TestTime(realPorts().clock) : undefined;
-  const node = await startEmbeddedNode({ path, disk, config, logger, publisher, clock: time?.clock }).catch(
-    addRemedy,
+  const own = { path, disk, config, givenNodeSettings: options.config?.node, logger };
+  const node = await startEmbeddedNode({ ...own, publisher, clock: time?.clock }).catch(
+    async (error: unknown) => {
+      await backup?.stop();
+      return addRemedy(error);
+    },
   );
   backup?.start(node);
   const stop = async (): Promise<void> => {

@@ -68,11 +68,25 @@ export function keepsAllHistory({ historyRevisions, historyHours, historyBytes }
   return historyRevisions === 0 && historyHours === 0 && historyBytes === undefined;
 }
 
-/** Whether the rules set a limit other than the defaults and the disk's. */
-export function hasChosenLimits({ historyRevisions, historyHours, historyBytes }: CompactionRules): boolean {
-  const limitsCount = historyRevisions !== 0 && historyRevisions !== DEFAULT_REVISIONS;
-  const limitsSize = historyBytes !== undefined && historyBytes < DISK_LIMIT_ONLY.historyBytes;
-  return limitsCount || limitsSize || historyHours > 0;
+export function limitsOnlyByDisk({ historyRevisions, historyHours, historyBytes }: CompactionRules): boolean {
+  return historyRevisions === 0 && historyHours === 0 && historyBytes === DISK_LIMIT_ONLY.historyBytes;
+}
+
+/**
+ * Returns the limits that a user has chosen, or undefined if there are none. The count and the age are one
+ * choice, because the age overrides the count.
+ * @param named The settings as the user gave them, which may name a default.
+ */
+export function chosenLimits(
+  rules: CompactionRules,
+  named: { readonly [Name in keyof CompactionRules]?: unknown } = {},
+): Partial<CompactionRules> | undefined {
+  const { historyRevisions, historyHours, historyBytes } = rules;
+  const isNamed = (named.historyRevisions ?? named.historyHours) !== undefined;
+  if (!isNamed && limitsOnlyByDisk(rules)) return undefined;
+  const size = historyBytes === undefined ? undefined : { historyBytes };
+  const limitsCount = isNamed || historyRevisions !== DEFAULT_REVISIONS || historyHours > 0;
+  return limitsCount ? { historyRevisions, historyHours, ...size } : size;
 }
 
 /** Returns the revision at which recent history starts, or 0 if all retained history is recent. */

@@ -10,7 +10,7 @@ import type { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { Ports, Timers } from '../foundation/ports.ts';
-import type { Config } from '../foundation/settings/config.ts';
+import type { Config, ConfigInput } from '../foundation/settings/config.ts';
 import type { Member } from '../raft/types.ts';
 import type { JwtTokens } from '../security/jwt/jwt_port.ts';
 import type { Passwords } from '../security/passwords.ts';
@@ -35,6 +35,8 @@ export interface MemberReplaced {
 export interface NodeOptions {
   readonly path: string;
   readonly config: Config;
+  /** The section `node` as the user gave it, which shows whether a limit on history was named. */
+  readonly givenNodeSettings?: ConfigInput<number | string>['node'];
   /**
    * The clock, timers and randomness for Raft, the applier and storage. An exception in one of these timers
    * ends the process.

@@ -33,7 +33,9 @@ async function run(disk: MemoryDisk, node: ConfigInput['node'], hours: number, w
   return started.node.parts.storage.stateMachine.compactRevision < FIRST_DRAFT;
 }
 
+/** As release 0.8.0 leaves it, without its limits. */
 let written: MemoryDisk;
+let remembering: MemoryDisk;
 
 test.before(async () => {
   written = new MemoryDisk({ capacityBytes: 256 * MIB });
@@ -45,6 +47,8 @@ test.before(async () => {
     await store.put('held', 'ann', { lease: (await store.leases.grant({ ttlMs: 100 * HOUR_MS })).id });
     await queue(store, 'mails').add('hello');
   });
+  remembering = written.fork();
+  await written.remove('node/history.limits');
 });
 
 /** The history exceeds a third of `spareBytes`, which is the default limit. */
@@ -98,6 +102,14 @@ test('applies the default limits when the process writes in any way', async () =
       await run(copyWith(16 * MIB), {}, 24, (store) => write(store).then(() => sleep(1_200))),
       name,
     );
+});
+
+test("keeps the application's history when a process without limits writes", async () => {
+  for (const node of [{}, COMMAND]) {
+    const disk = remembering.fork();
+    disk.takeSpace(16 * MIB);
+    assert.ok(await run(disk, node, 24, (store) => store.put('other', 'v').then(() => sleep(1_200))));
+  }
 });
 
 test('makes room for the first write when the disk is full', async () => {

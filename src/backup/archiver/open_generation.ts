@@ -163,9 +163,21 @@ export async function openGeneration(options: OpenOptions): Promise<{
   };
 }
 
+/** @throws KvError CONFIG_INVALID if the archive's newest object needs another key */
+export async function checkKey(
+  target: ArchiveTarget,
+  key: EncryptionKey | undefined,
+  archive: ListedArchive,
+): Promise<void> {
+  const newest = archive.coverage.generations.at(-1);
+  // The archiver meets a damaged object again, and reports it.
+  if (newest !== undefined)
+    await anchorOf({ target, key, markDamaged: async () => undefined }, archive, newest);
+}
+
 /** Reads the generation's last object. Returns undefined after marking it as damaged. */
 async function anchorOf(
-  { target, key, markDamaged }: OpenOptions,
+  { target, key, markDamaged }: Pick<OpenOptions, 'target' | 'key' | 'markDamaged'>,
   archive: ListedArchive,
   { clusterId, lineage, end, lastObject, segments, ranges }: ArchivedGeneration,
 ): Promise<HistoryAnchor | undefined> {

@@ -4,16 +4,17 @@
  * Invariants:
  * - A guest's writes carry a session, so one that is sent again to the next owner is applied once.
  * - `close` lets this store's writes end, as it does for a store that is not shared.
- * - The backup runs in the owner.
+ * - The backup runs in the owner. A guest with `backup` is refused unless it does.
  */
 
 import { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { TcpChannel } from '../../client/cluster/tcp_channel.ts';
 import { withSessions } from '../../client/retries/session_channel.ts';
 import type { Channel } from '../../client/types/channel.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
 import { weighty } from '../../foundation/observability/logger.ts';
 import { realPorts, unrefPorts } from '../../foundation/real_ports.ts';
+import type { EmbeddedBackup } from '../embedded_backup.ts';
 import { EmbeddedChannel } from '../embedded_channel.ts';
 import { atExit, backupOf, OPEN_NO_PROGRESS_MS } from '../embedded_node.ts';
 import type { AnyStore, OpenSettings } from '../open_options.ts';
@@ -25,9 +26,17 @@ import { SharedChannel } from './shared_channel.ts';
 
 export async function openShared(settings: OpenSettings): Promise<AnyStore> {
   await refuseUnshareable(settings);
-  const { path, config, logger } = settings;
   const backup = await backupOf(settings);
-  const participant = await Participant.open({ path, config, logger, takesOver: true });
+  return participate(settings, backup).catch(async (error: unknown) => {
+    await backup?.stop();
+    throw error;
+  });
+}
+
+async function participate(settings: OpenSettings, backup: EmbeddedBackup | undefined): Promise<AnyStore> {
+  const { path, config, logger } = settings;
+  const givenNodeSettings = settings.options.config?.node;
+  const participant = await Participant.open({ path, config, givenNodeSettings, logger, takesOver: true });
   let direct: EmbeddedChannel | undefined;
   let isClosing = false;
   const own = ({ node }: Owner): EmbeddedChannel => {
@@ -46,10 +55,6 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
     await backup?.stop();
     await participant.close();
   });
-  if (backup !== undefined && participant.owner === undefined) {
-    const warning = `another process owns ${path}, so this \`backup\` starts only after a takeover: until then there is a backup only if the owner has one`;
-    logger.warn(warning, weighty('KVORUM_BACKUP_OF_GUEST'));
-  }
   if (guest !== undefined) {
     const promote = async (owner: Owner): Promise<void> => {
       // The handshake shows that the directory still holds the history that this store has seen.
@@ -62,6 +67,22 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
       });
     };
     if (participant.owner !== undefined) participant.onOwned(participant.owner);
+    if (backup !== undefined) {
+      const check = (): Promise<void> => backup.checkOwner(() => channel.call('status', [], {}));
+      await check().catch(async (error: unknown) => {
+        // After a takeover, this process runs the backup itself.
+        if (participant.owner !== undefined) return;
+        await channel.close();
+        throw error;
+      });
+      participant.onServed = () => {
+        guest.client.endpoints.redial();
+        check().catch((error: unknown) => {
+          if (!isClosing && participant.owner === undefined)
+            logger.warn(`backup: ${messageOf(error)}`, weighty('KVORUM_BACKUP'));
+        });
+      };
+    }
   }
   const isBusy = (): boolean =>
     channel.busy || direct?.busy === true || participant.owner?.node.expiryBacklog !== undefined;

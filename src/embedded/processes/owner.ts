@@ -33,7 +33,7 @@ const MAX_IDLE_POLLS = 25;
 /** What the node's own work shows as, and the standard streams, which show even while they are idle. */
 const INCONCLUSIVE_RESOURCE = /^(FSReq|CloseReq|Immediate|MessagePort|PipeWrap|TTYWrap|.*WriteWrap)/;
 
-export type OwnerOptions = Pick<EmbeddedNodeOptions, 'path' | 'config' | 'logger'>;
+export type OwnerOptions = Pick<EmbeddedNodeOptions, 'path' | 'config' | 'givenNodeSettings' | 'logger'>;
 
 export interface Owner {
   readonly node: KvorumNode;
@@ -46,9 +46,10 @@ export interface Owner {
 }
 
 /** @throws KvError as `startEmbeddedNode` */
-export async function startOwner({ path, config, logger }: OwnerOptions): Promise<Owner> {
+export async function startOwner(options: OwnerOptions): Promise<Owner> {
+  const { path, config, logger } = options;
   const disk = new SharedDisk();
-  const node = await startEmbeddedNode({ path, config, logger, disk, refusesMember: true });
+  const node = await startEmbeddedNode({ ...options, disk, refusesMember: true });
   const { socket, failure } = disk;
   if (socket === undefined) {
     const problem = `cannot create the socket ${path}/${SOCKET_FILE}, which sharing needs: ${messageOf(failure)}`;

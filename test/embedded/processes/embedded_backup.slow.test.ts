@@ -1,6 +1,5 @@
 /** Tests the continuous backup of an embedded store by restoring it. */
-import { once } from 'node:events';
-import { existsSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, renameSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { ArchiveLease } from '../../../src/backup/archive/archive_lease.ts';
 import { DirectoryTarget } from '../../../src/backup/targets/directory_target.ts';
@@ -62,18 +61,18 @@ test('archives the last write when a short program ends without closing its stor
   }
 });
 
-test('warns that the backup waits for a takeover when the store is a guest', async () => {
+test('admits a guest with a backup only if the owner archives to that location', async () => {
   const { path, to } = places();
-  const logger = new RecordedLogger();
-  const options = { path, shared: true, backup: { to } };
-  const warnings = () => logger.messagesAt('warn').filter((message) => message.includes('takeover'));
-  await using _owner = await open({ ...options, logger });
-  assert.is(warnings().length, 0);
-  await using _guest = await open({ ...options, logger });
-  assert.is(warnings().length, 1);
-  const warned = once(process, 'warning');
-  await using _withoutLogger = await open(options);
-  assert.is((await warned)[0].code, 'KVORUM_BACKUP_OF_GUEST');
+  const options = { path, shared: true, backup: { to }, logger: new RecordedLogger() };
+  {
+    await using script = await open({ path, shared: true });
+    assert.match((await rejects(open(options), 'CONFIG_INVALID')).message, 'give it the same `backup`');
+    await script.put('a', 'the owner goes on');
+  }
+  const stores = await Promise.all([open(options), open(options), open(options)]);
+  await Promise.all(stores.map((store) => store.close()));
+  assert.equal(options.logger.messagesAt('warn'), []);
+  assert.is(await restored(to, 'a'), 'the owner goes on');
 });
 
 test('goes on at once and without a gap when the owner is killed', async () => {
@@ -226,30 +225,51 @@ test('rejects an undefined key file instead of writing a plaintext backup', asyn
   await rejects(open({ path, backup: { to, encryptKeyFile: undefined as never } }), 'INVALID_ARGUMENT');
 });
 
-test('warns when the backup cannot be continued', async () => {
+test('refuses to open when the archive needs another key', async () => {
   const { path, to } = places();
   const encryptKeyFile = `${to}.key`;
   writeFileSync(encryptKeyFile, 'ab'.repeat(32), { mode: 0o600 });
   await (await open({ path, backup: { to, encryptKeyFile } })).close();
   writeFileSync(encryptKeyFile, 'cd'.repeat(32));
-  const { stderr } = await (await participant('put', { path, backup: { to, encryptKeyFile } })).ended;
-  assert.match(stderr, /the backup to .* has stopped/);
+  for (const backup of [{ to, encryptKeyFile }, { to }])
+    await rejects(open({ path, backup }), 'CONFIG_INVALID');
+  await (await open({ path })).close();
 });
 
-test('opens with a warning when the backup location is unusable, and archives once it is usable', async () => {
+test('refuses to open when the backup location is unusable, and creates no store', async () => {
   const { path, to: obstacle } = places();
-  const to = `${obstacle}/inside`;
   writeFileSync(obstacle, 'a file');
-  const logger = new RecordedLogger();
-  await (await open({ path, logger, backup: { to } })).close();
-  assert.match(logger.messagesAt('warn').join(), 'the backup location is unusable');
-  assert.match(logger.messagesAt('error').join(), 'before its last writes are in the backup');
-  const store = await open({ path, logger, codec: stringCodec, backup: { to } });
-  await store.put('colour', 'blue');
-  rmSync(obstacle);
-  await until(() => logger.messagesAt('info').includes('archiving'), 'the archiver', LIMIT_MS);
-  await store.close();
-  assert.is(await restored(to, 'colour'), 'blue');
+  for (const shared of [false, true])
+    await rejects(open({ path, shared, backup: { to: `${obstacle}/inside` } }), 'UNAVAILABLE');
+  assert.not.ok(existsSync(path));
+});
+
+test("refuses another store's archive, and continues that of a restored store's origin", async () => {
+  const { path, to } = places();
+  const [empty, other, copy, successor] = [1, 2, 3, 4].map(() => places().path) as [
+    string,
+    string,
+    string,
+    string,
+  ];
+  const refusalAt = async (path: string) =>
+    (await rejects(open({ path, backup: { to } }), 'CONFIG_INVALID')).message;
+  for (const one of [path, other]) await (await open({ path: one })).close();
+  cpSync(path, copy, { recursive: true });
+  {
+    await using store = await open({ path, backup: { to, logEveryMs: 1 } });
+    await archived(to, (await store.put('a', 'original')).revision);
+    assert.match(await refusalAt(copy), 'another store or a copy');
+  }
+  assert.match(await refusalAt(other), 'the backup of another store');
+  assert.match(await refusalAt(empty), 'kvorum restore');
+  assert.not.ok(existsSync(empty));
+  assert.is((await kvorum(['restore', '--from', to, '--data', successor])).status, 0);
+  {
+    await using store = await open({ path: successor, backup: { to } });
+    await store.put('a', 'restored');
+  }
+  assert.is(await restored(to, 'a'), 'restored');
 });
 
 test('refuses wrong backup options before it creates anything', async () => {

@@ -1,5 +1,5 @@
 /** Tests whose history limits apply when the owner of a shared directory has none and only reads. */
-import { cpSync } from 'node:fs';
+import { cpSync, rmSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
@@ -35,6 +35,8 @@ async function writeHistory(path: string): Promise<void> {
 test('drops history in a reading owner only if a guest that writes would', async () => {
   const written = temporaryDirectory();
   await writeHistory(written);
+  // As release 0.8.0 leaves the directory.
+  rmSync(`${written}/history.limits`);
   const asGuest =
     (node: ConfigInput['node'], work: (store: Store) => Promise<unknown>) => async (path: string) => {
       await using guest = await openShared(path, node);

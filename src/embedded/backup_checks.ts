@@ -1,0 +1,96 @@
+/**
+ * The checks by which `open` fails if its `backup` cannot work.
+ *
+ * Invariant: they change nothing in the data directory, nor in an archive that they refuse.
+ */
+import { statSync } from 'node:fs';
+import { parseGeneration } from '../backup/archive/archive_format.ts';
+import { type ArchiveStatus, readArchiveStatus } from '../backup/archive/archive_lease.ts';
+import { type ListedArchive, readArchive } from '../backup/archive/archive_reader.ts';
+import type { ArchiveTarget } from '../backup/archive/archive_target.ts';
+import type { EncryptionKey } from '../backup/archive/sealed_object.ts';
+import { probeTarget } from '../backup/archiver/archiver.ts';
+import { checkKey } from '../backup/archiver/open_generation.ts';
+import { KvError } from '../foundation/errors.ts';
+import { unrefPorts } from '../foundation/real_ports.ts';
+import { sleep } from '../foundation/sleep.ts';
+import { readLineageFile } from '../node/directory/lineage_record.ts';
+import { NodeDisk } from '../storage/disk/node_disk.ts';
+import type { NodeStatus } from '../wire/messages/messages.ts';
+import { identityIn } from './processes/participant.ts';
+
+/** How long an owner that has just started may take to acquire the archive's lease. */
+const OWNER_WAIT_MS = 10_000;
+const POLL_MS = 100;
+
+/** The start of the id of every archiver that runs in the directory's owner. */
+export const archiverPrefix = (clusterId: string, path: string): string =>
+  `${clusterId}-${statSync(path).ino}-`;
+
+/** @throws KvError CONFIG_INVALID, or any error of the target */
+export async function checkArchive(
+  target: ArchiveTarget,
+  key: EncryptionKey | undefined,
+  path: string,
+): Promise<void> {
+  // Read the archive first: another process may be creating the store, and then the archive.
+  const archive = await readArchive(target);
+  const problem = await otherStoreIn(archive, path);
+  if (problem !== undefined)
+    throw new KvError('CONFIG_INVALID', `cannot back up ${path} to ${target.displayName}: ${problem}`);
+  await checkKey(target, key, archive);
+  await probeTarget(target, unrefPorts().random);
+}
+
+async function otherStoreIn({ status, coverage }: ListedArchive, path: string): Promise<string | undefined> {
+  const archived = coverage.generations.map(({ clusterId }) => clusterId);
+  const { clusterId } = (await identityIn(path)) ?? {};
+  if (clusterId === undefined)
+    return archived.length === 0
+      ? undefined
+      : 'it holds the backup of a store that is not in this directory: restore it with "kvorum restore --from", or choose another location';
+  if (
+    isLive(status) &&
+    !status.id.startsWith(archiverPrefix(clusterId, path)) &&
+    !isBeside(status, clusterId)
+  )
+    return `${status.holder} is archiving another store or a copy there: choose another location, or wait a minute if it has ended`;
+  const { parent } = (await readLineageFile(new NodeDisk(), path, clusterId)).lineage;
+  // A restored store continues the archive of its origin, which a snapshot file does not name.
+  const isOwn = (id: string): boolean =>
+    id === clusterId || id === parent?.clusterId || parent?.clusterId === '';
+  if (archived.length === 0 || archived.some(isOwn)) return undefined;
+  return 'it holds the backup of another store: choose another location';
+}
+
+/** @throws KvError CONFIG_INVALID unless the shared directory is being archived to `target` */
+export async function checkOwnersBackup(
+  target: ArchiveTarget,
+  path: string,
+  ownerStatus: () => Promise<NodeStatus>,
+): Promise<void> {
+  const ports = unrefPorts();
+  for (let waitedMs = 0; ; waitedMs += POLL_MS) {
+    const [status, { clusterId, pid }] = await Promise.all([readArchiveStatus(target), ownerStatus()]);
+    const isOwners =
+      status?.id.startsWith(archiverPrefix(clusterId, path)) && status.holder.endsWith(`:${pid}`);
+    if (isLive(status) && (isOwners || isBeside(status, clusterId))) return;
+    if (waitedMs >= OWNER_WAIT_MS)
+      throw new KvError(
+        'CONFIG_INVALID',
+        `process ${pid} owns ${path} and does not back it up to ${target.displayName}: give it the same \`backup\`, or end it`,
+      );
+    await sleep(ports, POLL_MS);
+  }
+}
+
+/** Compares two machines' clocks, so the result may decide on an error, but never on who holds the lease. */
+function isLive(status: ArchiveStatus | undefined): status is ArchiveStatus {
+  return status?.released === false && status.renewedMs + status.ttlMs > unrefPorts().clock.wallMs();
+}
+
+/** Whether the lease's holder is a `kvorum backup start` for this store. */
+function isBeside({ id, progress }: ArchiveStatus, clusterId: string): boolean {
+  const archived = progress && parseGeneration(progress.generation)?.clusterId;
+  return !id.startsWith(`${clusterId}-`) && (archived ?? clusterId) === clusterId;
+}
