@@ -113,7 +113,7 @@ export class RestApiClient implements ApiClient {
   };
 
   async grant(id: bigint, ttlMs: number): Promise<number> {
-    return (await this.#json<{ ttlMs: number }>('POST', 'leases', { id: leaseText(id), ttl: ttlMs })).ttlMs;
+    return (await this.#json<{ ttlMs: number }>('POST', 'leases', { id: leaseText(id), ttlMs })).ttlMs;
   }
 
   async revoke(id: bigint): Promise<void> {

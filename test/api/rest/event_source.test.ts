@@ -140,9 +140,9 @@ test('an SSE watch gets FUTURE_REVISION when it resumes beyond the current revis
 test('rejects a point-in-time REST read when its timestamp is ambiguous', async () => {
   const rest = new RestClient(server.tcp);
   const seconds = Math.floor(Date.now() / 1_000);
-  for (const at of ['2026', `${seconds}`, '01/02/2026'])
+  for (const at of ['2026', `${seconds}`, '01/02/2026', '2001-01-02'])
     assert.is((await rest.json(`kv?at=${encodeURIComponent(at)}`, {}, 400)).code, 'INVALID_ARGUMENT', at);
-  for (const at of ['2001-01-02T10:00Z', '2001-01-02T10:00:00+01:00', '2001-01-02', '1000000000000']) {
+  for (const at of ['2001-01-02T10:00Z', '2001-01-02T10:00:00+01:00', '1000000000000']) {
     const { code } = await rest.json(`kv?at=${encodeURIComponent(at)}`, {}, 410);
     assert.is(code, 'COMPACTED', at);
   }

@@ -51,7 +51,7 @@ test('REST increment rejects a non-numeric value, an invalid key or an unknown f
   assert.match((await rest.post('increment', { key: 'a', by: 0.5 }, 400)).detail, 'by is 0.5, allowed:');
   assert.match(
     (await rest.post('increment', { key: 'a', expires: '5s' }, 400)).detail,
-    'the body has no field expires',
+    'has no option expires',
   );
   assert.match((await rest.post('increment', {}, 400)).detail, 'key is missing');
   assert.match((await rest.post('increment', { key: '' }, 400)).detail, 'the key is empty');

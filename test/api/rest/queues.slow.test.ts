@@ -74,11 +74,12 @@ test('REST reads dead alike in the URL and the body, and refuses what it would i
     ['', 'true', 'dead'],
     ['', 1, 'dead'],
     ...[null, '', false, 'false', 0].map((dead): [string, unknown, string] => ['', dead, 'delayed']),
-    ...[null, true, 'true', 'for good'].map((dead): [string, unknown, string] => ['dead=true', dead, 'dead']),
+    ...[null, true, 'true'].map((dead): [string, unknown, string] => ['dead=true', dead, 'dead']),
     ['dead=false', false, 'delayed'],
     ['dead=true', false, 'active'],
     ['dead=false', true, 'active'],
     ['', 'maybe', 'active'],
+    ['dead=true', 'for good', 'active'],
     ['', { toString: 0 }, 'active'],
   ];
   for (const [id, [query, dead, outcome]] of cases.entries()) {

@@ -182,7 +182,7 @@ export const COMMAND_LOADS: Readonly<Record<keyof typeof COMMAND_CALLS, Row>> = 
     only: {
       store: ({ store }) => grant(store),
       etcd: (call) => call('Lease/LeaseGrant', { TTL: TTL_MS / 1_000 }),
-      rest: (call) => call('grantLease', { query: { ttl: TTL_MS } }),
+      rest: (call) => call('grantLease', { query: { ttlMs: TTL_MS } }),
     },
   },
   leaseRevoke: {
@@ -200,7 +200,7 @@ export const COMMAND_LOADS: Readonly<Record<keyof typeof COMMAND_CALLS, Row>> = 
         await call('Lease/LeaseRevoke', { ID: lease });
       },
       async rest(call, caller) {
-        const lease = String((await call('grantLease', { query: { ttl: TTL_MS } }))['lease']);
+        const lease = String((await call('grantLease', { query: { ttlMs: TTL_MS } }))['lease']);
         await call(
           'txn',
           txnBody(manyKeys(caller).map((key) => ({ type: 'put', key, value: caller.text, lease }))),
