@@ -157,6 +157,16 @@ test('retries a snapshot request on UNAVAILABLE, but not on PERMISSION_DENIED', 
   });
 });
 
+test('asks again when a node hands out a snapshot from before the call', async () => {
+  await withCluster(1, async ([node], _store, openClient) => {
+    const client = await openClient();
+    const { revision } = await client.put('a', 'b');
+    const revisions = [revision - 1, revision];
+    node!.service.snapshot = async () => ({ ...chunksOf(1, () => undefined), revision: revisions.shift()! });
+    assert.is((await client.snapshot()).revision, revision);
+  });
+});
+
 test('releases a snapshot when the client stops reading it', async () => {
   await withCluster(1, async ([node], _store, openClient) => {
     const client = await openClient();
@@ -169,7 +179,7 @@ test('releases a snapshot when the client stops reading it', async () => {
       }
     }
     const all = { sizeBytes: 1_000 * CHUNK, chunks: chunks() };
-    node!.service.snapshot = async () => ({ revision: 1, ...all, withTrailer: () => all });
+    node!.service.snapshot = async () => ({ revision: 9, ...all, withTrailer: () => all });
     const { chunks: coming } = await client.snapshot();
     for await (const chunk of coming) {
       assert.ok(chunk.length > 0);

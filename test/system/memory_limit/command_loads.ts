@@ -164,7 +164,7 @@ export const COMMAND_LOADS: Readonly<Record<keyof typeof COMMAND_CALLS, Row>> = 
       },
       async rest(call) {
         const path = { name: 'lock' };
-        const { lease } = await call('lock', { path, query: { ttl: TTL_MS, wait: '3s' } });
+        const { lease } = await call('lock', { path, query: { ttlMs: TTL_MS, wait: '3s' } });
         await call('revokeLease', { path: { lease: String(lease) } });
       },
       // The wait has run out.
