@@ -1,6 +1,6 @@
 /**
- * Refuses a plain write to the keys of a collection (docs/internals/formats/collection.md), which would bypass
- * its schema and leave its indexes wrong.
+ * Refuses a plain write to the keys of a collection (docs/internals/formats/collection.md), which would
+ * bypass its schema and leave its indexes wrong.
  *
  * A view may put a collection below any prefix, but an application's own keys may contain "collection" too.
  * So below a prefix, only the sections that a collection uses count.

@@ -262,7 +262,10 @@ export class Finds {
     }
   }
 
-  /** Returns the entries of the marked records. Undefined if the index is filling or in doubt, or has too many marks. */
+  /**
+   * Returns the entries of the marked records. Undefined if the index is filling or in doubt, or has too many
+   * marks.
+   */
   async #marked(
     tx: Tx,
     reader: Reader,

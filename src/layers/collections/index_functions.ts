@@ -5,8 +5,8 @@
  * Another text may be the same function after a new build, so all records are compared with the index before
  * that text is listed. The same text may call changed code, so `ready()` always compares a sample.
  *
- * Invariant: only a missing entry counts. Extra entries do no harm to finds, and imports and deletes in a full
- * store leave some under an unchanged function (rules.ts).
+ * Invariant: only a missing entry counts. Extra entries do no harm to finds, and imports and deletes in a
+ * full store leave some under an unchanged function (rules.ts).
  */
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
