@@ -4,7 +4,7 @@
  * Invariants: every array starts at a multiple of eight; memory is never handed out twice, unless
  * `nextBlock` returns a block again. An array that stays referenced keeps its whole block alive.
  */
-import { copyBytes } from './byte_views.ts';
+import { BufferView, copyBytes } from './byte_views.ts';
 import { isBorrowed, type StoredRecord, withBytes } from './record.ts';
 
 /** The block size for values that callers may retain for a long time. */
@@ -34,17 +34,28 @@ export class Slab {
   /** Returns uninitialized bytes. */
   allocate(length: number): Uint8Array {
     if (!this.sharesBlock(length)) return new Uint8Array(newBlock(length));
+    const at = this.#reserve(length);
+    return new Uint8Array(this.#block, at, length);
+  }
+
+  /** Like `allocate`, for bytes that a store returns. Making a Buffer of them later costs a second view. */
+  allocateBuffer(length: number): Buffer {
+    if (!this.sharesBlock(length)) return Buffer.allocUnsafeSlow(length);
+    const at = this.#reserve(length);
+    return new BufferView(this.#block, at, length);
+  }
+
+  #reserve(length: number): number {
     if (this.#usedBytes + length >= this.#blockBytes) {
       this.#block = this.#nextBlock(this.#blockBytes);
       this.#usedBytes = 0;
     }
     const at = this.#usedBytes;
     this.#usedBytes = (at + length + 7) & ~7;
-    return new Uint8Array(this.#block, at, length);
+    return at;
   }
 
-  copyShared(bytes: Uint8Array): Uint8Array {
-    const copy = this.allocate(bytes.length);
+  copyShared(bytes: Uint8Array, copy = this.allocate(bytes.length)): Uint8Array {
     copyBytes(bytes, copy, 0);
     return copy;
   }
@@ -52,7 +63,8 @@ export class Slab {
   /** Returns a scanned record, or a copy if it is borrowed. Its key and value come from the same source. */
   own(record: StoredRecord): StoredRecord {
     if (!isBorrowed(record.key)) return record;
-    return withBytes(record, this.copy(record.key), this.copyShared(record.value));
+    const { key, value } = record;
+    return withBytes(record, this.copy(key), this.copyShared(value, this.allocateBuffer(value.length)));
   }
 
   copy(bytes: Uint8Array): Uint8Array {

@@ -35,4 +35,16 @@ test("returns buffers from a member's store, a client and a replica", async () =
   for (const store of [server.store, client, replica]) assert.equal(await readsWithoutBuffers(store), []);
 });
 
+test("gives the application's own decoder bytes whose slice is a copy", async () => {
+  const codec = {
+    encode: (vector: Float64Array) => new Uint8Array(vector.buffer),
+    decode: (bytes: Uint8Array) => new Float64Array(bytes.slice().buffer),
+  };
+  await using store = await open({ memory: true, codec });
+  await store.put('k', Float64Array.of(1.5));
+  const vectors = [await store.get('k')];
+  for await (const { value } of store.scan()) vectors.push(value);
+  assert.equal(vectors, [Float64Array.of(1.5), Float64Array.of(1.5)]);
+});
+
 test.run();

@@ -44,7 +44,7 @@ test('calls queued after a large request on a slow link wait for it', () =>
     await store.put('small', 'x');
     const large = store.put('large', value, { timeoutMs: 30_000 });
     const small = store.get('small', { timeoutMs: 30_000 });
-    assert.equal(await small, new Uint8Array([120]));
+    assert.equal(await small, Buffer.from('x'));
     await large;
     assert.ok(carried.up < 1.01 * value.length, `${carried.up} bytes`);
   }));

@@ -43,8 +43,9 @@ test('keeps the types when jsonCodec reads a rich value and puts it, changed or 
   deepStrictEqual(read, EVERY_TYPE);
   await json.put('copy', read);
   assert.equal(await store.get('copy'), await store.get('k'));
-  await json.put('changed', { ...read, url: new URL('a:b'), gone: undefined });
+  await json.put('changed', { ...read, url: 'a:b', gone: undefined });
   deepStrictEqual(await rich.get('changed'), { ...EVERY_TYPE, url: 'a:b' });
+  await rejects(json.put('changed', { ...read, url: new URL('a:b') }), 'INVALID_ARGUMENT');
   await json.update('k', () => ({ plain: true }));
   assert.is(String(Buffer.from((await store.get('k'))!)), '{"plain":true}');
   await rejects(json.put('other', { map: new Map([[1, 2]]) }), 'INVALID_ARGUMENT');

@@ -121,7 +121,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
         old: 'one',
         sees: 2,
       });
-      assert.equal(await store.get('c'), encoder.encode('4'));
+      assert.equal(await store.get('c'), Buffer.from('4'));
     }));
 
   test('serves flushed values of any size to a reader thread at any retained revision', () =>
@@ -147,11 +147,10 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
         assert.is(answer.newest, 'newer');
         assert.equal(answer.older, large);
         assert.is(answer.back.length, 3_000_000);
-        // Convert the value, because RocksDB returns Buffers.
-        assert.equal(new Uint8Array((await store.get('large'))!), new Uint8Array(3_000_000).fill(9));
+        assert.equal(await store.get('large'), Buffer.alloc(3_000_000, 9));
         assert.equal(
           await store.get('after'),
-          encoder.encode('2'),
+          Buffer.from('2'),
           'writes keep their order beside a large one',
         );
       },

@@ -62,7 +62,7 @@ test('the client reads and writes over TLS with a certificate given as files or 
   await store.put('a', 'b');
   const { certificatePem: cert, keyPem: key } = client;
   await using other = await connectClient({ ca: ca.certificatePem, cert, key }, `https://${node.tcp}`);
-  assert.equal(await other.get('a'), new Uint8Array(Buffer.from('b')));
+  assert.equal(await other.get('a'), Buffer.from('b'));
 });
 
 test('the client fails immediately with the reason when its TLS connection is rejected', async () => {
