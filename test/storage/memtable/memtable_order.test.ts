@@ -101,7 +101,10 @@ test('returns aligned copies of values that stay valid after the memtable is rel
   });
   table.reset();
   put(table, Uint8Array.of(1), 1, new Uint8Array(300_000));
-  assert.equal(copies, values);
+  assert.equal(
+    copies,
+    values.map((value) => Buffer.from(value)),
+  );
   for (const copy of copies) assert.is(copy.byteOffset % 8, 0);
 });
 

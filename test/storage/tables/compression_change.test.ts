@@ -31,7 +31,7 @@ async function bytesAfterMerge(capacityBytes: number, reclaims = false): Promise
       tree.compact(reclaims ? index : 0);
       if (reclaims) await tree.reclaim({});
       await tree.settled();
-      assert.equal((await tree.get(large[7]!.key, 2))?.value, VALUE);
+      assert.equal((await tree.get(large[7]!.key, 2))?.value, Buffer.from(VALUE));
       assert.is(tree.stats().metrics?.['compactions'], index - 1);
       ({ sizeBytes } = tree.stats());
     } finally {
