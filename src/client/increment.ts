@@ -128,7 +128,7 @@ interface RunningTotals {
   readonly possible: readonly PendingIncrement[];
   /** The counter's value after each accepted increment. */
   readonly sums: readonly number[];
-  readonly ttlMs: number;
+  readonly ttlMs: number | undefined;
 }
 
 /** Computes the running totals, rejecting invalid increments individually. */
@@ -151,8 +151,8 @@ function runningTotals(entry: KeyEntry | undefined, additions: readonly PendingI
       expires = ttlMs > 0;
     }
   }
-  return { possible, sums, ttlMs };
+  return { possible, sums, ttlMs: ttlMs || undefined };
 }
 
 const CANNOT_KEEP_EXPIRY =
-  "cannot keep the key's expiry until the cluster upgrade is finished: set ttlMs, or 0 for no expiry";
+  "cannot keep the key's expiry until the cluster upgrade is finished: set ttlMs, or keepTtl: false for no expiry";

@@ -68,12 +68,6 @@ export interface NodeOptions {
    * dial it (checks/fork_check.ts).
    */
   readonly hasKnownAddress?: boolean | undefined;
-  /**
-   * True if this node is configured to bootstrap a cluster with other members. Those members dial this node
-   * even if its directory belongs to another cluster. So their dials are no sign that this node was wiped,
-   * and do not stop it (checks/fork_check.ts).
-   */
-  readonly hasOtherFounders?: boolean | undefined;
   /** The address scheme of the custom transport, if the node has one. */
   readonly customScheme?: string | undefined;
   /** Client endpoints to report in the node's status. */

@@ -1,5 +1,4 @@
-/** Calls that succeed but probably do not do what was meant cause a warning, and others cause none. */
-// alone: each warning appears once in a process
+/** Calls that cannot do what was meant are refused, and those that resemble them work. */
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';
 import { KvorumSessionStore } from '../../src/layers/adapters/session.ts';
@@ -7,23 +6,22 @@ import { kvorumDriver } from '../../src/layers/adapters/unstorage.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { rateLimit } from '../../src/layers/limiter.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { warningsOf } from '../client/options/words.ts';
+import { failureOf, rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { claimed } from './queue/queue_lab.ts';
 
 const DAY_MS = 86_400_000;
-const isQuiet = async (work: () => unknown) => assert.equal(await warningsOf(work), [], String(work));
-const warns = async (work: () => unknown, text: RegExp) =>
-  assert.match((await warningsOf(work)).join(), text, String(work));
+const refuses = async (work: () => unknown, text: RegExp) =>
+  assert.match((await rejects(work, 'INVALID_ARGUMENT')).message, text, String(work));
 
 test('takes jsonCodec from another copy of its module, as each CommonJS entry point has one', async () => {
   const copy = await import(new URL('../../src/client/codecs.js?copy', import.meta.url).href);
   await using store = await open({ memory: true });
-  await isQuiet(() => queue(store, 'copy', { codec: copy.jsonCodec() }));
-  await isQuiet(() => queue(store.withCodec(copy.jsonCodec()), 'copy'));
+  await queue(store, 'copy', { codec: copy.jsonCodec() }).enqueue(1);
+  assert.is((await claimed(queue(store.withCodec(copy.jsonCodec()), 'copy'))).payload, 1);
 });
 
-test('warns of a timestamp in place of a duration, but not of a long duration', async () => {
+test('refuses a timestamp in place of a duration, but not a long duration', async () => {
   await using store = await open({ memory: true, strict: true });
   const [jobs, records] = [queue(store, 'q'), collection(store, 'c')];
   await jobs.enqueue(1);
@@ -46,12 +44,12 @@ test('warns of a timestamp in place of a duration, but not of a long duration', 
     (everyMs) => jobs.schedule('s', 1, { everyMs }),
     (windowMs) => rateLimit(store, 'k', { limit: 1, windowMs }),
     (ms) => job.extend(ms),
-    (ttl) => kvorumDriver(store).setItem('k', '', { ttl }),
+    (ms) => kvorumDriver(store).setItem('k', '', { ttl: ms / 1_000 }),
   ];
   const long = [100 * 365, 100 * 365.25, 60 * 365, 21].map((days) => days * DAY_MS);
   for (const call of calls) {
-    for (const ms of [...long, 2e12, (2 ** 31 - 1) * 1_000]) await isQuiet(() => call(ms));
-    await warns(() => call(Date.parse('2027-03-01')), /looks like the timestamp 2027-03-01/);
+    for (const ms of [...long, 2e12, (2 ** 31 - 1) * 1_000]) await call(ms);
+    await refuses(() => call(Date.parse('2027-03-01')), /looks like the timestamp 2027-03-01/);
   }
 });
 
@@ -60,15 +58,18 @@ const byMail: By = ({ mail }) => mail;
 const usersOf = (store: Parameters<typeof queue>[0], name: string, by: By, unique = false) =>
   collection<{ mail: string }>(store, name, { indexes: { mail: { by, unique } } });
 
-test('warns in ready when the function of an index has changed', async () => {
+test('fails ready when the function of an index has changed', async () => {
   await using store = await open({ memory: true });
   const changes: By[] = [({ mail }) => mail.toLowerCase(), ({ mail }) => [mail, `${mail}!`], () => undefined];
   for (const unique of [false, true])
     for (const [at, by] of changes.entries()) {
       const name = `users${at}${unique}`;
       await usersOf(store, name, byMail, unique).put(1, { mail: 'Ann' });
-      await isQuiet(() => usersOf(store, name, byMail, unique).ready());
-      await warns(() => usersOf(store, name, by, unique).ready(), /index mail of users.*record 1/);
+      await usersOf(store, name, byMail, unique).ready();
+      await assert.match(
+        (await failureOf(usersOf(store, name, by, unique).ready())).message,
+        /index mail of users/,
+      );
     }
 });
 
@@ -83,15 +84,15 @@ test('samples few records, and raises no alarm beside writers with and without t
   let isWriting = true;
   const writers = [users, collection(store, 'busy')].map(async (writer) => {
     for (let n = 0; isWriting; n++) {
-      await (n % 5 === 0 ? writer.delete(n % 7) : writer.put(n % 7, { mail: `a${n}` }, { ttlMs: n % 3 }));
+      await (n % 5 === 0
+        ? writer.delete(n % 7)
+        : writer.put(n % 7, { mail: `a${n}` }, { ttlMs: n % 3 || undefined }));
       if (n % 4 === 0) await new Promise(setImmediate);
     }
   });
-  await isQuiet(async () => {
-    for (let round = 0; round < 40; round++) await users.ready();
-    isWriting = false;
-    await Promise.all(writers);
-  });
+  for (let round = 0; round < 40; round++) await users.ready();
+  isWriting = false;
+  await Promise.all(writers);
 });
 
 test('names the cause when it refuses an invalid date, null, or an option of another object', async () => {
@@ -106,7 +107,7 @@ test('names the cause when it refuses an invalid date, null, or an option of ano
           .watch({ withState: true } as never)
           [Symbol.asyncIterator]()
           .next(),
-      "a store's watchRevisions",
+      'has no option withState',
     ],
   ];
   for (const [call, text] of refused)

@@ -1,4 +1,4 @@
-/** Calls that release 0.5.0 serves, and that turns, copies of arguments and new options must not refuse. */
+/** Calls that turns and copies of arguments must not refuse. */
 // alone: it enables fake timers
 import { rejects as assertRejects } from 'node:assert';
 import { mock } from 'node:test';
@@ -7,7 +7,7 @@ import { z } from 'zod';
 import { jsonCodec, open, type Store, startTestCluster } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { codeOf, rejects } from '../support/outcomes.ts';
+import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 
 const codec = jsonCodec<number>();
@@ -73,14 +73,6 @@ testBoth('ends two updates that wait for each other when the timers are fake', a
     mock.timers.reset();
   }
   assert.is(await store.get('key'), 2);
-});
-
-test('enqueues a job when its options have a name that resembles signal or timeoutMs', async () => {
-  await using store = await open({ memory: true });
-  const jobs = queue(store, 'jobs');
-  for (const name of ['signed', 'signup', 'final', 'timeouts']) await jobs.enqueue(1, { [name]: true });
-  for (const name of ['dealyMs', 'timeout'])
-    await rejects(jobs.enqueue(1, { [name]: 1 }), 'INVALID_ARGUMENT');
 });
 
 /** Rows that point to their parent, which the schema strips. */

@@ -1,11 +1,9 @@
-/** Tests which directories get a .gitignore, and which of them npm packs. */
-import { execFileSync } from 'node:child_process';
+/** Tests which directories get a .gitignore. */
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded/open.ts';
 import { startServer } from '../../src/server/start_server.ts';
-import { text } from '../support/bytes.ts';
 import {
   killAll,
   kvorum,
@@ -59,7 +57,7 @@ for (const [name, create] of Object.entries(CREATORS)) {
     const parent = join(temporaryDirectory(), 'parent');
     await create(join(parent, 'data'));
     assert.ok(ignoresAll(join(parent, 'data')));
-    assert.ok(fs.existsSync(join(parent, 'data', '.npmignore')));
+    assert.not.ok(fs.existsSync(join(parent, 'data', '.npmignore')));
     assert.equal(fs.readdirSync(parent), ['data']);
   });
 
@@ -70,32 +68,15 @@ for (const [name, create] of Object.entries(CREATORS)) {
     assert.is(fs.readFileSync(fileIn(path), 'utf8'), 'mine');
     assert.not.ok(fs.existsSync(join(path, '.npmignore')));
   });
-
-  test(`${name} writes no .npmignore into an emptied directory that had none`, async () => {
-    const path = temporaryDirectory();
-    await openAndClose(path);
-    for (const entry of fs.readdirSync(path))
-      if (entry !== '.gitignore') fs.rmSync(join(path, entry), { recursive: true });
-    await create(path);
-    assert.not.ok(fs.existsSync(join(path, '.npmignore')));
-  });
 }
 
-for (const name of ['open', 'a race of shared opens', 'a server', 'kvorum put'])
-  test(`${name} writes no .npmignore into an existing store`, async () => {
-    const path = temporaryDirectory();
-    await CREATORS[name]!(path);
-    fs.rmSync(join(path, '.npmignore'));
-    await CREATORS[name]!(path);
-    assert.not.ok(fs.existsSync(join(path, '.npmignore')));
-  });
-
-test("writes no .gitignore beside the user's files", async () => {
-  for (const name of ['app.js', '.gitkeep', '.git']) {
+test("ignores only the store's own folders beside the user's files", async () => {
+  for (const name of ['app.js', '.git']) {
     const path = temporaryDirectory();
     fs.writeFileSync(join(path, name), '');
     await openAndClose(path);
-    assert.not.ok(fs.existsSync(fileIn(path)), name);
+    assert.not.ok(ignoresAll(path), name);
+    assert.match(fs.readFileSync(fileIn(path), 'utf8'), /^\/log\/$/m);
   }
 });
 
@@ -107,37 +88,6 @@ test('writes a .gitignore into an empty volume, and not again once it is deleted
   fs.rmSync(fileIn(path));
   await openAndClose(path);
   assert.not.ok(fs.existsSync(fileIn(path)));
-});
-
-test('lets npm pack a new store unless the user has excluded it, and no store without an .npmignore', async () => {
-  const [root, unpacked] = [temporaryDirectory(), temporaryDirectory()];
-  const [packed, excluded] = [
-    ['new', 'dist/a/nested'],
-    ['dist/old', 'dist/edited', 'dist/private'],
-  ];
-  for (const name of [...packed, ...excluded]) {
-    const path = join(root, name);
-    if (/old|edited/.test(name)) {
-      await openAndClose(path);
-      fs.rmSync(join(path, '.npmignore'));
-    }
-    if (name === 'dist/edited') fs.appendFileSync(fileIn(path), '# mine\n');
-    await openAndClose(path);
-    if (name === 'dist/private') fs.writeFileSync(join(path, '.npmignore'), '*\n');
-    await using store = await open({ path });
-    await store.put('name', name);
-    assert.ok(ignoresAll(path));
-  }
-  const manifest = { name: 'built', version: '1.0.0', files: ['new', 'dist'] };
-  fs.writeFileSync(join(root, 'package.json'), JSON.stringify(manifest));
-  const flags = ['--offline', '--silent', '--no-update-notifier', '--cache', temporaryDirectory()];
-  execFileSync('npm', ['pack', ...flags], { cwd: root });
-  execFileSync('tar', ['-xzf', join(root, 'built-1.0.0.tgz'), '-C', unpacked]);
-  for (const name of excluded) assert.not.ok(fs.existsSync(join(unpacked, 'package', name)), name);
-  for (const name of packed) {
-    await using store = await open({ path: join(unpacked, 'package', name) });
-    assert.is(text(await store.get('name')), name);
-  }
 });
 
 test('restores into a directory that keeps only the hidden files of an earlier store', async () => {

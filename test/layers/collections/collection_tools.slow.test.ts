@@ -91,7 +91,10 @@ for (const others of [[], [2]]) {
       const items = entries
         .map(({ key, value }) => ({ key: storedPrefixOf(key, internalsOf(store).limits), value }))
         .map((item) => ({ ...item, place: collectionKeyOf(item.key)! }));
-      await store.batch(entries.map(({ key }) => ({ type: 'delete', key })));
+      await store.batch(
+        entries.map(({ key }) => ({ type: 'delete', key })),
+        { raw: true },
+      );
       const loader = new Loader(internalsOf(store).core);
       await loader.load(items.filter(({ place }) => place.section === 'index'));
       for (const id of others) await collection(store, 'users').put(id, {});
@@ -187,11 +190,11 @@ for (const way of ['import', 'undo'] as const) {
       const users = collection<User & { at: Date }>(store, 'users', { indexes, codec: richCodec() });
       for (const id of [1, 2, ['a', 3]])
         await users.put(id, { email: `e${id}`, tags: ['t', 'u'], at: new Date(7) });
-      await store.put(['collection', 'mine', 'index', 'a'], Uint8Array.of(0xff));
-      await store.put(['collection', 'mine', 'record', 1], Uint8Array.of(0xfe));
+      await store.put(['collection', 'mine', 'index', 'a'], Uint8Array.of(0xff), { raw: true });
+      await store.put(['collection', 'mine', 'record', 1], Uint8Array.of(0xfe), { raw: true });
       const [before, bringBack] = [await contentOf(store), await keep(way)];
       for (const prefix of [['collection'], [...USERS, 'index']]) {
-        await store.deleteRange({ prefix });
+        await store.deleteRange({ prefix, raw: true });
         const [status, said] = await bringBack();
         assert.is(status, 0, said);
         if (prefix.length > 1) await users.ready();
@@ -250,7 +253,7 @@ served('keeps the indexes when put and del write records, and refuses their keys
 served('lists, checks, repairs and drops indexes from the command line', async ({ store, cli }) => {
   const view = store.withPrefix(['tenant', 7]);
   await collection<User>(view, 'users', { indexes: { email: UNIQUE.field, tag } }).put(1, { email: 'a' });
-  await raw(view).put([...USERS, 'record', 1], { email: 'b' });
+  await raw(view).put([...USERS, 'record', 1], { email: 'b' }, { raw: true });
   const command = (name: string, ...more: string[]) =>
     cli('collection', name, 'users', ...more, '--prefix', '["tenant", 7]', '--tuple');
   assert.match((await command('indexes'))[1], /email +unique +email +ready\ntag +plain +a function +ready/);
