@@ -60,7 +60,7 @@ const usersOf = (store: Parameters<typeof queue>[0], name: string, by: By, uniqu
 
 test('fails ready when the function of an index has changed', async () => {
   await using store = await open({ memory: true });
-  const changes: By[] = [({ mail }) => mail.toLowerCase(), ({ mail }) => [mail, `${mail}!`], () => undefined];
+  const changes: By[] = [({ mail }) => mail.toLowerCase(), ({ mail }) => [mail, `${mail}!`]];
   for (const unique of [false, true])
     for (const [at, by] of changes.entries()) {
       const name = `users${at}${unique}`;
@@ -71,6 +71,14 @@ test('fails ready when the function of an index has changed', async () => {
         /index mail of users/,
       );
     }
+});
+
+test('finds no record that a narrower function leaves out', async () => {
+  await using store = await open({ memory: true });
+  await usersOf(store, 'users', byMail).put(1, { mail: 'Ann' });
+  const users = usersOf(store, 'users', () => undefined);
+  await users.ready();
+  assert.equal([await users.findOne('mail', 'Ann'), await users.count('mail', 'Ann')], [undefined, 0]);
 });
 
 test('samples few records, and raises no alarm beside writers with and without the function', async () => {
