@@ -151,6 +151,7 @@ test('refuses an anonymous call at once, since catching up may reveal that authe
   const second = await start({}, { join: server.clientAddress, joinAs: ROOT });
   await until(async () => (await server.members()).every(({ role }) => role === 'voter'), 'two voters');
   await second.stop();
+  await until(() => server.service.summary().leader === 0, 'no leader');
   const response = await fetch(`http://${server.clientAddress}/v1/kv/a`, { method: 'PUT', body: 'b' });
   assert.is(response.status, 401);
 });
