@@ -103,13 +103,13 @@ test('fails over in commands for operators and in the shell, whose lines may nam
 });
 
 test('writes nowhere when the last is down and no earlier flag names its cluster', async () => {
-  assert.equal(await put([foreign, down], '500'), [[], true]);
-  assert.equal(await put([down], '500', { KVORUM_ENDPOINTS: a }), [[], false]);
+  assert.equal(await put([foreign, down], '500ms'), [[], true]);
+  assert.equal(await put([down], '500ms', { KVORUM_ENDPOINTS: a }), [[], false]);
   // As through a tunnel: the node calls itself by an address that means another node here.
   const [port] = await freePorts(1);
   const tunnelled = await start({ clientListen: `127.0.0.1:${port}`, clientAdvertise: down });
   try {
-    assert.equal(await put([`127.0.0.1:${port}`, down], '500'), [[], true]);
+    assert.equal(await put([`127.0.0.1:${port}`, down], '500ms'), [[], true]);
   } finally {
     servers.pop();
     await tunnelled.stop();

@@ -160,7 +160,8 @@ test('retries a snapshot request on UNAVAILABLE, but not on PERMISSION_DENIED', 
 test('asks again when a node hands out a snapshot from before the call', async () => {
   await withCluster(1, async ([node], _store, openClient) => {
     const client = await openClient();
-    const { revision } = await client.put('a', 'b');
+    const revision = 20;
+    node!.service.alarms = async () => ({ revision, alarms: [] });
     const revisions = [revision - 1, revision];
     node!.service.snapshot = async () => ({ ...chunksOf(1, () => undefined), revision: revisions.shift()! });
     assert.is((await client.snapshot()).revision, revision);

@@ -119,7 +119,7 @@ test('runs no line when no node can be reached', async () => {
     '--endpoints',
     `127.0.0.1:${port}`,
     '--timeout',
-    '200',
+    '200ms',
   );
   assert.equal([status, stdout], [1, '']);
   assert.match(stderr, 'UNAVAILABLE');
