@@ -3,7 +3,9 @@ import { cpSync, existsSync, renameSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { ArchiveLease } from '../../../src/backup/archive/archive_lease.ts';
 import { DirectoryTarget } from '../../../src/backup/targets/directory_target.ts';
+import { messageOf } from '../../../src/foundation/errors.ts';
 import { type BackupOptions, open, type Store, stringCodec } from '../../../src/index.ts';
+import { S3Stub } from '../../backup/s3_stub.ts';
 import { rejects } from '../../support/outcomes.ts';
 import {
   Command,
@@ -242,6 +244,30 @@ test('refuses to open when the backup location is unusable, and creates no store
   for (const shared of [false, true])
     await rejects(open({ path, shared, backup: { to: `${obstacle}/inside` } }), 'UNAVAILABLE');
   assert.not.ok(existsSync(path));
+});
+
+test('refuses to open with a wrong bucket, wrong credentials or no right to write there', async () => {
+  const stub = await S3Stub.start();
+  const { path } = places();
+  const { env } = process;
+  const openAt = (bucket: string, more = {}) => {
+    process.env = { ...stub.env, ...more };
+    return open({ path, backup: { to: `s3://${bucket}/app` } });
+  };
+  const refusalOf = (opening: Promise<Store>) =>
+    opening.then((store) => store.close().then(() => ''), messageOf);
+  try {
+    assert.match(await refusalOf(openAt('other')), /NoSuchBucket.*create the bucket/);
+    assert.match(await refusalOf(openAt('bucket', { AWS_SECRET_ACCESS_KEY: 'wrong' })), 'check backup.to');
+    stub.fault = ({ method }) => (method === 'PUT' ? [403, 'AccessDenied'] : 'none');
+    assert.match(await refusalOf(openAt('bucket')), 'AccessDenied');
+    assert.not.ok(existsSync(path));
+    stub.fault = () => 'none';
+    assert.is(await refusalOf(openAt('bucket')), '');
+  } finally {
+    process.env = env;
+    await stub.stop();
+  }
 });
 
 test("refuses another store's archive, and continues that of a restored store's origin", async () => {

@@ -255,6 +255,16 @@ test('lets a user who may write nothing renew and revoke only its own leases', a
   await reader.leases.revoke(own);
 });
 
+test("renews an ordinary user's lock and election", async () => {
+  await using lab = await startLab();
+  await using app = await connect({ endpoints: [lab.address], ...APP });
+  await app.lock('app/lock');
+  await app.election('app/election').campaign('');
+  const { entries } = await app.range({ prefix: 'app/' });
+  assert.is(entries.length, 3);
+  for (const { lease } of entries) (await app.leases.keepAlive(lease!)).close();
+});
+
 test('keeps a lease with keepTtl for a user who may write the key, but not attach it', async () => {
   await using lab = await startLab();
   const lease = await lab.leaseWith(['drop/a', 'secret']);
