@@ -3,8 +3,8 @@
  *
  * Invariants:
  * - The effect counts, not the spelling: ranges that together hold every key of the store are asked about.
- * - Without a terminal nothing is read or asked. An empty prefix then needs `yes`, because it may come from an
- *   unset variable.
+ * - Without a terminal nothing is read or asked. An empty prefix then needs `yes`, because it may come from
+ *   an unset variable.
  */
 import { rangeOf } from '../../client/requests/key_range.ts';
 import type { KeyBounds, ScanOptions, Store } from '../../client/types/store_types.ts';

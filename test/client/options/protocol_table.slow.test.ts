@@ -1,6 +1,6 @@
 /**
- * Crosses every REST route and JSON call over NATS with every option name. Each
- * name has an effect or is refused. The routes come from the servers' own tables.
+ * Crosses every REST route and JSON call over NATS with every option name. Each name has an effect or is
+ * refused. The routes come from the servers' own tables.
  */
 
 import * as assert from 'uvu/assert';

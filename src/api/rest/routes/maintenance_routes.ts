@@ -77,7 +77,7 @@ export const SNAPSHOT_ROUTE: Route = route({
   async handle(call) {
     if (!call.query.stale)
       await call.api.service.alarms(call.options).catch((error: unknown) => {
-        throw withStaleAdvice(error);
+        throw withStaleAdvice(error, '?stale');
       });
     return sendSnapshot(call);
   },

@@ -4,9 +4,9 @@
  * Two kinds of names ask for nothing, and pass unless the request is strict: `level` on a call that has no
  * such choice, and the fields of a result that the caller sends back.
  */
+import { READ_LEVELS } from '../../../client/requests/known_options.ts';
 import { findSimilarWord } from '../../../foundation/did_you_mean.ts';
 import { invalidArgument } from '../../../foundation/errors.ts';
-import { LEVELS } from './parameters.ts';
 
 /** No caller writes all the marks of a result as options. */
 const ENTRY_MARKS = ['createRevision', 'modRevision', 'version'];
@@ -50,7 +50,7 @@ export class KnownNames {
 
   #asksNothing(name: string, given: GivenNames): boolean {
     const { names } = this;
-    if (name === 'level') return LEVELS.some((level) => level === given.get(name));
+    if (name === 'level') return READ_LEVELS.includes(given.get(name));
     const isWhole = (fields: readonly string[]): boolean => fields.every((field) => given.has(field));
     if (ENTRY_FIELDS.includes(name) && isWhole(ENTRY_MARKS)) {
       const dropsExpiry = names.includes('ttl') && !['ttl', 'ttlMs', 'keepTtl'].some((own) => given.has(own));
