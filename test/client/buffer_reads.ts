@@ -1,4 +1,4 @@
-/** Makes every kind of read on a store without a codec, and names those that return bytes of another class. */
+/** Makes every kind of read on a store without a codec, and names those that return no buffers. */
 import type { Reader } from '../../src/embedded/threads/reader.ts';
 import type { Store } from '../../src/index.ts';
 

@@ -1,4 +1,4 @@
-/** Tests that a value comes back as it was written, or that its write is refused with the path and a remedy. */
+/** Tests that a value comes back as it was written, or its write is refused with the path and a remedy. */
 import { deepStrictEqual } from 'node:assert';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
