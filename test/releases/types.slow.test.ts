@@ -15,21 +15,21 @@ import { PREVIOUS_RELEASE } from './kept_program.ts';
 /** The lines of JavaScript that the previous release's declarations reject too. */
 const UNTYPED = Object.entries({
   // Nitro's globals.
-  'docs/guide/adapters.md.76.js': [6, 8],
-  // Imports the block before it, which has another name here.
-  'docs/guide/transports.md.91.js': [5],
+  'docs/guide/adapters.md/kvorum.js': [6, 8],
 }).flatMap(([file, lines]) => lines.map((line) => `${file}:${line}`));
 
 const FOLDER = join(ROOT, 'test/releases/programs', PREVIOUS_RELEASE);
 const programs = readdirSync(FOLDER)
   .filter((name) => /\.m[jt]s$/.test(name))
   .map((name): [string, string] => [name, readFileSync(join(FOLDER, name), 'utf8')]);
-const examples = keptExamples()
-  .filter(isProgram)
-  .map((block): [string, string] => [
-    `${block.page}.${block.line}.${moduleNameOf(block) === undefined ? block.language : 'js'}`,
-    `${prelude(block.text)}\n${block.text}`,
-  ]);
+/** Each page has a folder. A block that names its file is whole, or continues an earlier block. */
+const examples = new Map<string, string>();
+for (const block of keptExamples().filter(isProgram)) {
+  const { page, line, language, text } = block;
+  const name = moduleNameOf(block);
+  const path = `${page}/${name ?? `${line}.${language}`}`;
+  examples.set(path, `${name === undefined ? prelude(text) : (examples.get(path) ?? '')}\n${text}`);
+}
 const files = [...programs, ...examples];
 
 const filesLike = (name: RegExp) => Object.fromEntries(files.filter(([path]) => name.test(path)));
