@@ -165,4 +165,11 @@ test("decodes with the store's own codec in a mirror", async () => {
   assert.is(copy.get('a/1'), 'abc');
 });
 
+test('refuses half an emoji as a value when the store has no codec', async () => {
+  await using store = await open({ memory: true });
+  const value = '😀'.slice(0, 1);
+  await rejects(store.put('a', value), 'INVALID_ARGUMENT');
+  await rejects(store.batch([{ type: 'put', key: 'a', value }]), 'INVALID_ARGUMENT');
+});
+
 test.run();
