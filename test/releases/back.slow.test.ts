@@ -1,4 +1,4 @@
-/** Tests a downgrade. The previous release opens this release's data at every feature level that it supports. */
+/** Tests a downgrade. The previous release opens this release's data at each level that it supports. */
 
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';

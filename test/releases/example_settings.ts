@@ -1,4 +1,4 @@
-/** What the kept examples of the previous release (make_examples.ts) need in order to run, or why they cannot. */
+/** What the previous release's examples (make_examples.ts) need in order to run, or why they cannot. */
 import type { PageSetting } from '../system/docs/page_shell.ts';
 
 /** The number of blocks that must run. */

@@ -1,4 +1,4 @@
-/** Reads the examples of the previous release's manual (make_examples.ts), and takes the changelog's steps. */
+/** Reads the previous release's examples (make_examples.ts), and takes the changelog's steps. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';

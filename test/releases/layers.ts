@@ -1,7 +1,7 @@
 /**
- * Defines the fixture `layers` of releases from 0.3.0 on: a collection with indexes, and a queue. From level 3
- * it also has rich values, a compound index, a marked record, priorities and a schedule. `fillLayers` runs
- * with the release's build, and `checkLayers` with another.
+ * Defines the fixture `layers` of releases from 0.3.0 on: a collection with indexes, and a queue. From
+ * level 3 it also has rich values, a compound index, a marked record, priorities and a schedule.
+ * `fillLayers` runs with the release's build, and `checkLayers` with another.
  */
 import * as assert from 'uvu/assert';
 import type { richCodec, Store } from '../../src/index.ts';
