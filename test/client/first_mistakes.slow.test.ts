@@ -1,5 +1,4 @@
 /** What a newcomer tries first either works, or gets a message that names the remedy. */
-// alone: each warning appears once in a process
 import dns from 'node:dns';
 import * as assert from 'uvu/assert';
 import { connect, jsonCodec, open, startTestCluster, stringCodec } from '../../src/index.ts';
@@ -8,7 +7,6 @@ import { COMPILERS, compile } from '../releases/compilers.ts';
 import { freePort } from '../support/free_ports.ts';
 import { codeOf, rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
-import { warningsOf } from './options/words.ts';
 
 test('names jsonCodec() when a value is no text, or a codec is a name or was not called', async () => {
   await using store = await open({ memory: true });
@@ -28,7 +26,7 @@ test('names jsonCodec() when a value is no text, or a codec is a name or was not
     assert.match((await rejects(mistake, 'INVALID_ARGUMENT')).message, 'jsonCodec()', String(mistake));
   for (const name of ['valueEncoding', 'encoding']) {
     const opening = async () => (await open({ memory: true, [name]: 'json' })).close();
-    assert.match((await warningsOf(opening)).join(), 'jsonCodec()');
+    assert.match((await rejects(opening, 'INVALID_ARGUMENT')).message, 'jsonCodec()');
   }
 });
 
@@ -36,16 +34,13 @@ test("says that the data of BullMQ's add(name, data) is not stored", async () =>
   await using store = await open({ memory: true });
   const mails = queue(store, 'mails');
   const dropped = /nothing in the second is stored, unlike in BullMQ's add\(name, data\)/;
-  // Another call has already warned of this name.
-  await warningsOf(() => store.get('a', { email: 'ann' } as never));
-  assert.match((await warningsOf(() => mails.add('mail', { email: 'ann' } as never))).join(), dropped);
   assert.match(
     (await rejects(mails.add('mail', { to: 'ann' } as never), 'INVALID_ARGUMENT')).message,
     dropped,
   );
   await store.transaction(async (tx) => {
     const adding = () => mails.in(tx).enqueue('mail', { subject: 1 } as never);
-    assert.match((await warningsOf(adding)).join(), dropped);
+    assert.match((await rejects(adding, 'INVALID_ARGUMENT')).message, dropped);
   });
 });
 

@@ -158,7 +158,7 @@ const BOUNDS = ['prefix', 'start', 'end', 'gte', 'gt', 'lt', 'lte'] as const;
 export function requireSelection(selection: KeySelection, call: string): void {
   if (selection.key !== undefined) return;
   if (BOUNDS.every((name) => selection[name] === undefined))
-    throw invalidArgument(`${call} needs a key or a range; use { prefix: '' } for all keys`);
+    throw invalidArgument(`${call} needs a range or a key; use { prefix: '' } for all keys`);
   const unset = (['key', ...BOUNDS] as const).find(
     (name) => name in selection && selection[name] === undefined,
   );

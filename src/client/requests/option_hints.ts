@@ -25,7 +25,7 @@ const REMEDIES: readonly (readonly [theirs: RegExp, remedy: string])[] = [
   [/^(db|namespace|keyprefix)$/, 'to keep keys apart, use store.withPrefix'],
   [/^(xx|nx|if.*|overwrite)$/, 'for a conditional write, use txn with compare'],
   [/^(offset|skip|cursor)$/, 'use gt to continue after a key, or page with a cursor'],
-  [/encoding$/, 'use store.withCodec to convert values'],
+  [/encoding$/, 'to convert values, give the store a codec, such as jsonCodec()'],
 ];
 
 const normalized = (name: string): string => name.toLowerCase().replaceAll(/[_-]/g, '');

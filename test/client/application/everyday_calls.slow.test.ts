@@ -23,7 +23,7 @@ testEach(
       store.update('a', () => undefined),
       'INVALID_ARGUMENT',
     );
-    assert.is(await store.get('a'), 'forever');
+    assert.is(await store.get('a'), 'kept');
   },
 );
 

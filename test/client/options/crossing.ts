@@ -8,6 +8,9 @@ import { outcomeOf, startWorld, type World } from './world.ts';
 
 export type StoreOf = (world: World) => Store;
 
+/** These matter only for a collection's keys, and without a leader. Other tests show their effect. */
+const INERT_HERE = ['raw', 'stale'];
+
 async function callOf(site: Site, store: Store): Promise<(options: object) => unknown> {
   const call = await site.prepare(store);
   return (options) => call(options as never);
@@ -44,7 +47,8 @@ export async function crossSite(
     const reference = without === base ? plain : await observed(site, storeOf, without);
     const result = await observed(site, storeOf, changed);
     const isRefused = result.startsWith('INVALID_ARGUMENT');
-    if (inert.includes(name)) assert.ok(isRefused || result === reference, `${name} is not inert`);
+    if (inert.includes(name) || INERT_HERE.includes(name))
+      assert.ok(isRefused || result === reference, `${name} is not inert`);
     else assert.ok(!isRefused && result !== reference, `${name} has no effect: ${result.slice(0, 200)}`);
   }
   if (known.includes('signal')) {

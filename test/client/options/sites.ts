@@ -30,6 +30,8 @@ export const SAMPLES: Readonly<Record<string, unknown>> = {
   ...{ maxBytes: 1_000, maxKeys: 1_000, maxRequestsPerSecond: 1_000, member: 5, byNode: true },
   ...{ ifAbsent: true, ifRevision: 3, maxAttempts: 1, withState: true, cursor: 'of the first page' },
   ...{
+    raw: true,
+    stale: true,
     keepTtl: true,
     appendRevision: true,
     withTotal: true,

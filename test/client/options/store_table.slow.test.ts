@@ -12,6 +12,7 @@ import { startWorld } from './world.ts';
 
 const WITHOUT_OPTIONS = [
   'Bytes.subarray',
+  'Bytes.toString',
   'Codec.encode',
   'Codec.decode',
   'EmbeddedStore.advanceTime',
