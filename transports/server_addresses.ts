@@ -1,5 +1,6 @@
 /** Resolves a server's listen and advertised addresses from its configuration, and looks up host names. */
 import { lookup } from 'node:dns/promises';
+import { networkInterfaces } from 'node:os';
 import type { ListenerConfig } from '../src/foundation/settings/config.ts';
 import type { ChoosePort } from '../src/foundation/streams/held_ports.ts';
 
@@ -29,6 +30,11 @@ export async function resolveListenAddresses(
     peerAdvertise,
     client: clientAdvertise ?? clientListen,
   };
+}
+
+/** Returns the IP addresses of this machine. */
+export function localHosts(): readonly string[] {
+  return Object.values(networkInterfaces()).flatMap((found = []) => found.map(({ address }) => address));
 }
 
 /** Returns a host's IP addresses, or an empty list if the lookup fails. */

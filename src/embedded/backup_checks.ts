@@ -12,12 +12,13 @@ import type { EncryptionKey } from '../backup/archive/sealed_object.ts';
 import { probeTarget } from '../backup/archiver/archiver.ts';
 import { checkKey } from '../backup/archiver/open_generation.ts';
 import { KvError } from '../foundation/errors.ts';
-import { unrefPorts } from '../foundation/real_ports.ts';
+import type { Ports } from '../foundation/ports.ts';
 import { sleep } from '../foundation/sleep.ts';
+import { readIdentity } from '../node/directory/identity.ts';
 import { readLineageFile } from '../node/directory/lineage_record.ts';
+import { asStorageError } from '../node/stop_reason.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
-import { identityIn } from './processes/participant.ts';
 
 /** How long an owner that has just started may take to acquire the archive's lease. */
 const OWNER_WAIT_MS = 10_000;
@@ -32,30 +33,39 @@ export async function checkArchive(
   target: ArchiveTarget,
   key: EncryptionKey | undefined,
   path: string,
+  ports: Ports,
 ): Promise<void> {
   // Read the archive first: another process may be creating the store, and then the archive.
   const archive = await readArchive(target);
-  const problem = await otherStoreIn(archive, path);
+  const problem = await otherStoreIn(archive, path, ports).catch((error: unknown) => {
+    throw asStorageError(error);
+  });
   if (problem !== undefined)
     throw new KvError('CONFIG_INVALID', `cannot back up ${path} to ${target.displayName}: ${problem}`);
   await checkKey(target, key, archive);
-  await probeTarget(target, unrefPorts().random);
+  await probeTarget(target, ports.random);
 }
 
-async function otherStoreIn({ status, coverage }: ListedArchive, path: string): Promise<string | undefined> {
+async function otherStoreIn(
+  { status, coverage }: ListedArchive,
+  path: string,
+  ports: Ports,
+): Promise<string | undefined> {
   const archived = coverage.generations.map(({ clusterId }) => clusterId);
-  const { clusterId } = (await identityIn(path)) ?? {};
+  const disk = new NodeDisk();
+  const identity = (await disk.exists(`${path}/node.json`)) ? await readIdentity(disk, path) : undefined;
+  const clusterId = identity?.clusterId;
   if (clusterId === undefined)
     return archived.length === 0
       ? undefined
       : 'it holds the backup of a store that is not in this directory: restore it with "kvorum restore --from", or choose another location';
   if (
-    isLive(status) &&
+    isLive(status, ports) &&
     !status.id.startsWith(archiverPrefix(clusterId, path)) &&
     !isBeside(status, clusterId)
   )
     return `${status.holder} is archiving another store or a copy there: choose another location, or wait a minute if it has ended`;
-  const { parent } = (await readLineageFile(new NodeDisk(), path, clusterId)).lineage;
+  const { parent } = (await readLineageFile(disk, path, clusterId)).lineage;
   // A restored store continues the archive of its origin, which a snapshot file does not name.
   const isOwn = (id: string): boolean =>
     id === clusterId || id === parent?.clusterId || parent?.clusterId === '';
@@ -68,13 +78,13 @@ export async function checkOwnersBackup(
   target: ArchiveTarget,
   path: string,
   ownerStatus: () => Promise<NodeStatus>,
+  ports: Ports,
 ): Promise<void> {
-  const ports = unrefPorts();
   for (let waitedMs = 0; ; waitedMs += POLL_MS) {
     const [status, { clusterId, pid }] = await Promise.all([readArchiveStatus(target), ownerStatus()]);
     const isOwners =
       status?.id.startsWith(archiverPrefix(clusterId, path)) && status.holder.endsWith(`:${pid}`);
-    if (isLive(status) && (isOwners || isBeside(status, clusterId))) return;
+    if (isLive(status, ports) && (isOwners || isBeside(status, clusterId))) return;
     if (waitedMs >= OWNER_WAIT_MS)
       throw new KvError(
         'CONFIG_INVALID',
@@ -85,8 +95,8 @@ export async function checkOwnersBackup(
 }
 
 /** Compares two machines' clocks, so the result may decide on an error, but never on who holds the lease. */
-function isLive(status: ArchiveStatus | undefined): status is ArchiveStatus {
-  return status?.released === false && status.renewedMs + status.ttlMs > unrefPorts().clock.wallMs();
+function isLive(status: ArchiveStatus | undefined, { clock }: Ports): status is ArchiveStatus {
+  return status?.released === false && status.renewedMs + status.ttlMs > clock.wallMs();
 }
 
 /** Whether the lease's holder is a `kvorum backup start` for this store. */

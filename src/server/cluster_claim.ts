@@ -13,8 +13,7 @@
  * If the other cluster appears later, a node that is alone keeps serving, but is not ready.
  */
 
-import { networkInterfaces } from 'node:os';
-import { resolveHost } from '../../transports/server_addresses.ts';
+import { localHosts, resolveHost } from '../../transports/server_addresses.ts';
 import { ClusterClient } from '../client/cluster/cluster_client.ts';
 import { resolveTransport } from '../client/connect.ts';
 import { isSameAddress, isWildcard, parseAddress } from '../foundation/address.ts';
@@ -186,9 +185,7 @@ async function isOneOf(address: string, own: readonly string[]): Promise<boolean
   const { host, port } = parseAddress(address);
   const hosts = await resolveHost(host);
   for (const one of own.filter((one) => isAddress(one) && parseAddress(one).port === port)) {
-    const ownHosts = isWildcard(one)
-      ? Object.values(networkInterfaces()).flatMap((found = []) => found.map(({ address }) => address))
-      : await resolveHost(parseAddress(one).host);
+    const ownHosts = isWildcard(one) ? localHosts() : await resolveHost(parseAddress(one).host);
     if (ownHosts.some((ip) => hosts.includes(ip))) return true;
   }
   return false;

@@ -119,6 +119,8 @@ test('a single node is ready and silent when founders or join name only itself',
     { founders: { members: [one.member] } },
     { join: clientAddress },
     { join: clientAddress.replace('127.0.0.1', 'localhost') },
+    // Only a lookup shows this to be the same host.
+    { join: clientAddress.replace('127.0.0.1', '127.1') },
   ]) {
     await one.restart(options);
     assert.is(await one.probe(), 'ok');
