@@ -6,29 +6,15 @@
  * So below a prefix, only the sections that a collection uses count.
  */
 import { invalidArgument } from '../../foundation/errors.ts';
-import { STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import type { Operation } from '../../kv/model/command.ts';
-import type { Key } from '../types/store_types.ts';
+import { COLLECTION_START, mayBeInCollection } from './key_range.ts';
 
-const START = stringParts(['collection']) + STRING_TAG;
-const START_BYTES = Buffer.from(START);
 /** A string part, in which 0xff follows each zero byte. The zero byte that ends it is not captured. */
 const NAME = String.raw`((?:[^\0]|\0\xff)*)\0`;
 const SECTION = String.raw`\x02(?:record|index|indexes|pending|backfill|migration)\0`;
 /** Neither matches the bounds of a whole collection, which have 0x00 or 0xff after the name. */
-const AT_ROOT = new RegExp(String.raw`^${START}${NAME}[^\0\xff]`);
-const BELOW_PREFIX = new RegExp(START + NAME + SECTION);
-
-/** A test that is cheap enough for every put. */
-export function mayBeInCollection(key: Key): boolean {
-  if (typeof key === 'string') return key.length > START.length && key.includes(START);
-  for (let at = key.length - START.length; at >= 0; at--) {
-    let matched = 0;
-    while (matched < START.length && key[at + matched] === START_BYTES[matched]) matched++;
-    if (matched === START.length) return true;
-  }
-  return false;
-}
+const AT_ROOT = new RegExp(String.raw`^${COLLECTION_START}${NAME}[^\0\xff]`);
+const BELOW_PREFIX = new RegExp(COLLECTION_START + NAME + SECTION);
 
 /**
  * @param stored A key, or a bound of a range to delete.

@@ -11,7 +11,7 @@ import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { isBytes } from '../../foundation/is_object.ts';
 import { compareKeys, earlierKey, keyAfter, laterKey } from '../../foundation/record.ts';
 import { utf8Slice } from '../../foundation/stored_json.ts';
-import { AFTER_PARTS } from '../../foundation/tuple_layout.ts';
+import { AFTER_PARTS, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START, userKey } from '../../kv/model/keyspace.ts';
 import type { AnyKey, Key, KeyBounds, KeySelection, Store, Value } from '../types/store_types.ts';
 import {
@@ -109,6 +109,21 @@ function checkBound(key: Key, maxKeyBytes: number): number {
     );
   }
   return key.length;
+}
+
+/** What every key of a collection contains. */
+export const COLLECTION_START = stringParts(['collection']) + STRING_TAG;
+const COLLECTION_BYTES = Buffer.from(COLLECTION_START);
+
+/** A test that is cheap enough for every put. collection_keys.ts has the exact one. */
+export function mayBeInCollection(key: Key): boolean {
+  if (typeof key === 'string') return key.length > COLLECTION_START.length && key.includes(COLLECTION_START);
+  for (let at = key.length - COLLECTION_START.length; at >= 0; at--) {
+    let matched = 0;
+    while (matched < COLLECTION_START.length && key[at + matched] === COLLECTION_BYTES[matched]) matched++;
+    if (matched === COLLECTION_START.length) return true;
+  }
+  return false;
 }
 
 function keyTooLarge(sizeBytes: number, limitBytes: number): KvError {
