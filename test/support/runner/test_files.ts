@@ -49,6 +49,7 @@ export const LONG_FILES: readonly string[] = [
   'system/deploy/pods.slow.test.js',
   'system/deploy/upgrades.slow.test.js',
   'transfer/other_tools.slow.test.js',
+  'releases/examples.slow.test.js',
   'system/docs/commands.slow.test.js',
   'system/docs/disasters.slow.test.js',
   'system/docs/readme.slow.test.js',
