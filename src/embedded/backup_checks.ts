@@ -65,6 +65,9 @@ async function otherStoreIn(
     !isBeside(status, clusterId)
   )
     return `${status.holder} is archiving another store or a copy there: choose another location, or wait a minute if it has ended`;
+  // A restore takes the newest generation, so this store would hide the writes of its successor.
+  if (archived.includes(clusterId) && archived.at(-1) !== clusterId)
+    return 'a store that was restored from it has continued there: open that one, or choose another location';
   const { parent } = (await readLineageFile(disk, path, clusterId)).lineage;
   // A restored store continues the archive of its origin, which a snapshot file does not name.
   const isOwn = (id: string): boolean =>

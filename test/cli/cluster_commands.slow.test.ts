@@ -170,7 +170,7 @@ test('kvorum status shows the remaining members and no leader when quorum is los
   await gone.command.stop('SIGKILL');
   const status = await kvorum(['status', '--endpoints', left.endpoint]);
   assert.is(status.status, 1, status.stderr);
-  assert.match(status.stderr, /no leader; if quorum/);
+  assert.match(status.stderr, /no leader; start the members that are down/);
   const put = await kvorum(['put', 'a', '1', '--endpoints', left.endpoint, '--timeout', '500ms']);
   assert.is(put.status, 1);
   assert.match(put.stderr, /`kvorum status`/);

@@ -150,7 +150,7 @@ function healthAmong(node: NodeStatus, nodes: readonly NodeStatus[]): string {
 const noLeaderText = (nodes: readonly NodeStatus[]): string =>
   nodes.every(({ term }) => term === 0)
     ? 'no leader yet; a new cluster waits for its initial members, and the log of a node names those that are missing'
-    : 'no leader; if quorum is permanently lost, see kvorum recover --help';
+    : 'no leader; start the members that are down, or if quorum is permanently lost, see kvorum recover --help';
 
 function memberNotes(nodes: readonly NodeStatus[], members: readonly MemberInfo[]): string[] {
   const texts = conditionTexts(members, nodes, Date.now());

@@ -17,7 +17,7 @@ Options of \`kvorum serve\` override environment variables, which override the f
 - **A file**: \`kvorum serve --config kvorum.yaml\` (or \`KVORUM_CONFIG\`), as JSON or YAML.
   JSON may have comments and trailing commas.
 - **The environment**: \`server.clientListen\` is \`KVORUM_SERVER_CLIENT_LISTEN\`.
-  An empty variable counts as unset, and a misspelt one is an error.
+  An empty variable counts as unset, and a misspelt setting is an error.
 - **Options**: \`kvorum serve --help\` lists them.
   \`--data\`, \`--id\`, \`--cluster\`, \`--join\` and \`--join-file\` can be given as \`KVORUM_DATA\`, \`KVORUM_ID\`, \`KVORUM_CLUSTER\`, \`KVORUM_JOIN\` and \`KVORUM_JOIN_FILE\`, too.
 - **In a program**: \`open({ path, config: { node: { historyHours: 24 }, storage: { memoryBytes: '512MB' } } })\`.

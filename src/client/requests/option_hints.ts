@@ -18,6 +18,7 @@ const OTHER_NAMES: readonly (readonly [theirs: RegExp, ...ours: string[]])[] = [
   [/^(jobid|singletonkey)$/, 'id'],
   [/^(attempts|retries)$/, 'maxAttempts'],
   [/^tz$/, 'timeZone'],
+  [/^pattern$/, 'cron', 'prefix'],
   [/^(host|url)s?$/, 'endpoints'],
 ];
 /** What other libraries do with an option, and Kvorum with another call. */

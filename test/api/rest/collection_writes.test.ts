@@ -51,6 +51,12 @@ test('refuses the writes that cannot keep the indexes', async () => {
   assert.is((await rest.json('status')).revision, revision);
 });
 
+test("refuses a put when its key is the text of a record's tuple", async () => {
+  const url = `kv/${encodeURIComponent('["collection", "users", "record", "ann"]')}`;
+  assert.match(JSON.stringify(await rest.json(url, putOf('new'), 400)), 'keyBase64');
+  await rest.json(`${url}?raw`, putOf('new'));
+});
+
 test('bypasses the indexes when the request says that it is raw', async () => {
   const users = await filled('raw');
   await rest.json(`${urlOf('raw', 'record', 'a')}&raw`, putOf('ann'));

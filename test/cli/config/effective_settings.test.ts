@@ -123,6 +123,7 @@ test('reports environment variables that look like misspelled settings, and igno
     KVORUM_NODE_LOG_LEVEL: 'warn',
     KVORUM_CERT_DIR: 'certs',
     KVORUM_AUDIT_DIR: 'audit',
+    KVORUM_TLS_CA_FILE: 'ca.pem',
     LOG_LEVEL: 'warn',
   });
   assert.equal(told, [
@@ -131,6 +132,7 @@ test('reports environment variables that look like misspelled settings, and igno
     'KVORUM_SERVER_CLIENT_LISTN is not a known setting; did you mean KVORUM_SERVER_CLIENT_LISTEN?',
     'KVORUM_CERT_DIR is not a known setting; did you mean KVORUM_CERTS_DIR?',
     'KVORUM_AUDIT_DIR is not a known setting; did you mean KVORUM_AUDIT_DIRECTORY?',
+    'KVORUM_TLS_CA_FILE is not a known setting; did you mean KVORUM_TLS_TRUSTED_CA_FILE?',
   ]);
 });
 

@@ -295,6 +295,7 @@ test("refuses another store's archive, and continues that of a restored store's 
     await using store = await open({ path: successor, backup: { to } });
     await store.put('a', 'restored');
   }
+  assert.match(await refusalAt(path), 'has continued there');
   assert.is(await restored(to, 'a'), 'restored');
 });
 

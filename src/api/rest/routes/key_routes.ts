@@ -98,6 +98,14 @@ const RULES_QUERY = {
   keepIndexes: flag.describe('The opposite of `raw`. Default: true.'),
 };
 
+/** REST has no syntax for tuples, so this would write a text key and leave the record as it is. */
+function refuseTupleText(key: Uint8Array): void {
+  if (key[1] !== 0x5b || !/^\[\s*"collection"\s*,/.test(userKey(key).toString())) return;
+  throw invalidArgument(
+    "this key is text, and a record's key is a tuple: send the bytes of encodeTuple as keyBase64",
+  );
+}
+
 /** @throws KvError INVALID_ARGUMENT */
 function keepsIndexes({ raw, keepIndexes }: ParsedParams<typeof RULES_QUERY>): boolean {
   if (raw !== undefined && raw === keepIndexes)
@@ -367,6 +375,7 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
         const record = followsRules && !appendRevision && (await writeRecord(call, key, value, life));
         if (record) return record;
         if (followsRules) refuseCollectionKey(key);
+        if (followsRules) refuseTupleText(key);
         const operation = {
           ...plainPut(key, value, ttlMs, lease),
           ...(appendRevision ? { appendRevision } : keepTtl && { keepTtl }),
