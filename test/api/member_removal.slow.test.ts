@@ -70,10 +70,11 @@ if (binaries !== undefined)
       const [overEtcd, ...others] = await Promise.all([
         overHttp('/v3/cluster/member/remove', { method: 'POST', body: '{"ID":"2"}' }),
         ...removals.map((remove) => remove(2, false)),
-        ...['', 'flase', 'undefined', 'no'].map((word) => withForce(2, word)),
+        ...['', 'no'].map((word) => withForce(2, word)),
       ]);
       assert.match(overEtcd, /^503 .*etcdserver: unhealthy cluster/);
       for (const outcome of others) assert.match(outcome, 'MEMBER_UNAVAILABLE');
+      for (const word of ['flase', 'undefined']) assert.match(await withForce(2, word), 'INVALID_ARGUMENT');
       // An update needs no check, because members keep the address that works.
       await admin.memberUpdate(2, { peerAddress: free.pop()! });
       await store.put('key', 'after', { timeoutMs: 30_000 });
