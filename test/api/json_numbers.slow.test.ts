@@ -164,7 +164,7 @@ if (binaries !== undefined) {
 
   test('reads a count or duration over NATS in any spelling, and a lease with every digit', async () => {
     for (const ttl of ['6e5', '600000.0', '600000.000000000001'])
-      assert.type((await nats('put', `{"key":"t","value":1,"ttl":${ttl}}`))['revision'], 'number', ttl);
+      assert.type((await nats('put', `{"key":"t","value":1,"ttlMs":${ttl}}`))['revision'], 'number', ttl);
     await post('/v3/lease/grant', `{"TTL":600,"ID":${0x1007199254740993n}}`);
     await post('/v3/lease/grant', `{"TTL":600,"ID":${BigInt.asIntN(64, 0x9007199254740993n)}}`);
     for (const lease of ['1007199254740993', '9007199254740993'])
@@ -183,15 +183,15 @@ if (binaries !== undefined) {
       await check(async (number) => sumIn(await send(number)), isSafeInteger);
   });
 
-  test('refuses a number as the key or value of a transaction, and ignores one in an unknown field', async () => {
+  test('refuses a number as the key or value of a transaction, or in an unknown field', async () => {
     for (const number of FEW_NUMBERS) {
       for (const [path, body] of [
         ['/v1/batch', `{"operations":[{"type":"put","key":${number}}]}`],
         ['/v1/txn', `{"then":[{"type":"put","key":"k","value":${number}}]}`],
         ['/v1/txn', `{"compare":[{"key":"k","value":${number}}],"then":[]}`],
+        ['/v1/txn', `{"then":[],"traceId":${number}}`],
       ] as const)
         assert.is(await post(path, body), undefined, body);
-      assert.ok(await post('/v1/txn', `{"then":[],"traceId":${number}}`), number);
     }
   });
 

@@ -51,7 +51,7 @@ const REJECTED_CASES: readonly [call: (loose: Loose) => unknown, says: string][]
   [(s) => s.put('a', 'x', { TTLms: 5 }), 'put has no option TTLms: use ttlMs'],
   [
     (s) => s.put('a', 'x', 1_000),
-    'put takes an object with ttlMs, keepTtl, appendRevision, lease, ifAbsent, ifRevision, signal, timeoutMs; got a number',
+    'put takes an object with ttlMs, keepTtl, appendRevision, lease, ifAbsent, ifRevision, raw, signal, timeoutMs; got a number',
   ],
   [(s) => s.batch([{ type: 'put', key: 'a', value: 'x', ttl: 5 }]), 'has no option ttl'],
   [(s) => s.touch('user/1', 5), 'touch takes an object'],
@@ -77,11 +77,10 @@ test('rejects misspelled options and those of other stores, and suggests the rig
   assert.equal(await keysOf(store.scan()), KEYS, 'nothing has happened');
 });
 
-test('ignores options that are undefined or resemble no known option', async () => {
+test('ignores an unknown option when it is undefined', async () => {
   const loose: Loose = store;
-  await loose.put('user/1', 'y', { requestId: 7, ttl: undefined });
+  await loose.put('user/1', 'y', { ttl: undefined });
   assert.is((await store.getEntry('user/1'))?.expiresAtMs, undefined);
-  await loose.batch([{ type: 'put', key: 'user/1', value: 'z', table: 'users' }]);
 });
 
 test('accepts a range given as a prefix or with the bound options of other stores', async () => {

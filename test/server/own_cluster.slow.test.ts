@@ -33,15 +33,9 @@ test('gives its store the keys and the codec of its options', async () => {
   ]);
 });
 
-test('starts with a warning when keys and codec hold other values, unless it is strict', async () => {
-  const options = { path: temporaryDirectory(), config, ...({ keys: ['secret'], codec: 'json' } as object) };
-  await rejects(startServer({ ...options, strict: true }), 'INVALID_ARGUMENT');
-  const warnings = await warningsOf(async () => {
-    await using server = await startServer(options);
-    await server.store.put('a', 'b');
-    assert.instance(await server.store.get('a'), Uint8Array);
-  });
-  assert.match(warnings.join('\n'), /^keys of startServer.*\ncodec of startServer.*$/);
+test('refuses to start when keys or codec holds another value', async () => {
+  for (const wrong of [{ keys: ['secret'] }, { codec: 'json' }] as object[])
+    await rejects(startServer({ path: temporaryDirectory(), config, ...wrong }), 'INVALID_ARGUMENT');
 });
 
 test('frees its ports and its directory before it ends when it was removed', async () => {

@@ -101,6 +101,8 @@ test('simulates another program that fills the disk and frees the space in steps
         (error: unknown) => (error as KvError).code,
       );
     const room = { kind: 'spaceTaken', durationMs: 2_000, node: 1, copyOnWrite: false } as const;
+    // Wait for the background disk activity of the start, which would take the bytes that are left.
+    await world.sleep(2_000);
     await begin({ ...room, operations: 0, leftBytes: 10, backBytes: 20 });
     assert.is(memory.freeBytes(), 10);
     assert.is(await put(), 'NO_SPACE');

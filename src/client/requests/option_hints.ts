@@ -9,7 +9,8 @@ const OTHER_NAMES: readonly (readonly [theirs: RegExp, ...ours: string[]])[] = [
   [/^(?!keep).*(ttl|expir|maxage)|^(ex|px|seconds)$/, 'ttlMs'],
   [/^(nx|ifnotexists)$/, 'ifAbsent'],
   [/^(revision|version|cas|etag)$/, 'ifRevision', 'fromRevision'],
-  [/^(from|min)$/, 'gte', 'fromRevision'],
+  [/^(from|min)$/, 'start', 'gte', 'fromRevision'],
+  [/^if$/, 'compare'],
   [/^(to|before)$/, 'lt'],
   [/^(start)?after$/, 'gt', 'delayMs'],
   [/^(starts?with|match)$/, 'prefix'],
@@ -20,6 +21,7 @@ const OTHER_NAMES: readonly (readonly [theirs: RegExp, ...ours: string[]])[] = [
   [/^tz$/, 'timeZone'],
   [/^pattern$/, 'cron', 'prefix'],
   [/^(host|url)s?$/, 'endpoints'],
+  [/^(dir|directory|location)$/, 'path'],
 ];
 /** What other libraries do with an option, and Kvorum with another call. */
 const REMEDIES: readonly (readonly [theirs: RegExp, remedy: string])[] = [
