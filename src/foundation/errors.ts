@@ -157,10 +157,6 @@ export function shortened(message: string, maxLength = MAX_MESSAGE_LENGTH): stri
   return `${message.slice(0, kept)}...${message.slice(-kept)}`.toWellFormed();
 }
 
-const codesByNumber = new Map<number, ErrorCode>(
-  (Object.keys(ERROR_CODES) as ErrorCode[]).map((code) => [ERROR_CODES[code][0], code]),
-);
-
 /** Returns the wire number of an error code. */
 export function errorNumber(code: ErrorCode): number {
   return ERROR_CODES[code][0];
@@ -168,7 +164,9 @@ export function errorNumber(code: ErrorCode): number {
 
 /** Returns the code for a wire number, or `INTERNAL` if this release does not know the number. */
 export function errorCodeOf(number: number): ErrorCode {
-  return codesByNumber.get(number) ?? 'INTERNAL';
+  return (
+    (Object.keys(ERROR_CODES) as ErrorCode[]).find((code) => ERROR_CODES[code][0] === number) ?? 'INTERNAL'
+  );
 }
 
 /**

@@ -45,11 +45,9 @@ interface NativeBuffer {
 /** Several times faster than the standard classes on something as short as a key. */
 export const native = (globalThis as { readonly Buffer?: unknown }).Buffer as NativeBuffer | undefined;
 export const utf8Of = (text: string): Uint8Array => native?.from(text) ?? new TextEncoder().encode(text);
-const utf8Slice: Utf8Slice =
-  native?.prototype.utf8Slice ??
-  function (start, end) {
-    return new TextDecoder('utf-8', { ignoreBOM: true }).decode(this.subarray(start, end));
-  };
+const utf8Slice = (bytes: Uint8Array, start: number, end: number): string =>
+  native?.prototype.utf8Slice.call(bytes, start, end) ??
+  new TextDecoder('utf-8', { ignoreBOM: true }).decode(bytes.subarray(start, end));
 
 const hexOf = (bytes: Uint8Array): string =>
   Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
@@ -57,7 +55,7 @@ const hexOf = (bytes: Uint8Array): string =>
 export const bytesOfHex = (hex: string): Uint8Array =>
   Uint8Array.from(hex.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16));
 export const inverted = (bytes: Uint8Array): Uint8Array => Uint8Array.from(bytes, (byte) => ~byte);
-const double = new DataView(new ArrayBuffer(8));
+export const double = new DataView(new ArrayBuffer(8));
 
 /** Returns undefined if the bytes are not an encoded tuple. */
 export function decodeTuple(encoded: Uint8Array): KeyPart[] | undefined {
@@ -97,7 +95,7 @@ function readEscaped(bytes: Uint8Array, start: number, isString: boolean, parts:
   }
   const raw = new Uint8Array(end - start - zeros);
   for (let from = start, to = 0; from < end; from += bytes[from] === 0 ? 2 : 1) raw[to++] = bytes[from]!;
-  const part = isString ? utf8Slice.call(raw, 0, raw.length) : raw;
+  const part = isString ? utf8Slice(raw, 0, raw.length) : raw;
   if (typeof part === 'string' && part.includes('\ufffd') && hexOf(utf8Of(part)) !== hexOf(raw)) return -1;
   parts.push(part);
   return end + 1;
@@ -107,7 +105,7 @@ function readEscaped(bytes: Uint8Array, start: number, isString: boolean, parts:
 const MAX_JOINED_CHARS = 12;
 
 function asciiOf(bytes: Uint8Array, start: number, end: number): string {
-  if (end - start > MAX_JOINED_CHARS) return utf8Slice.call(bytes, start, end);
+  if (end - start > MAX_JOINED_CHARS) return utf8Slice(bytes, start, end);
   let text = '';
   let at = start;
   for (; at + 4 <= end; at += 4)

@@ -11,6 +11,7 @@ import {
   BYTES,
   bytesOfHex,
   DOUBLE,
+  double,
   ESCAPE,
   FALSE,
   inverted,
@@ -44,7 +45,6 @@ const MAX_FIXED_BYTES = 2 + MAX_BIGINT_BYTES;
 /** Up to this length, a loop is faster than the native UTF-8 codec. */
 const MAX_LOOP_UNITS = 40;
 
-const double = new DataView(new ArrayBuffer(8));
 const scratch = new Uint8Array(SCRATCH_BYTES);
 const scratchByLength: (Uint8Array | undefined)[] = new Array(SCRATCH_BYTES + 1);
 /** Where the current tuple is written: `scratch`, unless the tuple has outgrown it. */
