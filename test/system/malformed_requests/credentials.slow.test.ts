@@ -87,8 +87,7 @@ const PERMISSION_CASES: readonly Row<TestRequest>[] = [
   ['to read from its own keys on', ['GET /v1/kv?start=app/&end=b'], DENIED],
   ['to read the past', ['GET /v1/kv/a?revision=2'], DENIED],
   ['to go out of its prefix', ['GET /v1/kv/app/../a'], '404 NOT_FOUND'],
-  ['to name a second key', ['GET /v1/kv/app/a?key=a'], '404 NOT_FOUND'],
-  ['to name a second key in strict mode', ['GET /v1/kv/app/a?key=a&strict=1'], '400 INVALID_ARGUMENT'],
+  ['to name a second key', ['GET /v1/kv/app/a?key=a'], '400 INVALID_ARGUMENT'],
   ['to watch it', ['GET /v1/watch?key=a'], DENIED],
   [
     'to compare it',
