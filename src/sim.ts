@@ -11,22 +11,7 @@ export type { Configuration, Member, NodeId } from './raft/types.ts';
 export { type SchedulerLimits, SimulationError } from './sim/core/scheduler.ts';
 export { SeededRandom } from './sim/core/seeded_random.ts';
 export type { Lane, TraceEvent, TraceKind } from './sim/core/trace.ts';
-export { type DrawOptions, drawFaultPlan } from './sim/faults/draw_fault_plan.ts';
-export {
-  FAULT_KINDS,
-  type FaultKind,
-  type FaultPlan,
-  type FaultStep,
-  formatFaultPlan,
-  type IrritationKind,
-  NO_FAULTS,
-  parseFaultPlan,
-  type SlowdownKind,
-} from './sim/faults/fault_plan.ts';
-export { Hazards, type HazardsEndOptions } from './sim/faults/hazards.ts';
 export type { CheckResult, Undecided, Verdict } from './sim/history/check_result.ts';
-export type { ClockSetting } from './sim/history/events/clock_bounds.ts';
-export type { Violation as HistoryViolation } from './sim/history/events/observations.ts';
 export { pictureHtml } from './sim/history/html_diagram.ts';
 export { type CheckOptions, checkHistory } from './sim/history/linearizability.ts';
 export {
@@ -42,24 +27,16 @@ export { resultText, sceneOfResult } from './sim/history/report.ts';
 export type { Scene, SceneArrow, SceneOperation } from './sim/history/scene.ts';
 export type { Violation as LinearizabilityViolation } from './sim/history/search/violation.ts';
 export type { TxnAnomaly } from './sim/history/transactions/txn_graph.ts';
-export { InvariantViolated } from './sim/invariants/checks.ts';
-export type { Violation as InvariantViolation } from './sim/invariants/violation.ts';
-export type { LoadPart } from './sim/load/model_call_generator.ts';
 export type { BrokerLimits } from './sim/machines/message_broker.ts';
 export type { LinkFault } from './sim/machines/node_network.ts';
 export type { DiskSpeed, SimDisk } from './sim/machines/sim_disk.ts';
 export type { NodeStateName, SimNode } from './sim/machines/sim_node.ts';
 export type { StreamFault } from './sim/machines/streams.ts';
-export { type RunFailure, type RunOptions, type RunResult, type RunStats, runSeed } from './sim/run.ts';
 export {
-  type FailingRun,
-  type FailureSeen,
-  type ShrinkOptions,
-  type ShrinkResult,
-  type ShrinkRunner,
-  shrink,
-} from './sim/shrink.ts';
-export { type HtmlTimelineOptions, htmlTimeline } from './sim/timeline/timeline_html.ts';
-export { type TextTimelineOptions, textTimeline } from './sim/timeline/timeline_text.ts';
-export { type ClientOptions, type SimClient, World, type WorldOptions } from './sim/world.ts';
+  type ClientOptions,
+  type ClockSetting,
+  type SimClient,
+  World,
+  type WorldOptions,
+} from './sim/world.ts';
 export type { LossRule } from './storage/disk/memory_disk.ts';

@@ -4,7 +4,13 @@ import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { test } from '../support/suite.ts';
 
-const TOOLS = ['src/sim', 'test/system/chaos', 'test/system/mutants', 'test/system/operator', 'bench'];
+const TOOLS = [
+  'test/sim/harness',
+  'test/system/chaos',
+  'test/system/mutants',
+  'test/system/operator',
+  'bench',
+];
 
 function run(tool: string, option: string) {
   const main = fileURLToPath(new URL(`../../${tool}/main.js`, import.meta.url));

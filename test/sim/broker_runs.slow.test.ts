@@ -3,9 +3,9 @@
  * production transport and the cluster.
  */
 import * as assert from 'uvu/assert';
-import { runSeed } from '../../src/sim/run.ts';
 import { test } from '../support/suite.ts';
 import { scene } from './fault_scene.ts';
+import { runSeed } from './harness/run.ts';
 
 for (const [seed, kinds] of [
   [1, undefined],

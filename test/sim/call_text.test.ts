@@ -11,7 +11,7 @@ import {
   describeResult,
   describeScan,
   describeScanResponse,
-} from '../../src/sim/timeline/call_text.ts';
+} from '../../src/sim/machines/call_text.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { bytes } from '../support/bytes.ts';
 import { test } from '../support/suite.ts';

@@ -4,10 +4,10 @@
  */
 
 import * as assert from 'uvu/assert';
-import { EventHistory } from '../../src/sim/history/events/event_history.ts';
-import { type ContentionRecord, checkContention } from '../../src/sim/history/guarantees/contention_check.ts';
-import { type RunResult, runSeed } from '../../src/sim/run.ts';
 import { test } from '../support/suite.ts';
+import { EventHistory } from './harness/events/event_history.ts';
+import { type ContentionRecord, checkContention } from './harness/guarantees/contention_check.ts';
+import { type RunResult, runSeed } from './harness/run.ts';
 
 const run: RunResult = await runSeed({
   seed: 2,

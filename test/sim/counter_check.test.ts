@@ -1,7 +1,7 @@
 /** The counter checker accepts what a correct store may answer, and names each way to count wrongly. */
 import * as assert from 'uvu/assert';
-import { checkCounters, type IncrementSeen } from '../../src/sim/history/guarantees/counter_check.ts';
 import { test } from '../support/suite.ts';
+import { checkCounters, type IncrementSeen } from './harness/guarantees/counter_check.ts';
 
 const answered = (calledMs: number, answeredMs: number, value: number, key = 'a'): IncrementSeen => ({
   key,

@@ -6,9 +6,9 @@
 import * as assert from 'uvu/assert';
 import { isCorruptionError, KvError } from '../../src/foundation/errors.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
-import { type DamageStep, damageDisk } from '../../src/sim/faults/disk_damage.ts';
 import { World } from '../../src/sim/world.ts';
 import { test } from '../support/suite.ts';
+import { type DamageStep, damageDisk } from './harness/faults/disk_damage.ts';
 
 const KEYS = 40;
 const SEEDS = Number(process.env['KVORUM_DAMAGE_SEEDS'] ?? 16);

@@ -1,8 +1,8 @@
 /** Tests the limit on which disks the simulator may damage at the same time. */
 
 import * as assert from 'uvu/assert';
-import { DamageBudget } from '../../src/sim/faults/damage_budget.ts';
 import { test } from '../support/suite.ts';
+import { DamageBudget } from './harness/faults/damage_budget.ts';
 
 test('the simulator corrupts at most one of three voters until it has recovered', () => {
   const budget = new DamageBudget();

@@ -3,7 +3,8 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
-import { drawFaultPlan } from '../../src/sim/faults/draw_fault_plan.ts';
+import { test } from '../support/suite.ts';
+import { drawFaultPlan } from './harness/faults/draw_fault_plan.ts';
 import {
   describeStep,
   FAULT_KINDS,
@@ -11,9 +12,8 @@ import {
   formatFaultPlan,
   NO_FAULTS,
   parseFaultPlan,
-} from '../../src/sim/faults/fault_plan.ts';
-import { BROKER_KINDS } from '../../src/sim/faults/network_faults.ts';
-import { test } from '../support/suite.ts';
+} from './harness/faults/fault_plan.ts';
+import { BROKER_KINDS } from './harness/faults/network_faults.ts';
 
 const randomPlan = (seed: number, nodes = 3, kinds?: readonly FaultKind[], broker = false) =>
   drawFaultPlan({

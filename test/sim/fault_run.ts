@@ -7,12 +7,12 @@ import { KvError } from '../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { SimulationError } from '../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
-import { drawFaultPlan } from '../../src/sim/faults/draw_fault_plan.ts';
-import type { FaultKind, FaultPlan } from '../../src/sim/faults/fault_plan.ts';
-import { Hazards } from '../../src/sim/faults/hazards.ts';
-import { InvariantViolated } from '../../src/sim/invariants/checks.ts';
-import type { Violation } from '../../src/sim/invariants/violation.ts';
 import { World } from '../../src/sim/world.ts';
+import { drawFaultPlan } from './harness/faults/draw_fault_plan.ts';
+import type { FaultKind, FaultPlan } from './harness/faults/fault_plan.ts';
+import { Hazards } from './harness/faults/hazards.ts';
+import { InvariantViolated } from './harness/invariants/checks.ts';
+import type { Violation } from './harness/invariants/violation.ts';
 
 export interface FaultRunOptions {
   readonly seed: number;

@@ -1,9 +1,9 @@
 /** A small simulated cluster into which a test injects faults directly. */
 import * as assert from 'uvu/assert';
-import type { FaultStep } from '../../src/sim/faults/fault_plan.ts';
-import { Hazards } from '../../src/sim/faults/hazards.ts';
 import type { BrokerLimits } from '../../src/sim/machines/message_broker.ts';
 import { World } from '../../src/sim/world.ts';
+import type { FaultStep } from './harness/faults/fault_plan.ts';
+import { Hazards } from './harness/faults/hazards.ts';
 
 /** A fault step without its id and start time. */
 export type FaultSpec = FaultStep extends infer Step

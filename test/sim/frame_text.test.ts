@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { Message } from '../../src/raft/types.ts';
-import { describeFrame, messageKindOf } from '../../src/sim/timeline/frame_text.ts';
+import { describeFrame, messageKindOf } from '../../src/sim/machines/frame_text.ts';
 import {
   encodeIntroduction,
   encodeRequest,

@@ -1,8 +1,8 @@
 /** Tests that simulated trees gather their values, also beside kills, reclaims and full disks. */
 import * as assert from 'uvu/assert';
-import { runSeed } from '../../src/sim/run.ts';
 import { Gathering } from '../../src/storage/tables/compaction/gathering.ts';
 import { test } from '../support/suite.ts';
+import { runSeed } from './harness/run.ts';
 
 test('keeps every guarantee when values are gathered beside kills, reclaims and full disks', async () => {
   const { next } = Gathering.prototype;

@@ -5,9 +5,9 @@
 
 import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
-import { IdlePeriods } from '../../src/sim/load/workload.ts';
-import { drawPace } from '../../src/sim/run.ts';
 import { test } from '../support/suite.ts';
+import { IdlePeriods } from './harness/load/workload.ts';
+import { drawPace } from './harness/run.ts';
 
 const OPS = 200;
 

@@ -3,24 +3,24 @@
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../src/foundation/record.ts';
 import type { Message } from '../../src/raft/types.ts';
-import { checkQueues } from '../../src/sim/invariants/checks.ts';
-import { CommittedLog } from '../../src/sim/invariants/committed_log.ts';
-import { describeDamages, findDamage } from '../../src/sim/invariants/directory_check.ts';
-import { Elections } from '../../src/sim/invariants/elections.ts';
-import { AppliedState, compareStates } from '../../src/sim/invariants/equal_state.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import type { Engine } from '../../src/storage/engine/engine_port.ts';
+import { RAFT_PREFIX } from '../../src/wire/peer_codec.ts';
+import { encodeMessage } from '../../src/wire/raft_codec.ts';
+import { test } from '../support/suite.ts';
+import { checkQueues } from './harness/invariants/checks.ts';
+import { CommittedLog } from './harness/invariants/committed_log.ts';
+import { describeDamages, findDamage } from './harness/invariants/directory_check.ts';
+import { Elections } from './harness/invariants/elections.ts';
+import { AppliedState, compareStates } from './harness/invariants/equal_state.ts';
 import {
   checkAcknowledgedRetained,
   checkCommit,
   MonotonicityCheck,
   parseFrameClaim,
   recordAcknowledgement,
-} from '../../src/sim/invariants/raft_rules.ts';
-import type { Report } from '../../src/sim/invariants/violation.ts';
-import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import type { Engine } from '../../src/storage/engine/engine_port.ts';
-import { RAFT_PREFIX } from '../../src/wire/peer_codec.ts';
-import { encodeMessage } from '../../src/wire/raft_codec.ts';
-import { test } from '../support/suite.ts';
+} from './harness/invariants/raft_rules.ts';
+import type { Report } from './harness/invariants/violation.ts';
 
 function violationRecorder(): { report: Report; take(): string[] } {
   let seen: string[] = [];

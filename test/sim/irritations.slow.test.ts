@@ -4,14 +4,14 @@ import { isServing } from '../../src/api/etcd/services/health_methods.ts';
 import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';
 import { probePage } from '../../src/api/probes/probe_pages.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
-import { IRRITATION_KINDS, NO_FAULTS } from '../../src/sim/faults/fault_plan.ts';
-import { disorderAt } from '../../src/sim/load/ordered_writes.ts';
 import type { SimNode } from '../../src/sim/machines/sim_node.ts';
-import { parseSimArgs } from '../../src/sim/main.ts';
-import { runSeed } from '../../src/sim/run.ts';
 import { World } from '../../src/sim/world.ts';
 import { codeOf, codeOfSync } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
+import { IRRITATION_KINDS, NO_FAULTS } from './harness/faults/fault_plan.ts';
+import { disorderAt } from './harness/load/ordered_writes.ts';
+import { parseSimArgs } from './harness/main.ts';
+import { runSeed } from './harness/run.ts';
 
 function inWorld(
   title: string,

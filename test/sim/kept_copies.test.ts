@@ -1,7 +1,7 @@
 /** Tests the invariant that committed entries stay on the disks of a majority, with made-up nodes. */
 import * as assert from 'uvu/assert';
-import { type Holdings, KeptCopies } from '../../src/sim/invariants/kept_copies.ts';
 import { test } from '../support/suite.ts';
+import { type Holdings, KeptCopies } from './harness/invariants/kept_copies.ts';
 
 /** Starts one voter for each index, which is the last entry that it has. */
 function cluster(...indexes: number[]) {

@@ -1,7 +1,7 @@
 /** Tests the bound on a call's latency beside a slow minority. */
 import * as assert from 'uvu/assert';
-import { LatencyBound } from '../../src/sim/invariants/latency_bound.ts';
 import { test } from '../support/suite.ts';
+import { LatencyBound } from './harness/invariants/latency_bound.ts';
 
 function boundAfter(...healthyMs: number[]): LatencyBound {
   const bound = new LatencyBound();

@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
-import type { FaultPlan } from '../../src/sim/faults/fault_plan.ts';
-import { parseSimArgs, runOne, showRun } from '../../src/sim/main.ts';
 import { test } from '../support/suite.ts';
+import type { FaultPlan } from './harness/faults/fault_plan.ts';
+import { parseSimArgs, runOne, showRun } from './harness/main.ts';
 
 const plan: FaultPlan = {
   version: 1,

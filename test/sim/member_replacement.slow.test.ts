@@ -4,10 +4,10 @@
  */
 import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
-import { drawFaultPlan } from '../../src/sim/faults/draw_fault_plan.ts';
-import type { FaultPlan, FaultStep } from '../../src/sim/faults/fault_plan.ts';
-import { runSeed } from '../../src/sim/run.ts';
 import { test } from '../support/suite.ts';
+import { drawFaultPlan } from './harness/faults/draw_fault_plan.ts';
+import type { FaultPlan, FaultStep } from './harness/faults/fault_plan.ts';
+import { runSeed } from './harness/run.ts';
 
 /**
  * Seeds whose runs have idle periods. Other runs end before a member has been down long enough to be

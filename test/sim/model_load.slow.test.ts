@@ -4,16 +4,16 @@
  */
 
 import * as assert from 'uvu/assert';
-import { EventHistory } from '../../src/sim/history/events/event_history.ts';
-import type { OperationRecord } from '../../src/sim/history/events/observations.ts';
-import { checkCompactions } from '../../src/sim/history/guarantees/compaction_check.ts';
-import type { Disturbance } from '../../src/sim/history/guarantees/lease_check.ts';
-import { LeaseHistory } from '../../src/sim/history/guarantees/lease_history.ts';
-import { checkNested } from '../../src/sim/history/guarantees/nested_check.ts';
-import { checkPermissions } from '../../src/sim/history/guarantees/permission_check.ts';
-import { LOAD_PARTS } from '../../src/sim/load/model_call_generator.ts';
-import { type RunResult, runSeed } from '../../src/sim/run.ts';
 import { test } from '../support/suite.ts';
+import { EventHistory } from './harness/events/event_history.ts';
+import type { OperationRecord } from './harness/events/observations.ts';
+import { checkCompactions } from './harness/guarantees/compaction_check.ts';
+import type { Disturbance } from './harness/guarantees/lease_check.ts';
+import { LeaseHistory } from './harness/guarantees/lease_history.ts';
+import { checkNested } from './harness/guarantees/nested_check.ts';
+import { checkPermissions } from './harness/guarantees/permission_check.ts';
+import { LOAD_PARTS } from './harness/load/model_call_generator.ts';
+import { type RunResult, runSeed } from './harness/run.ts';
 
 const run: RunResult = await runSeed({
   seed: 6,

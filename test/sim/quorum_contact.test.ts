@@ -5,10 +5,10 @@
 
 import * as assert from 'uvu/assert';
 import type { NodeId } from '../../src/raft/types.ts';
-import { Hazards } from '../../src/sim/faults/hazards.ts';
-import { type ContactView, QuorumContact } from '../../src/sim/invariants/quorum_contact.ts';
 import { World } from '../../src/sim/world.ts';
 import { test } from '../support/suite.ts';
+import { Hazards } from './harness/faults/hazards.ts';
+import { type ContactView, QuorumContact } from './harness/invariants/quorum_contact.ts';
 
 const ELECTION_TICKS = 10;
 /** Longer than two election timeouts plus the tolerance. */

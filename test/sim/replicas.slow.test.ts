@@ -1,7 +1,7 @@
 /** The part `replicas` does real work under faults, passes its checkers, and is deterministic. */
 import * as assert from 'uvu/assert';
-import { type RunOptions, runSeed } from '../../src/sim/run.ts';
 import { test } from '../support/suite.ts';
+import { type RunOptions, runSeed } from './harness/run.ts';
 
 const OPTIONS: RunOptions = {
   seed: 1,

@@ -2,11 +2,11 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
-import { NO_FAULTS } from '../../src/sim/faults/fault_plan.ts';
-import { describeFailure, parseSimArgs, runOne } from '../../src/sim/main.ts';
-import { runSeed } from '../../src/sim/run.ts';
-import { runMany, type SeedReport } from '../../src/sim/run_many.ts';
 import { test } from '../support/suite.ts';
+import { NO_FAULTS } from './harness/faults/fault_plan.ts';
+import { describeFailure, parseSimArgs, runOne } from './harness/main.ts';
+import { runSeed } from './harness/run.ts';
+import { runMany, type SeedReport } from './harness/run_many.ts';
 
 test("a simulation without faults passes, and its clients' calls succeed", async () => {
   const { ok, failure, stats } = await runSeed({ seed: 1, ops: 300, nodes: 3, faults: NO_FAULTS });

@@ -1,7 +1,7 @@
 /** The part `schedules` does real work under wrong clocks, passes its checkers, and is deterministic. */
 import * as assert from 'uvu/assert';
-import { type RunOptions, runSeed } from '../../src/sim/run.ts';
 import { test } from '../support/suite.ts';
+import { type RunOptions, runSeed } from './harness/run.ts';
 import { runWithOtherStacks } from './other_stacks.ts';
 
 const OPTIONS: RunOptions = {

@@ -1,12 +1,12 @@
 /** Tests that shrinking minimises a failing run, preserves the kind of failure and terminates. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { writeFailureFiles } from '../../src/sim/failure_files.ts';
-import type { FaultPlan, FaultStep } from '../../src/sim/faults/fault_plan.ts';
-import { parseFaultPlan } from '../../src/sim/faults/fault_plan.ts';
-import { runSeed } from '../../src/sim/run.ts';
-import { describeShrink, type FailingRun, type FailureSeen, shrink } from '../../src/sim/shrink.ts';
 import { test } from '../support/suite.ts';
+import { writeFailureFiles } from './harness/failure_files.ts';
+import type { FaultPlan, FaultStep } from './harness/faults/fault_plan.ts';
+import { parseFaultPlan } from './harness/faults/fault_plan.ts';
+import { runSeed } from './harness/run.ts';
+import { describeShrink, type FailingRun, type FailureSeen, shrink } from './harness/shrink.ts';
 
 const VIOLATION: FailureSeen = { invariant: 'log matching', message: 'entry 7 differs', atMs: 1e6 };
 

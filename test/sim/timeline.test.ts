@@ -2,9 +2,9 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { TraceEvent } from '../../src/sim/core/trace.ts';
-import { timelineOf } from '../../src/sim/timeline/timeline.ts';
-import { textTimeline } from '../../src/sim/timeline/timeline_text.ts';
 import { test } from '../support/suite.ts';
+import { timelineOf } from './harness/timeline/timeline.ts';
+import { textTimeline } from './harness/timeline/timeline_text.ts';
 import { scenarioEvents } from './life.ts';
 
 type PartialEvent = Partial<TraceEvent> & Pick<TraceEvent, 'atMs' | 'kind' | 'lane'>;

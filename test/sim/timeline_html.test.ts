@@ -6,8 +6,9 @@ import { runInNewContext } from 'node:vm';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { TraceEvent } from '../../src/sim/core/trace.ts';
-import { timelineOf } from '../../src/sim/timeline/timeline.ts';
-import { htmlTimeline, pageData } from '../../src/sim/timeline/timeline_html.ts';
+import { test } from '../support/suite.ts';
+import { timelineOf } from './harness/timeline/timeline.ts';
+import { htmlTimeline, pageData } from './harness/timeline/timeline_html.ts';
 import {
   axisTicks,
   layoutLanes,
@@ -16,8 +17,7 @@ import {
   type PageView,
   shapeAt,
   zoomRange,
-} from '../../src/sim/timeline/timeline_shapes.ts';
-import { test } from '../support/suite.ts';
+} from './harness/timeline/timeline_shapes.ts';
 import { scenarioEvents } from './life.ts';
 
 type PartialEvent = Partial<TraceEvent> & Pick<TraceEvent, 'atMs' | 'kind' | 'lane'>;

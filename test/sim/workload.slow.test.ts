@@ -6,14 +6,15 @@
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { SIM_EPOCH_MS } from '../../src/sim/core/sim_process.ts';
-import { EventHistory } from '../../src/sim/history/events/event_history.ts';
-import { checkWatches } from '../../src/sim/history/guarantees/watch_check.ts';
-import { judge } from '../../src/sim/judge.ts';
-import { type ClientRecorder, Recorder } from '../../src/sim/load/recorder.ts';
-import { tokenOf, valueBytes, valueToken } from '../../src/sim/load/values.ts';
-import { Workload } from '../../src/sim/load/workload.ts';
 import { World } from '../../src/sim/world.ts';
 import { test } from '../support/suite.ts';
+import { EventHistory } from './harness/events/event_history.ts';
+import { checkWatches } from './harness/guarantees/watch_check.ts';
+import { judge } from './harness/judge.ts';
+import { directClient } from './harness/load/direct_calls.ts';
+import { type ClientRecorder, Recorder } from './harness/load/recorder.ts';
+import { tokenOf, valueBytes, valueToken } from './harness/load/values.ts';
+import { Workload } from './harness/load/workload.ts';
 
 interface WorkloadResult {
   readonly workload: Workload;
@@ -35,7 +36,7 @@ async function runWorkload(
     random: world.random.fork('workload'),
     nowMs: () => world.nowMs,
     sleep: (delayMs) => world.sleep(delayMs),
-    connect: (name, overhear, login) => world.client(name, { overhear, ...login }),
+    connect: (name, overhear, login) => directClient(world, name, { overhear, ...login }),
     limits: world.config.limits,
   });
   try {

@@ -16,7 +16,7 @@ import type { NodeId } from '../../raft/types.ts';
 import { crc32 } from '../../storage/crc32.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
-import { describeFrame } from '../timeline/frame_text.ts';
+import { describeFrame } from './frame_text.ts';
 import type { MessageBroker } from './message_broker.ts';
 import {
   type FrameObserver,

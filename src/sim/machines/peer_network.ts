@@ -20,8 +20,8 @@ import type { Scheduler } from '../core/scheduler.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { SimProcess } from '../core/sim_process.ts';
 import type { Trace } from '../core/trace.ts';
-import { describeFrame } from '../timeline/frame_text.ts';
 import { Bottleneck } from './bottleneck.ts';
+import { describeFrame } from './frame_text.ts';
 import {
   type FrameObserver,
   HEALTHY,

@@ -24,7 +24,7 @@ import {
   describeResult,
   describeScan,
   describeScanResponse,
-} from '../timeline/call_text.ts';
+} from './call_text.ts';
 
 const TEXTS: {
   readonly [Name in KeyCall]: [(request: RequestOf<Name>) => string, (answer: AnswerOf<Name>) => string];

@@ -1,16 +1,16 @@
 /** The checkers of the part `applications` accept what correct layers may do, and name each way to fail. */
 import * as assert from 'uvu/assert';
-import type { Outcome, Violation } from '../../../src/sim/history/events/observations.ts';
-import { ApplicationRecord } from '../../../src/sim/history/guarantees/application_check.ts';
-import { checkIndexes } from '../../../src/sim/history/guarantees/index_check.ts';
-import { type ClaimSeen, checkCounted, checkJobs } from '../../../src/sim/history/guarantees/job_check.ts';
+import { test } from '../../support/suite.ts';
+import type { Outcome, Violation } from '../harness/events/observations.ts';
+import { ApplicationRecord } from '../harness/guarantees/application_check.ts';
+import { checkIndexes } from '../harness/guarantees/index_check.ts';
+import { type ClaimSeen, checkCounted, checkJobs } from '../harness/guarantees/job_check.ts';
 import {
   type AttemptSeen,
   type AttemptStep,
   checkSerial,
   type MirrorLook,
-} from '../../../src/sim/history/guarantees/serial_check.ts';
-import { test } from '../../support/suite.ts';
+} from '../harness/guarantees/serial_check.ts';
 
 type Values = Record<string, string>;
 

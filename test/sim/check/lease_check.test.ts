@@ -1,9 +1,9 @@
 /** Tests the detection of TTLs that expire early or late, with accurate and skewed clocks. */
 
 import * as assert from 'uvu/assert';
-import { ClockBounds } from '../../../src/sim/history/events/clock_bounds.ts';
-import { checkTtlPeriods, type TtlPeriod } from '../../../src/sim/history/guarantees/lease_check.ts';
 import { test } from '../../support/suite.ts';
+import { ClockBounds } from '../harness/events/clock_bounds.ts';
+import { checkTtlPeriods, type TtlPeriod } from '../harness/guarantees/lease_check.ts';
 
 const ACCURATE_CLOCKS = new ClockBounds([1, 2, 3], []);
 

@@ -6,6 +6,8 @@
  * lost (`info`), and the operation then may or may not have been applied. Keys with a TTL expire by an
  * accurate clock. Watchers start at any revision and receive random batches of whole revisions.
  */
+
+import { seeded } from '../../support/seeded.ts';
 import type {
   BatchSeen,
   EntrySeen,
@@ -14,8 +16,7 @@ import type {
   Step,
   StepResult,
   WatcherRecord,
-} from '../../../src/sim/history/events/observations.ts';
-import { seeded } from '../../support/seeded.ts';
+} from '../harness/events/observations.ts';
 
 export interface PerfectRun {
   readonly operations: OperationRecord[];

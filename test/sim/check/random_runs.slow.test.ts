@@ -4,9 +4,9 @@
  */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import type { OperationRecord } from '../../../src/sim/history/events/observations.ts';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
+import type { OperationRecord } from '../harness/events/observations.ts';
 import { allViolations } from './all_checks.ts';
 import { type PerfectRun, perfectRun } from './perfect_store.ts';
 

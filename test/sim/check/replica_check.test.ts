@@ -1,8 +1,8 @@
 /** The checker of the part `replicas` accepts what a correct replica may do, and names each way to fail. */
 import * as assert from 'uvu/assert';
-import type { OperationRecord } from '../../../src/sim/history/events/observations.ts';
-import { checkReplicas } from '../../../src/sim/history/guarantees/replica_check.ts';
 import { test } from '../../support/suite.ts';
+import type { OperationRecord } from '../harness/events/observations.ts';
+import { checkReplicas } from '../harness/guarantees/replica_check.ts';
 import { perfectRun } from './perfect_store.ts';
 
 const TEMPLATE = perfectRun(1, 1).operations[0]!;

@@ -1,8 +1,8 @@
 /** The checkers of the part `schedules` report the faults that no planted bug shows. */
 import * as assert from 'uvu/assert';
-import { checkNextRuns } from '../../../src/sim/history/guarantees/attempt_check.ts';
-import { checkSchedules } from '../../../src/sim/history/guarantees/schedule_check.ts';
 import { test } from '../../support/suite.ts';
+import { checkNextRuns } from '../harness/guarantees/attempt_check.ts';
+import { checkSchedules } from '../harness/guarantees/schedule_check.ts';
 
 const next = (nextRunMs: number, lastRunMs?: number) => ({
   'schedule/s': { cron: '*/1 * * * * *', payload: 'w', nextRunMs, lastRunMs },

@@ -1,10 +1,10 @@
 /** Tests the watch checker on hand-written streams: gaps, resumption and termination. */
 
 import * as assert from 'uvu/assert';
-import { EventHistory } from '../../../src/sim/history/events/event_history.ts';
-import type { EventSeen, WatcherRecord } from '../../../src/sim/history/events/observations.ts';
-import { checkWatches } from '../../../src/sim/history/guarantees/watch_check.ts';
 import { test } from '../../support/suite.ts';
+import { EventHistory } from '../harness/events/event_history.ts';
+import type { EventSeen, WatcherRecord } from '../harness/events/observations.ts';
+import { checkWatches } from '../harness/guarantees/watch_check.ts';
 
 type Batch = readonly [revision: number, ...events: (readonly [revision: number, key: string])[]];
 

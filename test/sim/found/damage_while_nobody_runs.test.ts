@@ -5,10 +5,10 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { FaultStep } from '../../../src/sim/faults/fault_plan.ts';
-import { Hazards } from '../../../src/sim/faults/hazards.ts';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../support/suite.ts';
+import type { FaultStep } from '../harness/faults/fault_plan.ts';
+import { Hazards } from '../harness/faults/hazards.ts';
 
 function bitRotStep(id: number, node: number): FaultStep {
   return {

@@ -6,10 +6,10 @@
  */
 
 import * as assert from 'uvu/assert';
-import { damageDisk } from '../../../src/sim/faults/disk_damage.ts';
-import { describeDamages, findDamage } from '../../../src/sim/invariants/directory_check.ts';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../support/suite.ts';
+import { damageDisk } from '../harness/faults/disk_damage.ts';
+import { describeDamages, findDamage } from '../harness/invariants/directory_check.ts';
 
 const COMMON = { id: 0, atMs: 0, durationMs: 0, node: 1 };
 

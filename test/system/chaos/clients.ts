@@ -10,7 +10,7 @@
  *   f/N      larger filler values that force log truncation and table flushes
  */
 import type { Store } from '../../../src/client/types/store_types.ts';
-import type { Level, OperationRecord, Step } from '../../../src/sim/history/events/observations.ts';
+import type { Level, OperationRecord, Step } from '../../sim/harness/events/observations.ts';
 import type { SeededRandom } from '../../support/random.ts';
 import { sleep } from '../../support/waiting.ts';
 import { type CallTrace, RecordedStore } from './recorded_store.ts';

@@ -5,7 +5,7 @@
  * A client with concurrent calls counts as several processes. A process is not reused after an operation with
  * an unknown outcome.
  */
-import { type OperationRecord, takenSteps } from '../../../src/sim/history/events/observations.ts';
+import { type OperationRecord, takenSteps } from '../../sim/harness/events/observations.ts';
 
 interface Line {
   readonly process: number;

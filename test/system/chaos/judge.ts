@@ -6,22 +6,14 @@
  * passed.
  */
 import { join } from 'node:path';
-import { ClockBounds } from '../../../src/sim/history/events/clock_bounds.ts';
-import { EventHistory } from '../../../src/sim/history/events/event_history.ts';
-import type {
-  OperationRecord,
-  Violation,
-  WatcherRecord,
-} from '../../../src/sim/history/events/observations.ts';
-import {
-  checkStoreTime,
-  checkTtlPeriods,
-  keyTtlPeriods,
-} from '../../../src/sim/history/guarantees/lease_check.ts';
-import { checkReadLevels } from '../../../src/sim/history/guarantees/read_level_check.ts';
-import { checkRevisions } from '../../../src/sim/history/guarantees/revision_check.ts';
-import { checkSessions } from '../../../src/sim/history/guarantees/session_check.ts';
-import { checkWatches } from '../../../src/sim/history/guarantees/watch_check.ts';
+import { ClockBounds } from '../../sim/harness/events/clock_bounds.ts';
+import { EventHistory } from '../../sim/harness/events/event_history.ts';
+import type { OperationRecord, Violation, WatcherRecord } from '../../sim/harness/events/observations.ts';
+import { checkStoreTime, checkTtlPeriods, keyTtlPeriods } from '../../sim/harness/guarantees/lease_check.ts';
+import { checkReadLevels } from '../../sim/harness/guarantees/read_level_check.ts';
+import { checkRevisions } from '../../sim/harness/guarantees/revision_check.ts';
+import { checkSessions } from '../../sim/harness/guarantees/session_check.ts';
+import { checkWatches } from '../../sim/harness/guarantees/watch_check.ts';
 import { Command } from '../../support/processes.ts';
 import type { StoredEntry, StoredEvent } from './direct_node.ts';
 

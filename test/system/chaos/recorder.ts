@@ -8,11 +8,7 @@
  */
 import type { KeyEntry } from '../../../src/client/types/store_types.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
-import type {
-  EntrySeen,
-  OperationRecord,
-  WatcherRecord,
-} from '../../../src/sim/history/events/observations.ts';
+import type { EntrySeen, OperationRecord, WatcherRecord } from '../../sim/harness/events/observations.ts';
 
 type Invocation = Pick<OperationRecord, 'client' | 'kind'> &
   Partial<

@@ -7,7 +7,7 @@
  */
 import { KvError } from '../../../src/foundation/errors.ts';
 import { userKey } from '../../../src/kv/model/keyspace.ts';
-import type { WatcherRecord } from '../../../src/sim/history/events/observations.ts';
+import type { WatcherRecord } from '../../sim/harness/events/observations.ts';
 import { sleep } from '../../support/waiting.ts';
 import { RecordedStore } from './recorded_store.ts';
 import type { Recorder } from './recorder.ts';

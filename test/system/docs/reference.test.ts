@@ -25,16 +25,7 @@ const UNEXPORTED = {
     'node/*',
     'storage/*',
   ],
-  simulatorMachinery: [
-    'sim/core/*',
-    'sim/faults/damage_budget#*',
-    'sim/faults/faults#*',
-    'sim/faults/keeper#*',
-    'sim/invariants/checks#*',
-    'sim/load/direct_calls#*',
-    'sim/load/recorder#*',
-    'sim/machines/*',
-  ],
+  simulatorMachinery: ['sim/core/*', 'sim/machines/*'],
   typeLevelHelpers: [
     '*#TextKeys',
     '*#TupleKeys',

@@ -6,7 +6,7 @@
  */
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
-import type { runSeed } from '../../../src/sim/run.ts';
+import type { runSeed } from '../../sim/harness/run.ts';
 import { SHORT_BEAT_MS } from '../months/levels.ts';
 import { runMonths } from '../months/run.ts';
 import type { OperatorRun, runOperator } from '../operator/run.ts';
@@ -52,7 +52,7 @@ async function failureOf(
     const operator = await load<{ runOperator: typeof runOperator }>('test/system/operator/run.js');
     return (await operator.runOperator(seed, { favourite: bug.operatorStep })).failure;
   }
-  const simulator = await load<{ runSeed: typeof runSeed }>('src/sim/run.js');
+  const simulator = await load<{ runSeed: typeof runSeed }>('test/sim/harness/run.js');
   return (await simulator.runSeed({ slowdown: 'none', ...bug.settings, seed, ops })).failure;
 }
 

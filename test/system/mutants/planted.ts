@@ -5,8 +5,8 @@
  * rules/planted_bugs.test.ts checks that each edit still applies. main.ts checks that the simulator, the
  * operator or the two months detect each bug.
  */
-import type { FaultPlan } from '../../../src/sim/faults/fault_plan.ts';
-import type { RunOptions } from '../../../src/sim/run.ts';
+import type { FaultPlan } from '../../sim/harness/faults/fault_plan.ts';
+import type { RunOptions } from '../../sim/harness/run.ts';
 import type { Scenario } from '../months/levels.ts';
 
 /** Options of a simulator run other than the seed. */

@@ -32,7 +32,7 @@ test('a mutant build copies only the mutated file and its importers, and shares 
       import(pathToFileURL(join(root, file)).href);
     const machine = 'src/kv/state_machine.js';
     assert.is.not((await load(copy, machine))['StateMachine'], (await load(build, machine))['StateMachine']);
-    assert.ok(existsSync(join(copy, 'src/sim/run.js')));
+    assert.ok(existsSync(join(copy, 'test/sim/harness/run.js')));
     assert.not(existsSync(join(copy, 'src/foundation/errors.js')));
     assert.not(existsSync(join(copy, 'src/storage/engine/engine.js')));
   } finally {

@@ -6,9 +6,9 @@ import { DEFAULT_BUMP_REVISION } from '../../../src/node/offline/raised_revision
 import { recoverDirectory } from '../../../src/node/offline/recover.ts';
 import { restoreDirectory } from '../../../src/node/offline/restore.ts';
 import { SIM_EPOCH_MS } from '../../../src/sim/core/sim_process.ts';
-import { copyDirectory } from '../../../src/sim/faults/disk_damage.ts';
-import { drawSettings } from '../../../src/sim/faults/draw_fault_plan.ts';
 import { saveSnapshot } from '../../../src/storage/snapshot/portable_file.ts';
+import { copyDirectory } from '../../sim/harness/faults/disk_damage.ts';
+import { drawSettings } from '../../sim/harness/faults/draw_fault_plan.ts';
 import { type Answer, Client } from './client.ts';
 import { type State, Violation } from './ledger.ts';
 import { configWith, DEFAULT_CONFIG, type Machine } from './machine.ts';

@@ -27,7 +27,6 @@ const ROOTS = [
   'src/layers/',
   'src/cli/',
   'src/console/main.tsx',
-  'src/sim/',
 ];
 /** Entry points of worker threads. They are loaded by URL, not imported. */
 const WORKERS = [

@@ -191,7 +191,13 @@ test('lint flags code that would make simulations nondeterministic', () => {
     'names.sort((a, b) => a.localeCompare(b));',
     'const now = Date.now();',
   ];
-  for (const path of ['src/node/x.ts', 'src/storage/x.ts', 'src/client/x.ts', 'src/sim/x.ts'])
+  for (const path of [
+    'src/node/x.ts',
+    'src/storage/x.ts',
+    'src/client/x.ts',
+    'src/sim/x.ts',
+    'test/sim/harness/x.ts',
+  ])
     assertFlags(portsOnly, path, bad);
   for (const path of [
     'src/cli/x.ts',

@@ -2,7 +2,7 @@
  * Source rules that the compiler and the linter do not enforce. Each rule takes one source and returns its
  * violations as `path:line: why`. source_rules.test.ts tests each rule and runs them all over the project.
  */
-import { isAmong, isProduct, isPure } from './modules.ts';
+import { isAmong, isLikeProduct, isProduct, isPure } from './modules.ts';
 import { lineAt, type SourceFile } from './source_file.ts';
 
 export const MAX_LINES = 800;
@@ -65,11 +65,11 @@ const WITHOUT_PORTS = [
   'src/server/start_server.ts',
   'src/server/testing/',
   'src/sim/core/scheduler.ts',
-  'src/sim/main.ts',
-  'src/sim/run_many.ts',
   'src/storage/disk/directory_lock.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/disk/read_only_disk.ts',
+  'test/sim/harness/main.ts',
+  'test/sim/harness/run_many.ts',
 ];
 
 /** These need threads, sockets or other processes, so the simulator never runs them. */
@@ -111,7 +111,7 @@ const NOT_SIMULATED = [
  */
 export const portsOnly: Rule = (file) => {
   const { path, code, imports } = file;
-  if (!isProduct(path) || isAmong(path, WITHOUT_PORTS)) return [];
+  if (!isLikeProduct(path) || isAmong(path, WITHOUT_PORTS)) return [];
   const why = (name: string): string => `${name}: take it from a port (src/foundation/ports.ts)`;
   const problems = findAll(file, code, TIME_AND_RANDOMNESS, why);
   if (isAmong(path, NOT_SIMULATED)) return problems;
@@ -199,7 +199,7 @@ export const optionsNotFlags: Rule = ({ path, text }) => {
 
 /** `Object(x)` has the type `any`, so nothing checks what is read from it. */
 export const noObjectCast: Rule = (file) =>
-  isProduct(file.path)
+  isLikeProduct(file.path)
     ? findAll(
         file,
         file.code,
@@ -252,7 +252,7 @@ export const noBarrel: Rule = (file) => {
 
 /** Limits product files to `MAX_LINES` lines, to keep them readable. */
 export const lineLimit: Rule = (file) => {
-  if (!isProduct(file.path) && !file.path.startsWith('assembly/')) return [];
+  if (!isLikeProduct(file.path) && !file.path.startsWith('assembly/')) return [];
   const lines = file.text.split('\n').length - (file.text.endsWith('\n') ? 1 : 0);
   return lines > MAX_LINES ? [`${file.path}:${lines}: ${lines} lines, allowed: ${MAX_LINES}`] : [];
 };
@@ -304,7 +304,7 @@ const SWALLOWED_REJECTION =
  */
 export const noSilentCatch: Rule = (file) => {
   const problems = findAll(file, file.commentedCode, EMPTY_CATCH, () => 'empty catch');
-  if (!isProduct(file.path)) return problems;
+  if (!isLikeProduct(file.path)) return problems;
   const lines = file.text.split('\n');
   for (const match of file.commentedCode.matchAll(SWALLOWED_REJECTION)) {
     const line = lineAt(file.text, match.index);
