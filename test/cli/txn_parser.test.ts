@@ -35,18 +35,18 @@ test('splits txn input at whitespace, honoring quotes and backslash escapes', ()
 test('parses each kind of txn condition into a compare', () => {
   assert.equal(parseCondition('exists a'), { key: 'a', exists: true });
   assert.equal(parseCondition('missing a'), { key: 'a', exists: false });
-  assert.equal(parseCondition('value a = "b c"'), { key: 'a', value: 'b c', is: '=' });
-  assert.equal(parseCondition('value a != x'), { key: 'a', value: 'x', is: '!=' });
-  assert.equal(parseCondition('version a > 3'), { key: 'a', version: 3, is: '>' });
-  assert.equal(parseCondition('create a = 0'), { key: 'a', createRevision: 0, is: '=' });
-  assert.equal(parseCondition('mod a < 17'), { key: 'a', modRevision: 17, is: '<' });
-  assert.equal(parseCondition('lease a = 17'), { key: 'a', lease: 17n, is: '=' });
-  assert.equal(parseCondition('lease a != 0x1f'), { key: 'a', lease: 31n, is: '!=' });
+  assert.equal(parseCondition('value a = "b c"'), { key: 'a', value: 'b c', op: '=' });
+  assert.equal(parseCondition('value a != x'), { key: 'a', value: 'x', op: '!=' });
+  assert.equal(parseCondition('version a > 3'), { key: 'a', version: 3, op: '>' });
+  assert.equal(parseCondition('create a = 0'), { key: 'a', createRevision: 0, op: '=' });
+  assert.equal(parseCondition('mod a < 17'), { key: 'a', modRevision: 17, op: '<' });
+  assert.equal(parseCondition('lease a = 17'), { key: 'a', lease: 17n, op: '=' });
+  assert.equal(parseCondition('lease a != 0x1f'), { key: 'a', lease: 31n, op: '!=' });
   assert.equal(parseCondition('exists prefix a/'), { prefix: 'a/', exists: true });
   assert.equal(parseCondition('missing prefix'), { key: 'prefix', exists: false });
   assert.equal(parseCondition('missing range a b'), { key: 'a', end: 'b', exists: false });
-  assert.equal(parseCondition('value prefix a/ = x'), { prefix: 'a/', value: 'x', is: '=' });
-  assert.equal(parseCondition('version range a b > 1'), { key: 'a', end: 'b', version: 1, is: '>' });
+  assert.equal(parseCondition('value prefix a/ = x'), { prefix: 'a/', value: 'x', op: '=' });
+  assert.equal(parseCondition('version range a b > 1'), { key: 'a', end: 'b', version: 1, op: '>' });
 });
 
 test('rejects an invalid txn condition', () => {
@@ -104,7 +104,7 @@ test('parses each txn operation, and rejects invalid ones', () => {
     prefix: 'a/',
     limit: 2,
     keysOnly: true,
-    counted: true,
+    withTotal: true,
     sortOrder: 'descend',
     sortTarget: 'modRevision',
     minModRevision: 3,

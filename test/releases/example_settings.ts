@@ -9,7 +9,7 @@ const SCRIPTS = "runs the repository's own test and benchmark scripts, which are
 const KUBERNETES = 'needs a Kubernetes cluster';
 
 const ONE_NODE: PageSetting = { before: ['kvorum serve --data ./one'] };
-const ETCD_PORT = 'export KVORUM_DOOR_ETCD_LISTEN=127.0.0.1:2379';
+const ETCD_PORT = 'export KVORUM_SERVER_ETCD_LISTEN=127.0.0.1:2379';
 const README: PageSetting = {
   before: [ETCD_PORT],
   replace: { './kvorum ': 'kvorum ', 'npm ci && npm test': 'true' },

@@ -18,11 +18,11 @@ interface CompareKeys {
 }
 export type ApiCompare = CompareKeys &
   (
-    | { readonly value: string; readonly is?: Relation }
-    | { readonly version: number; readonly is?: Relation }
-    | { readonly modRevision: number; readonly is?: Relation }
-    | { readonly createRevision: number; readonly is?: Relation }
-    | { readonly lease: bigint; readonly is?: Relation }
+    | { readonly value: string; readonly op?: Relation }
+    | { readonly version: number; readonly op?: Relation }
+    | { readonly modRevision: number; readonly op?: Relation }
+    | { readonly createRevision: number; readonly op?: Relation }
+    | { readonly lease: bigint; readonly op?: Relation }
   );
 export interface ApiPut {
   readonly type: 'put';

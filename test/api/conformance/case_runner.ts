@@ -239,15 +239,15 @@ function scopeCompare(compare: ApiCompare, names: RunScope): ApiCompare {
     ...(end === undefined ? {} : { end: scopeKey(end, names) }),
     ...(prefix === undefined ? {} : { prefix: names.prefix + prefix }),
   };
-  const { is = '=' } = compare;
+  const { op = '=' } = compare;
   const revision = (relative: number): number => (relative === 0 ? 0 : relative + names.base);
-  if ('modRevision' in compare) return { ...where, is, modRevision: revision(compare.modRevision) };
-  if ('createRevision' in compare) return { ...where, is, createRevision: revision(compare.createRevision) };
+  if ('modRevision' in compare) return { ...where, op, modRevision: revision(compare.modRevision) };
+  if ('createRevision' in compare) return { ...where, op, createRevision: revision(compare.createRevision) };
   if ('lease' in compare)
-    return { ...where, is, lease: compare.lease === 0n ? 0n : compare.lease + names.firstLease };
+    return { ...where, op, lease: compare.lease === 0n ? 0n : compare.lease + names.firstLease };
   return 'version' in compare
-    ? { ...where, is, version: compare.version }
-    : { ...where, is, value: compare.value };
+    ? { ...where, op, version: compare.version }
+    : { ...where, op, value: compare.value };
 }
 
 function formatResponse({ revision, result }: ApiResponse, names: RunScope): string {

@@ -291,9 +291,9 @@ function operationOf(operation: ApiOperation): RequestOp {
 }
 
 function compareOf(compare: ApiCompare): Compare {
-  const { key, end, prefix, is = '=' } = compare;
+  const { key, end, prefix, op = '=' } = compare;
   const keys = end === undefined ? { key, prefix } : { start: key, end };
-  const message = { ...bounds(keys), result: RELATIONS.indexOf(is) };
+  const message = { ...bounds(keys), result: RELATIONS.indexOf(op) };
   if ('version' in compare) return CompareMessage.create({ ...message, target: 0, version: compare.version });
   if ('createRevision' in compare)
     return CompareMessage.create({ ...message, target: 1, create_revision: compare.createRevision });

@@ -278,7 +278,7 @@ function deleteOf({ keys, prevKv }: ApiDelete): object {
 }
 
 function rangeOf({ keys, view, revision }: ApiRange): object {
-  return { type: 'range', ...keys, ...view, counted: true, revision };
+  return { type: 'range', ...keys, ...view, withTotal: true, revision };
 }
 
 function toResult(result: Result): ApiResult {

@@ -35,7 +35,6 @@ export const SAMPLES: Readonly<Record<string, unknown>> = {
     keepTtl: true,
     appendRevision: true,
     withTotal: true,
-    counted: true,
     permission: 'write',
     type: 'other',
     signal: AbortSignal.abort(),
@@ -68,7 +67,6 @@ const TXN = {
 };
 const TOTALS = {
   withTotal: pair({ limit: 1 }, { withTotal: true }),
-  counted: pair({ limit: 1 }, { counted: true }),
 };
 /** An existing key without an expiry gets none. */
 const keeping = (base: object) => ({ keepTtl: pair({ ...base, ttlMs: 90_000 }, { keepTtl: true }) });
@@ -101,7 +99,6 @@ const COMPARISONS = {
   end: pair({ key: 'a', version: 1 }, { end: 'z' }),
   prefix: pair({ prefix: 'a', version: 1 }, { prefix: 'p/' }),
   op: pair({ key: 'a', version: 1 }, { op: '>' }),
-  is: pair({ key: 'a', version: 1 }, { is: '>' }),
   value: pair({ key: 'a', value: '1' }, { value: '2' }),
   version: pair({ key: 'a', version: 1 }, { version: 2 }),
   modRevision: pair({ key: 'a', modRevision: 2 }, { modRevision: 3 }),
@@ -212,7 +209,7 @@ export const SITES: readonly Site[] = [
   site('Store.scan', (store, ...rest) => itemsOf(store.scan(...rest)), { inert: ['sortTarget'] }),
   site('Store.range', (store, ...rest) => store.range(...rest), { pairs: TOTALS }),
   site('Store.count', (store, ...rest) => store.count(...rest), {
-    inert: ['reverse', 'sortOrder', 'sortTarget', 'keysOnly', 'withTotal', 'counted', 'countOnly'],
+    inert: ['reverse', 'sortOrder', 'sortTarget', 'keysOnly', 'withTotal', 'countOnly'],
   }),
   site('Store.watch', (store, ...rest) => watched(store, store.watch(...rest)), { pairs: WATCH_ENDS }),
   site('Store.watchRevisions', (store, ...rest) => watched(store, store.watchRevisions(...rest)), {

@@ -179,7 +179,7 @@ export class Model {
   #holds(compare: Compare): boolean {
     const holds = (actual: string | number, wanted: string | number): boolean => {
       const sign = order(actual, wanted);
-      return { '=': sign === 0, '!=': sign !== 0, '>': sign > 0, '<': sign < 0 }[compare.is ?? '='];
+      return { '=': sign === 0, '!=': sign !== 0, '>': sign > 0, '<': sign < 0 }[compare.op ?? '='];
     };
     const entries = this.entries(comparedKeys(compare), this.revision);
     if ('value' in compare)

@@ -127,12 +127,12 @@ export class Requests extends SeededRandom {
       this.chance(0.1)
         ? ({
             modRevision: this.#model.revision - this.below(20),
-            is: this.pick(['<', '>'] as const),
+            op: this.pick(['<', '>'] as const),
           } as const)
         : this.pick([
-            { value: '?', is: '!=' },
-            { version: 1e6, is: '<' },
-            { createRevision: 1, is: '!=' },
+            { value: '?', op: '!=' },
+            { version: 1e6, op: '<' },
+            { createRevision: 1, op: '!=' },
           ] as const);
     const compares = this.#repeat(region, (): Compare => {
       const { start, end } = this.#span(region);

@@ -86,7 +86,7 @@ export class Target {
     const target = new Target(command, JSON.parse(await command.line(/"event":"listening"/)), tls);
     for (const [key, value] of CANARY_ENTRIES) await target.#put(key, value);
     if (rights) await target.#enableAuth();
-    target.#memoryBytes = (await target.#metrics()).get('kvorum_resident_memory_bytes') ?? 0;
+    target.#memoryBytes = (await target.#metrics()).get('process_resident_memory_bytes')!;
     return target;
   }
 
@@ -121,7 +121,7 @@ export class Target {
       assert.is(this.#connections(), 0, 'connections');
       return all;
     });
-    const grownBytes = (metrics.get('kvorum_resident_memory_bytes') ?? 0) - this.#memoryBytes;
+    const grownBytes = metrics.get('process_resident_memory_bytes')! - this.#memoryBytes;
     assert.ok(grownBytes < maxGrowthBytes, `memory has grown by ${Math.round(grownBytes / MIB)} MiB`);
     const { status, stderr } = await this.command.stop();
     assert.is(status, 0, stderr);

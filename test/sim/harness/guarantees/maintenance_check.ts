@@ -33,7 +33,7 @@ export function checkMaintenance(
   operations: readonly OperationRecord[],
   { changes }: MaintenanceRecord,
 ): readonly Violation[] {
-  const violations = new Violations('upkeep');
+  const violations = new Violations('maintenance');
   const alarms = { nospace: alarmIntervals(changes, 'nospace'), corrupt: alarmIntervals(changes, 'corrupt') };
   for (const operation of operations) {
     const { id, kind, outcome, errorCode, invokedMs, settledMs } = operation;

@@ -94,10 +94,6 @@ export class Recorder {
   replicas: ReplicaRecord | undefined;
   /** Set if the run uses quotas and alarms. */
   maintenance: MaintenanceRecord | undefined;
-  /** @deprecated Use `maintenance`. */
-  get upkeep(): MaintenanceRecord | undefined {
-    return this.maintenance;
-  }
   /** The highest revision that any client has seen. */
   newestRevision = 1;
   readonly nowMs: () => number;
