@@ -1,4 +1,7 @@
-/** Tests `npm run sim -- --shrink --timeline FILE --html FILE`, from argument parsing to the output files. */
+/**
+ * Tests `npm run harness -- sim --shrink --timeline FILE --html FILE`, from argument parsing to the output
+ * files.
+ */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -36,7 +36,7 @@ test('reports a simulation that never ends as a failure, with what is needed to 
   const text = describeFailure(result, parseSimArgs(['--seed', '2', '--ops', '100']));
   assert.match(text, /^seed 2 FAILED: simulation: /);
   assert.match(text, /commit [0-9a-f]{7,}|commit unknown/);
-  assert.match(text, /npm run sim -- --seed 2 --ops 100 --nodes 3/);
+  assert.match(text, /npm run harness -- sim --seed 2 --ops 100 --nodes 3/);
   assert.ok(text.includes('"steps":['), 'the whole plan');
 });
 

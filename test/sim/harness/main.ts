@@ -25,7 +25,7 @@ import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { MAX_SEEDS_PER_PROCESS, runMany, type SeedReport } from './run_many.ts';
 
-const USAGE = `usage: npm run sim -- [OPTIONS]
+const USAGE = `usage: npm run harness -- sim [OPTIONS]
 
   --seed N             first seed (default 1)
   --seeds N            number of seeds (default 1)
@@ -43,7 +43,7 @@ const USAGE = `usage: npm run sim -- [OPTIONS]
   --timeline FILE.txt  write the timeline as text
   --html FILE.html     write the timeline as an HTML page
 
-Example: npm run sim -- --seed 1 --seeds 100 --jobs 2`;
+Example: npm run harness -- sim --seed 1 --seeds 100 --jobs 2`;
 
 /** A worker forces garbage collection after this many seeds to free the memory of their nodes. */
 const SEEDS_BETWEEN_COLLECTIONS = 4;
@@ -208,7 +208,7 @@ function replay({ seed, nodes }: RunResult, simArgs: SimArgs): string {
   const slowdown = simArgs.slowdown === undefined ? '' : ` --slowdown ${simArgs.slowdown}`;
   const irritations =
     simArgs.irritations === undefined ? '' : ` --irritations ${simArgs.irritations.join(',') || 'none'}`;
-  return `npm run sim -- --seed ${seed} --ops ${simArgs.ops} --nodes ${nodes}${plan}${kinds}${parts}${slowdown}${irritations}`;
+  return `npm run harness -- sim --seed ${seed} --ops ${simArgs.ops} --nodes ${nodes}${plan}${kinds}${parts}${slowdown}${irritations}`;
 }
 
 function gitCommit(): string {

@@ -83,7 +83,7 @@ export async function shrink(options: ShrinkOptions): Promise<ShrinkResult> {
 
 /** Returns the command that replays a run whose plan is stored in `planFile`. */
 export function replayCommand({ seed, ops, nodes }: FailingRun, planFile: string): string {
-  return `npm run sim -- --seed ${seed} --ops ${ops} --nodes ${nodes} --plan ${planFile}`;
+  return `npm run harness -- sim --seed ${seed} --ops ${ops} --nodes ${nodes} --plan ${planFile}`;
 }
 
 /** Formats a shrink result as a human-readable report. */

@@ -1,9 +1,6 @@
 /**
- * `npm run chaos`: runs rounds of fault injection against real server processes. See
+ * `npm run harness -- chaos`: runs rounds of fault injection against real server processes. See
  * docs/internals/testing.md for the faults and checks.
- *
- *     node build/test/system/chaos/main.js [--rounds N] [--seconds S] [--nodes 3|5] [--seed N]
- *         [--network proxy|namespaces|nats] [--tls] [--faults KIND,...] [--jobs N] [--keep] [--plan]
  *
  * Each round runs in a child process. On a timeout or a termination signal, the child is killed and its
  * resources are released. The exit status is 1 if any round fails. The last output line has the totals.
@@ -19,7 +16,7 @@ import { releaseResources } from './resources.ts';
 import { type RoundResult, runRound, SETTLE_TIMEOUT_MS } from './round.ts';
 
 const RESULT_FILE = 'result.json';
-const USAGE = `usage: npm run chaos -- [OPTIONS]
+const USAGE = `usage: npm run harness -- chaos [OPTIONS]
 
   --rounds N                    how many (5); round i has the seed --seed + i
   --seconds N                   of each round (15)
@@ -33,7 +30,7 @@ const USAGE = `usage: npm run chaos -- [OPTIONS]
   --plan                        only print the plans
   --keep                        keep the files of rounds that passed
 
-Example: npm run chaos -- --rounds 20 --jobs 2`;
+Example: npm run harness -- chaos --rounds 20 --jobs 2`;
 
 interface Options {
   rounds: number;
@@ -182,7 +179,7 @@ class RoundRunner {
     const networkWords = this.#options.network === undefined ? '' : ` --network ${this.#options.network}`;
     console.log(`     files: ${directory}`);
     console.log(
-      `     again: npm run chaos -- --rounds 1 --seed ${seed} --seconds ${seconds} --nodes ${nodes}${faultsWords}${networkWords}${this.#options.tls ? ' --tls' : ''} --keep`,
+      `     again: npm run harness -- chaos --rounds 1 --seed ${seed} --seconds ${seconds} --nodes ${nodes}${faultsWords}${networkWords}${this.#options.tls ? ' --tls' : ''} --keep`,
     );
     for (const { file, model } of HISTORY_FILES)
       console.log(`     judge: kvorum check-history --model ${model} ${join(directory, file)}`);

@@ -5,16 +5,22 @@
  * quorum.
  *
  * Invariant: every acknowledged order exists at the end.
- *
- *     node build/test/system/drill/main.js [--small] [--report FILE]
  */
 import { parseArgs } from 'node:util';
 import { drill } from './drill.ts';
 import { Report } from './report.ts';
 
 const { values } = parseArgs({
-  options: { small: { type: 'boolean', default: false }, report: { type: 'string', default: 'drill.md' } },
+  options: {
+    small: { type: 'boolean', default: false },
+    report: { type: 'string', default: 'drill.md' },
+    help: { type: 'boolean' },
+  },
 });
+if (values.help) {
+  console.log('usage: npm run harness -- drill [--small] [--report drill.md]');
+  process.exit(0);
+}
 const report = new Report((line) => console.log(line));
 try {
   await drill(report, { small: values.small });

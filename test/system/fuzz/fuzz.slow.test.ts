@@ -41,7 +41,7 @@ if (binaries !== undefined) {
       report.floods >= MIN_FLOODS && report.succeeded > REQUESTS / 20 && report.probes > 10,
       JSON.stringify(report),
     );
-    // Other tests slow the node down. `npm run fuzz` holds it to the bound itself.
+    // Other tests slow the node down. `npm run harness -- fuzz` holds it to the bound itself.
     if (HAS_PROCESSOR_TIME)
       assert.ok(
         report.busiestMs < 3 * MAX_STALL_MS,

@@ -1,4 +1,4 @@
-/** `npm run fuzz -- [--seconds 600] [--seed N] [--first N] [--count N]`: see fuzz.ts. */
+/** `npm run harness -- fuzz`: see fuzz.ts. */
 import { parseArgs } from 'node:util';
 import { findBinary } from '../../support/binaries.ts';
 import { firstSeed } from '../../support/budget.ts';
@@ -12,8 +12,13 @@ const { values } = parseArgs({
     seed: text(firstSeed()),
     first: text(0),
     count: text(Number.MAX_SAFE_INTEGER),
+    help: { type: 'boolean' },
   },
 });
+if (values.help) {
+  console.log('usage: npm run harness -- fuzz [--seconds 600] [--seed N] [--first N] [--count N]');
+  process.exit(0);
+}
 const [seconds, seed, first, count] = (['seconds', 'seed', 'first', 'count'] as const).map((name) => {
   if (!/^\d+$/.test(values[name])) throw new Error(`--${name} is ${values[name]}, allowed: a whole number`);
   return Number(values[name]);

@@ -1,7 +1,6 @@
 /**
- * `npm run limits -- [--seconds 600] [--seed N] [--only keys|tenants] [--kind NAME]...`: runs rounds with the
- * seeds from N on, and reports the outcomes and the costliest requests. The rounds on keys (round.ts) and
- * those with two users (tenant_round.ts) get half of the time each.
+ * `npm run harness -- limits` runs rounds, and reports the outcomes and the costliest requests. The rounds on
+ * keys (round.ts) and those with two users (tenant_round.ts) get half of the time each.
  */
 import { parseArgs } from 'node:util';
 import { findBinary } from '../../support/binaries.ts';
@@ -38,7 +37,7 @@ const kinds = (values.kind ?? KINDS).map((name) => {
 });
 if (values.help) {
   console.log(
-    `usage: npm run limits -- [--seconds 600] [--seed N] [--only keys|tenants] [--kind ${KINDS.join('|')}]...`,
+    `usage: npm run harness -- limits [--seconds 600] [--seed N] [--only keys|tenants] [--kind ${KINDS.join('|')}]...`,
   );
   process.exit(0);
 }

@@ -1,4 +1,6 @@
-/** Tests that no load ends a node with 512 MiB and 1,024 files. `npm run loads` draws more of them. */
+/**
+ * Tests that no load ends a node with 512 MiB and 1,024 files. `npm run harness -- loads` draws more of them.
+ */
 // needs: nats-server
 // last: it keeps two cores busy
 import * as assert from 'uvu/assert';

@@ -1,11 +1,11 @@
-/** `npm run loads` runs drawn loads against nodes with little memory (docs/internals/testing.md). */
+/** `npm run harness -- loads` runs drawn loads against nodes with little memory. */
 import { parseArgs } from 'node:util';
 import { findBinary } from '../../support/binaries.ts';
 import { firstSeed } from '../../support/budget.ts';
 import { APIS, type Api, type Load } from './load.ts';
 import { runRounds } from './rounds.ts';
 
-const USAGE = `usage: npm run loads -- [--seed N] [--count 20] [--members 1] [--seconds 3] [--limit 512] [--node PATH]
+const USAGE = `usage: npm run harness -- loads [--seed N] [--count 20] [--members 1] [--seconds 3] [--limit 512] [--node PATH]
 --name, --api, --bytes, --connections, --callers and --stalls replace what is drawn.`;
 
 const TEXT = { type: 'string' } as const;

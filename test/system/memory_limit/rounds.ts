@@ -12,7 +12,7 @@ export interface Draw {
 
 function commandOf({ members, limitMib }: ClusterOptions, { seed, given = {}, seconds }: Draw): string {
   const options = Object.entries({ members, limit: limitMib, seed, seconds, ...given });
-  return `npm run loads -- --count 1 ${options.map(([name, value]) => `--${name} ${value}`).join(' ')}`;
+  return `npm run harness -- loads --count 1 ${options.map(([name, value]) => `--${name} ${value}`).join(' ')}`;
 }
 
 /** Returns a description of each round that has failed. New nodes take over after such a round. */

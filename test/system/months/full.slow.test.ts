@@ -1,4 +1,7 @@
-/** The full form of the two months. `npm run months` runs the same scenarios and prints their levels. */
+/**
+ * The full form of the two months. `npm run harness -- months` runs the same scenarios and prints their
+ * levels.
+ */
 import * as assert from 'uvu/assert';
 import { test } from '../../support/suite.ts';
 import { FULL_BEAT_MS, nameOf, scenarios } from './levels.ts';

@@ -1,13 +1,13 @@
 /**
- * `npm run months` lets two months pass in each scenario, and prints the levels after a week and at the end.
- * The exit code is 1 if a level has risen or a scenario has failed.
+ * `npm run harness -- months` lets two months pass in each scenario, and prints the levels after a week and
+ * at the end. The exit code is 1 if a level has risen or a scenario has failed.
  */
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../../src/foundation/errors.ts';
 import { FULL_BEAT_MS, LEVELS, nameOf, SHORT_BEAT_MS, scenarios } from './levels.ts';
 import { runMonths } from './run.ts';
 
-const USAGE = `usage: npm run months -- [OPTIONS]
+const USAGE = `usage: npm run harness -- months [OPTIONS]
 
   --only WORD    scenarios whose name contains it: servers, embedded, idle, trickle, daily
   --short        a beat of ${SHORT_BEAT_MS / 1_000} s in place of ${FULL_BEAT_MS / 1_000} s, except for daily`;

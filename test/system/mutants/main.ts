@@ -1,6 +1,6 @@
 /**
- * `npm run mutants` plants each known bug in a copy of the build and checks that the simulator detects it. A
- * simulator that misses planted bugs proves nothing.
+ * `npm run harness -- mutants` plants each known bug in a copy of the build and checks that the simulator
+ * detects it. A simulator that misses planted bugs proves nothing.
  *
  * One of the seeds must fail with a violation expected for that bug, and must pass without the bug. The last
  * line is `N passed, N failed`. The exit code is 1 if a bug was missed.
@@ -16,7 +16,7 @@ import { removeMutant } from './plant.ts';
 import { OPS, PLANTED_BUGS, type PlantedBug, SEEDS } from './planted.ts';
 
 const here = dirname(fileURLToPath(import.meta.url));
-const USAGE = `usage: npm run mutants -- [OPTIONS]
+const USAGE = `usage: npm run harness -- mutants [OPTIONS]
 
   --only WORD    bugs whose name contains it
   --seed N       the first seed (1)
@@ -25,7 +25,7 @@ const USAGE = `usage: npm run mutants -- [OPTIONS]
   --jobs N       processes (2)
   --keep         keep the copies of the build with the bugs in them
 
-Example: npm run mutants -- --only lease`;
+Example: npm run harness -- mutants --only lease`;
 
 /** Time limit per bug. It only ends a run that hangs. */
 const BUG_TIMEOUT_MS = 20 * 60_000;

@@ -1,5 +1,5 @@
 /**
- * `npm run operator` plays the careless operator (run.ts) over a range of seeds. The last line is
+ * `npm run harness -- operator` plays the careless operator (run.ts) over a range of seeds. The last line is
  * `N passed, N failed`. The exit code is 1 if a seed fails, or if many seeds leave out a fault or a success.
  */
 import { once } from 'node:events';
@@ -9,14 +9,14 @@ import { messageOf } from '../../../src/foundation/errors.ts';
 import type { OperatorRun } from './run.ts';
 import { describeFailure, Tally } from './tally.ts';
 
-const USAGE = `usage: npm run operator -- [OPTIONS]
+const USAGE = `usage: npm run harness -- operator [OPTIONS]
 
   --seed N       the first seed (1)
   --seeds N      how many seeds (50)
   --favourite S  take this step half of the time: wipe, rollBack, wrongClock, ...
   --verbose      print every step, with the logs of nodes and archivers
 
-Example: npm run operator -- --seeds 500`;
+Example: npm run harness -- operator --seeds 500`;
 
 /** So many seeds do everything that the operator can do. */
 const SEEDS_FOR_ALL = 50;

@@ -1,4 +1,4 @@
-/** A few seeds of the careless operator. `npm run operator -- --seeds 500` runs more. */
+/** A few seeds of the careless operator. `npm run harness -- operator --seeds 500` runs more. */
 import * as assert from 'uvu/assert';
 import { firstSeed } from '../../support/budget.ts';
 import { test } from '../../support/suite.ts';

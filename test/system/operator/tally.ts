@@ -45,6 +45,6 @@ export function describeFailure(
   { failure, steps }: OperatorRun,
 ): string {
   const flag = favourite === undefined ? '' : ` --favourite ${favourite}`;
-  const again = `again: npm run operator -- --seed ${seed} --seeds 1 --verbose${flag}`;
+  const again = `again: npm run harness -- operator --seed ${seed} --seeds 1 --verbose${flag}`;
   return [...steps, `seed ${seed} fails, by ${failure?.invariant}: ${failure?.message}`, again].join('\n');
 }
