@@ -8,7 +8,6 @@ import { consoleAssets } from './console.ts';
 import { PRODUCT_FOLDERS, removeStaleOutputs, sourceFolders, stripTypes } from './modules.ts';
 import { notices } from './notices.ts';
 import { declarations, packageTypes } from './package_types.ts';
-import { finishPackedFile } from './packed_manifest.ts';
 import { announce } from './progress.ts';
 import { runIfChanged, type Step } from './step.ts';
 import { debugWasm, wasm } from './wasm.ts';
@@ -58,8 +57,7 @@ async function buildAll(): Promise<void> {
 }
 
 try {
-  if (process.env['npm_lifecycle_event'] === 'postpack') finishPackedFile(process.env, announce);
-  else await withBuildLock(buildAll, announce);
+  await withBuildLock(buildAll, announce);
 } catch (error) {
   console.error(error instanceof Error ? error.message : error);
   process.exit(1);

@@ -44,6 +44,7 @@ jobs:
         run: |
           mkdir "$RUNNER_TEMP/release"
           npm ci
+          npm pkg delete scripts.prepare
           npm pack --pack-destination "$RUNNER_TEMP/release"
       - name: Image
         run: |

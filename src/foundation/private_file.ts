@@ -1,7 +1,8 @@
 /** Files that hold secrets: private keys, passwords and tokens. */
 import { readFileSync, statSync } from 'node:fs';
 import { KvError, unreadableFile } from './errors.ts';
-import { decodeTextFile } from './text_file.ts';
+import { shellQuote } from './shell_quote.ts';
+import { decodeTextFile, NOT_UTF8 } from './text_file.ts';
 
 const OTHERS_ACCESS = 0o006;
 const GROUP_WRITE = 0o020;
@@ -54,11 +55,6 @@ export function privateFileProblem(
   return `${path} holds a secret, but other users can read or change it (mode ${octalMode}): run ${command}, or mount the secret with mode 0440`;
 }
 
-/** Quotes a path for a POSIX shell if necessary. */
-export function shellQuote(path: string): string {
-  return /^[\w./:@%+=,][\w./:@%+=,-]*$/.test(path) ? path : `'${path.replaceAll("'", `'\\''`)}'`;
-}
-
 /** Returns undefined on Windows. */
 function processOwner(): ProcessOwner | undefined {
   const { geteuid, getegid, getgroups } = process;
@@ -89,6 +85,7 @@ export function readSecretFile(path: string): string {
   } catch (cause) {
     throw unreadableFile(path, cause);
   }
+  if (text.includes('\0')) throw new KvError('CONFIG_INVALID', `${path} ${NOT_UTF8}`);
   const secret = text.replace(/\n$/, '');
   if (secret === '') throw new KvError('CONFIG_INVALID', `${path} is empty`, { details: { file: path } });
   return secret;

@@ -9,7 +9,7 @@
  *                               that deletes its copy, because a status has no field for such text
  */
 import { oneLine } from '../foundation/observability/text_lines.ts';
-import { shellQuote } from '../foundation/private_file.ts';
+import { shellQuote } from '../foundation/shell_quote.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
 
 export interface SnapshotShortage {

@@ -28,9 +28,8 @@ const SAVED: Readonly<Record<string, Content>> = {
   'no change': CLEAN,
   'a byte order mark': `\ufeff${CLEAN}`,
   'UTF-16': utf16(`\ufeff${CLEAN}`),
-  'UTF-16 without a mark': utf16(CLEAN),
   'big-endian UTF-16': utf16(`\ufeff${CLEAN}`).swap16(),
-  'gzip around UTF-16': gzipSync(utf16(CLEAN)),
+  'gzip around UTF-16': gzipSync(utf16(`\ufeff${CLEAN}`)),
   CRLF: CLEAN.replaceAll('\n', '\r\n'),
   CR: CLEAN.replaceAll('\n', '\r'),
   'mixed line ends, and no last one': CLEAN.replace('\n', '\r\n').trimEnd(),
@@ -53,7 +52,8 @@ for (const [kind, file] of Object.entries(SAVED))
       assert.equal(await pairsOf(sourceOf(file, NAME_BY_ID, chunkBytes)), PEOPLE);
   });
 
-test('reads Windows-1252 when it is named, unless a byte order mark says otherwise', async () => {
+test('reads an encoding that is named, unless a byte order mark says otherwise', async () => {
+  assert.equal(await pairsOf(sourceOf(utf16(CLEAN), { ...NAME_BY_ID, encoding: 'utf-16le' })), PEOPLE);
   const options = { ...NAME_BY_ID, encoding: 'windows-1252' };
   assert.equal(await pairsOf(sourceOf(Buffer.from(CLEAN.replace('€', '\x80'), 'latin1'), options)), PEOPLE);
   assert.equal(await pairsOf(sourceOf(`\ufeff${CLEAN}`, options)), PEOPLE);
@@ -214,12 +214,11 @@ const RECORD = '{"key":"a","value":"b"}\n';
 const START = '{"kvorum":"export","format":1}\n';
 const REFUSED: readonly (readonly [Content, RegExp, FileOptions?])[] = [
   [' \n', /nothing to read/],
-  [
-    Buffer.from('key,value\na,b\nc,Zoë\n', 'latin1'),
-    /line 3: the text is not UTF-8.*--encoding windows-1252/,
-  ],
-  [Buffer.from('key,value\na,€').subarray(0, -1), /line 2: the text is not UTF-8/],
-  [utf16('key,value\na,\ud800b'), /line 2: the text is not UTF-16LE/],
+  [Buffer.from('key,value\na,b\nc,Zoë\n', 'latin1'), /the text is not UTF-8.*--encoding windows-1252/],
+  [Buffer.from('key,value\na,€').subarray(0, -1), /the text is not UTF-8/],
+  [utf16('\ufeffkey,value\na,\ud800b'), /the text is not UTF-16LE/],
+  [utf16(CLEAN), /without a byte order mark.*--encoding utf-16le/],
+  [utf16(CLEAN).swap16(), /without a byte order mark/],
   ['PK\x03\x04', /a workbook/],
   [gzipSync(CLEAN).subarray(0, -3), /gzip data is cut short/],
   [CLEAN, /no header with the column "key".*"id", "full name", "city".*--key-column/],

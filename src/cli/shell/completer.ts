@@ -10,7 +10,7 @@ import type { Command, Option } from 'commander';
 import { withSignalAndTimeout } from '../../client/requests/call_options.ts';
 import type { ScanOptions, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { shellQuote } from '../../foundation/private_file.ts';
+import { shellQuote } from '../../foundation/shell_quote.ts';
 import { keyAfter } from '../../foundation/record.ts';
 import { prefixEnd } from '../../kv/model/keyspace.ts';
 import { firstKey } from '../keys/deleting_everything.ts';

@@ -5,6 +5,7 @@
  * questions, and Ctrl-C is a signal.
  */
 import { type CompleterResult, createInterface } from 'node:readline';
+import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js';
 import { KvError } from '../../foundation/errors.ts';
 import { isRecallable, MAX_HISTORY_LINES } from './history.ts';
 
@@ -103,7 +104,7 @@ export function scriptLines(input: AsyncIterable<Buffer>): LineSource {
     let decoder: InstanceType<typeof TextDecoder> | undefined;
     let rest = '';
     for await (const chunk of input) {
-      decoder ??= new TextDecoder(chunk[0] === 0xff ? 'utf-16le' : chunk[0] === 0xfe ? 'utf-16be' : 'utf-8');
+      decoder ??= new TextDecoder(getBOMEncoding(chunk) ?? 'utf-8');
       const lines = decoder.decode(chunk, { stream: true }).split('\n');
       lines[0] = rest + lines[0];
       rest = lines.pop()!;

@@ -47,7 +47,7 @@ export function addImport(program: Command): void {
       'comma-separated columns whose cells are JSON, such as numbers',
       (names) => names.split(','),
     )
-    .option('--encoding <name>', 'such as windows-1252 (default: UTF-8 or UTF-16)')
+    .option('--encoding <name>', 'such as windows-1252 (default: UTF-8, or what a byte order mark says)')
     .option('--skip <n>', 'pass over the records that an interrupted import has done')
     .addHelpText(
       'after',

@@ -4,6 +4,7 @@
  * Invariant: the work is bounded, and only real changes are shown. Beyond the bounds the result says that it
  * is cut, so no change is hidden silently.
  */
+import { diffArrays } from 'diff';
 import { textOf } from '../bytes.ts';
 import { characterStart, formatJson, hexRows, isBinary, ROW_BYTES } from '../value_formats.ts';
 
@@ -43,36 +44,24 @@ function commonBytes(a: Uint8Array, b: Uint8Array): [number, number] {
   return [head, a.length - i];
 }
 
-/** Myers' algorithm. After `MAX_EDITS`, everything between the common ends is one hunk. */
+/** After `MAX_EDITS`, everything between the common ends is one hunk. */
 export function hunksOf(a: readonly string[], b: readonly string[]): Hunk[] {
-  /** For each diagonal, the furthest `x` and the edits that lead there, newest first. */
-  type Path = { readonly x: number; readonly edit?: Hunk; readonly before?: Path };
-  let paths: (Path | undefined)[] = [];
-  for (let edits = 0; edits <= MAX_EDITS; edits++) {
-    const next: Path[] = [];
-    for (let i = 0; i <= edits; i++) {
-      const diagonal = 2 * i - edits;
-      const [left, above] = [paths[i - 1], paths[i]];
-      const isRemoval = left !== undefined && (above === undefined || left.x >= above.x);
-      const before = isRemoval ? left : above;
-      let x = (before?.x ?? 0) + Number(isRemoval);
-      let y = x - diagonal;
-      const edit: Hunk = isRemoval ? [x - 1, x, y, y] : [x, x, y - 1, y];
-      for (; x < a.length && a[x] === b[y]; y++) x++;
-      next.push(before ? { x, edit, before } : { x });
-      if (x !== a.length || y !== b.length) continue;
-      const hunks: Hunk[] = [];
-      for (let path: Path | undefined = next.at(-1); path?.edit; path = path.before) {
-        const [aStart, aEnd, bStart, bEnd] = path.edit;
-        const joined = hunks[0]?.[0] === aEnd && hunks[0][2] === bEnd ? hunks.shift()! : path.edit;
-        hunks.unshift([aStart, joined[1], bStart, joined[3]]);
-      }
-      return hunks;
-    }
-    paths = next;
+  const changes = diffArrays([...a], [...b], { maxEditLength: MAX_EDITS });
+  if (changes === undefined) {
+    const [head, tail] = commonEnds(a, b);
+    return [[head, a.length - tail, head, b.length - tail]];
   }
-  const [head, tail] = commonEnds(a, b);
-  return [[head, a.length - tail, head, b.length - tail]];
+  const hunks: Hunk[] = [];
+  let [x, y] = [0, 0];
+  for (const { added, removed, count } of changes) {
+    const [aStart, bStart] = [x, y];
+    if (!added) x += count;
+    if (!removed) y += count;
+    if (!added && !removed) continue;
+    const joined = hunks.at(-1)?.[1] === aStart ? hunks.pop() : undefined;
+    hunks.push([joined?.[0] ?? aStart, x, joined?.[2] ?? bStart, y]);
+  }
+  return hunks;
 }
 
 export interface Row {

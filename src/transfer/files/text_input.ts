@@ -1,13 +1,13 @@
 /**
- * Turns the bytes of a file into pieces of text. Gzip and UTF-16 are recognised by their first bytes.
+ * Turns the bytes of a file into pieces of text. Gzip and a byte order mark are recognised.
  *
- * Invariant: no byte is replaced or guessed at. The text before an invalid byte is yielded, and then an error
- * names its line.
+ * Invariant: no byte is replaced or guessed at.
  */
-import { isUtf8 } from 'node:buffer';
 import { pipeline } from 'node:stream';
 import { createGunzip } from 'node:zlib';
+import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js';
 import { invalidArgument, messageOf } from '../../foundation/errors.ts';
+import { NOT_UTF8 } from '../../foundation/text_file.ts';
 
 export const CHUNK_BYTES = 256 * 1024;
 
@@ -70,67 +70,30 @@ async function* gunzipped(chunks: Chunks): Chunks {
  * @param encoding A name that `TextDecoder` knows. A byte order mark overrules it.
  * @throws KvError INVALID_ARGUMENT; errors of `input`
  */
-export async function* textOf(input: Chunks, encoding = 'utf-8'): AsyncIterable<string> {
+export async function* textOf(input: Chunks, encoding?: string): AsyncIterable<string> {
   let [magic, chunks] = await peek(input);
   if (magic.startsWith('1f8b')) [magic, chunks] = await peek(gunzipped(chunks));
   const other = OTHER_FILES.find(([pattern]) => pattern.test(magic));
   if (other !== undefined) throw invalidArgument(`the file is ${other[1]}`);
-  let name = new TextDecoder(encoding).encoding;
-  if (magic.startsWith('efbbbf')) name = 'utf-8';
-  else if (/^(fffe|..00)/.test(magic)) name = 'utf-16le';
-  else if (/^(feff|00)/.test(magic)) name = 'utf-16be';
-  const decode = name === 'utf-8' ? utf8Decoder() : otherDecoder(name);
-  let line = 1;
-  let isFirst = true;
-  const invalid = (): Error =>
-    invalidArgument(
-      `line ${line}: the text is not ${name.toUpperCase()}: save the file as UTF-8, or name its encoding, such as --encoding windows-1252`,
-    );
-  for await (const chunk of chunks) {
-    const [text, isValid] = decode(chunk);
-    line += lineEndsIn(text);
-    yield isFirst ? text.replace(/^\ufeff+/, '') : text;
-    isFirst &&= text === '';
-    if (!isValid) throw invalid();
-  }
-  if (!decode(undefined)[1]) throw invalid();
+  const name = getBOMEncoding(Buffer.from(magic, 'hex')) ?? encoding;
+  if (name === undefined && /^(..)?00/.test(magic))
+    throw invalidArgument(`the file ${NOT_UTF8}, or add --encoding utf-16le`);
+  const decoder = new TextDecoder(name, { fatal: true });
+  const decode = (chunk?: Uint8Array): string => {
+    try {
+      return decoder.decode(chunk, { stream: chunk !== undefined });
+    } catch {
+      throw invalidArgument(
+        `the text is not ${decoder.encoding.toUpperCase()}: save the file as UTF-8, or name its encoding, such as --encoding windows-1252`,
+      );
+    }
+  };
+  for await (const chunk of chunks) yield decode(chunk);
+  yield decode();
 }
 
 export function lineEndsIn(text: string): number {
   let count = 0;
   for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) count++;
   return count;
-}
-
-/** Returns the text up to the first invalid byte, and whether there is none. Undefined is the end. */
-type Decoder = (chunk: Uint8Array | undefined) => [text: string, isValid: boolean];
-
-/** Several times faster than a streaming `TextDecoder`. */
-function utf8Decoder(): Decoder {
-  let rest: Uint8Array = Buffer.alloc(0);
-  return (chunk) => {
-    if (chunk === undefined) return ['', rest.length === 0];
-    const bytes = Buffer.concat([rest, chunk]);
-    let end = bytes.length;
-    // The last character may go on in the next chunk.
-    for (const [back, lowestLead] of [0xc0, 0xe0, 0xf0].entries())
-      if ((bytes.at(-1 - back) ?? 0) >= lowestLead) end = bytes.length - 1 - back;
-    rest = bytes.subarray(end);
-    const text = bytes.toString('utf8', 0, end);
-    if (isUtf8(bytes.subarray(0, end))) return [text, true];
-    return [text.slice(0, text.indexOf('\ufffd')), false];
-  };
-}
-
-function otherDecoder(name: string): Decoder {
-  const [strict, lenient] = [new TextDecoder(name, { fatal: true }), new TextDecoder(name)];
-  return (chunk) => {
-    const options = { stream: chunk !== undefined };
-    const text = lenient.decode(chunk, options);
-    try {
-      return [strict.decode(chunk, options), true];
-    } catch {
-      return [text.slice(0, text.indexOf('\ufffd')), false];
-    }
-  };
 }

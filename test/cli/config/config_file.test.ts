@@ -68,7 +68,8 @@ test('reads the same config in every encoding and with every line ending', () =>
         const saved = mark + text.replaceAll('\n', lineEnd);
         const utf16 = Buffer.from(saved, 'utf16le');
         for (const content of [saved, utf16, Buffer.from(utf16).swap16()])
-          assert.equal(read(content, name), CLEAN, `${name} ${JSON.stringify([mark, lineEnd])}`);
+          if (mark === '' && content !== saved) assert.throws(() => read(content, name), /NUL characters/);
+          else assert.equal(read(content, name), CLEAN, `${name} ${JSON.stringify([mark, lineEnd])}`);
       }
     }
   }

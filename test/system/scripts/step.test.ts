@@ -1,14 +1,11 @@
 /** Tests the build's cache and its removal of stale outputs, in a temporary project. */
 import { spawn } from 'node:child_process';
-import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { gunzipSync, gzipSync } from 'node:zlib';
 import * as assert from 'uvu/assert';
 import { withBuildLock } from '../../../scripts/build_lock.ts';
 import { removeStaleOutputs, stripTypes } from '../../../scripts/modules.ts';
-import { finishPackedFile } from '../../../scripts/packed_manifest.ts';
 import { filesBelow, runIfChanged, type Step } from '../../../scripts/step.ts';
 import { test } from '../../support/suite.ts';
 
@@ -118,32 +115,6 @@ test('rewrites the extension of every form of import, and of no other string', a
   await stripTypes(['src']);
   const names = readFileSync('build/src/main.js', 'utf8').match(/\b\w\.[jt]s/g);
   assert.is(names?.join(' '), 'a.js b.js c.js d.js e.ts f.ts');
-});
-
-test('removes the script prepare only from the file that npm pack has just written', () => {
-  const text = '{ "author": "Åsa", "scripts": {\r\n"prepare": "build", "test": "run" } }';
-  write('package.json', text);
-  const packed = gzipSync(`header${text}rest`);
-  writeFileSync('a-1.tgz', packed);
-  const env = {
-    npm_command: 'pack',
-    npm_package_name: 'a',
-    npm_package_version: '1',
-    npm_package_integrity: `sha512-${createHash('sha512').update(packed).digest('base64')}`,
-  };
-  const finish = (other: NodeJS.ProcessEnv): string => {
-    finishPackedFile({ ...env, ...other }, () => undefined);
-    return gunzipSync(readFileSync('a-1.tgz')).toString();
-  };
-  for (const other of [
-    { npm_command: 'publish' },
-    { npm_config_dry_run: 'true' },
-    { npm_package_integrity: 'sha512-other' },
-    { npm_config_pack_destination: 'elsewhere' },
-  ])
-    assert.is(finish(other), `header${text}rest`);
-  assert.is(finish({}), `header${text.replace('"prepare": "build",', ' '.repeat(19))}rest`);
-  assert.is(readFileSync('package.json', 'utf8'), text);
 });
 
 test('waits for another build, and goes on when that one is killed', async () => {
