@@ -52,6 +52,13 @@ export function unexportedTypes(entries: readonly string[]): Declaration[] {
   return [...distinct.values()].filter((one) => !exported.has(idOf(one)));
 }
 
+/**
+ * A helper computes a type for the compiler, and tells a reader nothing: a generic alias that no entry point
+ * exports, or a declaration marked `@hidden`.
+ */
+const isHelper = (one: Declaration, isExported: boolean): boolean =>
+  one.comment.includes('@hidden') || (!isExported && /^(export )?type \w+</.test(one.code));
+
 /** Adds the types that the declarations name, if they lie in the same file or among the public types. */
 function withNamedTypes(exported: readonly Declaration[]): Declaration[] {
   const all = new Map(exported.map((one) => [idOf(one), one]));
@@ -59,7 +66,7 @@ function withNamedTypes(exported: readonly Declaration[]): Declaration[] {
     for (const found of namedIn(code, file))
       if (!all.has(idOf(found)) && !isValue(found) && (found.file === file || PUBLIC_TYPES.test(found.file)))
         all.set(idOf(found), found);
-  return [...all.values()];
+  return [...all.values()].filter((one) => !isHelper(one, exported.includes(one)));
 }
 
 /** Gives each declaration the first page of its first entry point that takes its file or its name. */
@@ -137,7 +144,9 @@ class PageWriter {
   /** Lists what the page's own entry points export and another page shows. */
   #exportsElsewhere(): string {
     const exported = this.#page.entries.filter((entry) => entry !== 'kvorum').flatMap(exportedBy);
-    const elsewhere = exported.filter((one) => this.#placed.get(idOf(one))!.page !== this.#page);
+    const elsewhere = exported.filter(
+      (one) => (this.#placed.get(idOf(one))?.page ?? this.#page) !== this.#page,
+    );
     if (elsewhere.length === 0) return '';
     const [values, types] = [elsewhere.filter(isValue), elsewhere.filter((one) => !isValue(one))];
     const links = [...this.#links(values), ...this.#links(types)];

@@ -39,6 +39,7 @@ export const MAIN_PAGE: ApiPage = {
   introduction: `This page has the functions of \`kvorum\` and the methods of its [\`Store\`](#store).
 The examples use a \`store\` from [\`open\`](#open) or [\`connect\`](#connect).
 Errors are [\`KvError\`s](errors.md).
+A type that has no entry here only helps the compiler.
 The types of \`kvorum\`, and the other entry points, have pages of their own:`,
 };
 

@@ -6,7 +6,6 @@
 import { ERROR_CODES, type ErrorCode } from '../../foundation/errors.ts';
 import { formatAmount } from '../../foundation/settings/amounts.ts';
 import { ERROR_GUIDE } from '../terminal/error_advice.ts';
-import { variableOf } from './effective_settings.ts';
 import { type KnownSetting, knownSettings } from './known_settings.ts';
 
 const SETTINGS_INTRODUCTION = `# Configuration
@@ -43,43 +42,41 @@ kvorum config print --config kvorum.yaml    # the effective settings and their s
 
 `;
 
-const SECTION_TITLES: Readonly<Record<string, string>> = {
-  limits: 'request size limits',
-  storage: 'memory, log and tables',
-  raft: 'heartbeats, elections and replication',
-  membership: 'dead member replacement and leader priority',
-  server: 'addresses and connections',
-  tls: 'TLS for clients',
-  peerTls: 'TLS between nodes',
-  auth: 'authentication tokens and their issuers',
-  nats: 'NATS servers and credentials',
-  rates: 'request and login rate limits per user or address',
-  probes: 'health probes and graceful shutdown',
-  backup: 'log retention for continuous backups',
-  upgrade: 'when new features are enabled',
-  node: 'history, time limits, logging',
-  audit: 'audit log',
-  log: 'log format and slow call threshold',
+/** The settings that an operator needs, by task. */
+const TAUGHT: Readonly<Record<string, string>> = {
+  Addresses:
+    'server.clientListen server.clientAdvertise server.peerListen server.peerAdvertise server.etcdListen probes.listen',
+  'Data and memory':
+    'storage.durability storage.memoryBytes storage.compression node.historyRevisions node.historyHours node.historyBytes',
+  'The cluster': 'node.requestTimeoutMs membership.priority membership.replaceAfterMs probes.drainMs',
+  Certificates:
+    'tls.certFile tls.keyFile tls.trustedCaFile tls.mode peerTls.certFile peerTls.keyFile peerTls.trustedCaFile peerTls.mode',
+  Access:
+    'server.insecure server.console server.allowedOrigins server.allowedHosts auth.token auth.jwks auth.issuer auth.audience rates.userRequestsPerSecond',
+  NATS: 'nats.servers nats.cluster nats.credentialsFile',
+  Logs: 'node.logLevel log.format audit.directory audit.signKeyFile',
 };
 
+const TUNING_INTRODUCTION = `## Tuning
+
+Leave these at their defaults, unless an error, a measurement or a page of this manual names one.`;
+
 export function settingsPage(): string {
-  const sections = [...new Set(knownSettings().map(({ section }) => section))];
-  const tables = sections.map((section) => {
-    const rows = knownSettings()
-      .filter((setting) => setting.section === section)
-      .map(rowOf);
-    const title = `## \`${section}\`: ${SECTION_TITLES[section] ?? ''}`;
-    const heading = ['setting', 'default', 'allowed', 'what it does'];
-    return `${title}\n\n${markdownTable([heading, ...rows])}`;
-  });
-  return `${SETTINGS_INTRODUCTION}${tables.join('\n\n')}\n`;
+  const rest = new Map(knownSettings().map((setting) => [`${setting.section}.${setting.name}`, setting]));
+  const table = (paths: readonly string[]): string => {
+    const rows = paths.map((path) => rowOf(path, rest.get(path)!));
+    for (const path of paths) rest.delete(path);
+    return markdownTable([['setting', 'default', 'allowed', 'what it does'], ...rows]);
+  };
+  const taught = Object.entries(TAUGHT).map(([title, paths]) => `## ${title}\n\n${table(paths.split(' '))}`);
+  return `${SETTINGS_INTRODUCTION}${[...taught, TUNING_INTRODUCTION, table([...rest.keys()])].join('\n\n')}\n`;
 }
 
-function rowOf(setting: KnownSetting): string[] {
-  const { section, name, defaultValue, effect } = setting;
+function rowOf(path: string, setting: KnownSetting): string[] {
+  const { name, defaultValue, effect } = setting;
   const defaultText =
     typeof defaultValue === 'number' ? formatAmount(name, defaultValue) : String(defaultValue ?? '') || '-';
-  return [`\`${name}\`<br>\`${variableOf(section, name)}\``, defaultText, allowedValuesText(setting), effect];
+  return [`\`${path}\``, defaultText, allowedValuesText(setting), effect];
 }
 
 function allowedValuesText({ name, min, max, enumValues, isNumber, isBoolean }: KnownSetting): string {

@@ -69,7 +69,7 @@ type PartsOfValues<T> = unknown extends T
     ? IndexPart[]
     : PartsOfValue<NonNullable<ItemOf<T>>>;
 
-/** The types of each index's parts. `By` and `Fields` map the names to what was declared, or to unknown. */
+/** The types of each index's parts. `By` and `Fields` map the names to what was declared, or to unknown. @hidden */
 export type PartsByIndex<Out, Index extends string, By, Fields> = string extends Index
   ? unknown
   : {
@@ -140,19 +140,20 @@ type IsAnyWider<Given, Part> =
  */
 type Checked<Given, Undecided, Exact, Loose> = Capture<Given> &
   (true extends Undecided ? [Loose] : [Exact])[0];
+/** @hidden */
 type AnyValue = IndexPart | readonly IndexPart[];
 
-/** A value of the index `Name`. `Given` is the type of the argument. */
+/** A value of the index `Name`. `Given` is the type of the argument. @hidden */
 export type ValueArgument<Parts, Name, Given> = Checked<
   Given,
   IsWider<Given, FirstOf<PartsIn<Parts, Name>>>,
   ValueIn<Parts, Name>,
   AnyValue
 >;
-/** Bounds of the index `Name`, among other `Options`. */
+/** Bounds of the index `Name`, among other `Options`. @hidden */
 export type BoundsArgument<Parts, Name, Given, Options> = Options &
   Checked<Given, IsAnyWider<Given, ItemOf<PartsIn<Parts, Name>>>, BoundsIn<Parts, Name>, IndexBounds>;
-/** A value or bounds of the index `Name`. */
+/** A value or bounds of the index `Name`. @hidden */
 export type RangeArgument<Parts, Name, Given> = Checked<
   Given,
   IsAnyWider<Given, ItemOf<PartsIn<Parts, Name>>>,

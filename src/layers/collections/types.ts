@@ -59,7 +59,7 @@ export interface IndexOptions<Out> {
 }
 /** `NoInfer<Out>` would hide the fields that only some members of a union have. */
 type OneIndex<Out> = NoInfer<IndexOptions<Out>>;
-/** An index that is not named after a field needs one of these. */
+/** An index that is not named after a field needs one of these. @hidden */
 type Sourced = { readonly by: unknown } | { readonly fields: unknown };
 
 /** The options of `collection`. */

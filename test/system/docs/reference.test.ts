@@ -69,6 +69,11 @@ test('documents every export of the package', () => {
   );
 });
 
+test('lists no type that only helps the compiler', () => {
+  const pages = API_PAGES.map(({ path }) => textOf(path)).join('');
+  assert.equal(pages.match(/^type \w+<.*\b(infer|extends [^=>,]* \?) .*/gm), null);
+});
+
 test('has a doc comment for every export of every entry point', () => {
   const undescribed = ENTRIES.flatMap(exportedBy).filter(({ comment }) => comment === '');
   assert.equal(undescribed.map(labelOf), []);
