@@ -51,6 +51,20 @@ for (const [name, fields] of Object.entries(RUNTIMES)) {
     assert.is(bytes, 30_000_000);
   });
 
+  test(`reads no further ahead when it is resumed only for a moment when the runtime ${name}`, async () => {
+    const [sender, accepted] = await connected();
+    adopt(accepted);
+    accepted.on('data', () => accepted.pause());
+    sender.write(Buffer.alloc(30_000_000));
+    for (let turn = 0; turn < 200; turn++) {
+      accepted.resume().pause();
+      await new Promise(setImmediate);
+    }
+    const aheadBytes = accepted.readableLength;
+    for (const socket of [sender, accepted]) socket.destroy();
+    assert.ok(aheadBytes > 0 && aheadBytes <= 256 * 1024, String(aheadBytes));
+  });
+
   test(`notices its peer's end while it is paused when the runtime ${name}`, async () => {
     const [sender, accepted] = await connected();
     adopt(accepted);
