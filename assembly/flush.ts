@@ -15,7 +15,7 @@ import { HEAD } from './arena';
 import { ADDED, addEntry } from './block_builder';
 import { addHashToBloom } from './bloom';
 import { describeVersion, valueLengthOf } from './memtable';
-import { nextNode, nodeKeyLength, nodeVersions } from './skiplist';
+import { nextNode, nodeKeyLength, nodeVersions } from './skiplist_node';
 
 /** The byte budget is spent; call `flushStep` again. The other status codes are those of `addEntry`. */
 export const PAUSED: u32 = 4;

@@ -6,7 +6,7 @@
 
 import { compareBytes, prefixOf } from './compare';
 import { sharedPrefix } from './entry';
-import { nodeKey, nodeKeyLength } from './skiplist';
+import { nodeKey, nodeKeyLength } from './skiplist_node';
 
 const ITEM_BYTES: u32 = 16;
 

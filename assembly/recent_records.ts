@@ -5,7 +5,7 @@
 // Invariant: only the writer's thread reads the ring.
 
 import { allocate, IS_UNORDERED, RECENT_MASK, RECENT_RING, RECORD_COUNT } from './arena';
-import { nextNode } from './skiplist';
+import { nextNode } from './skiplist_node';
 
 /** The caller takes about as long for an entry of the ring as a walk takes for this many keys. */
 const KEYS_PER_ENTRY: u32 = 16;

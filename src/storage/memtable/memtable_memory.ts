@@ -1,6 +1,6 @@
 /**
  * Typed array access to one memtable's WebAssembly memory. For the layout, see
- * docs/internals/formats/memtable.md and assembly/ (arena.ts, memtable.ts, skiplist.ts).
+ * docs/internals/formats/memtable.md and assembly/ (arena.ts, memtable.ts, skiplist_node.ts).
  *
  * All access to node and version fields uses the offsets below. Keep them in sync with that layout.
  *

@@ -73,7 +73,7 @@ test('flags an import of an uninstalled package', () => {
 });
 
 test('the source has no import cycles, including type imports', () => {
-  assert.equal(cycles(everything), []);
+  assert.equal(cycles([...everything, ...readSources(['assembly'])]), []);
 });
 
 test('no import runs upward, and the architecture page lists the folders in the same order', () => {
@@ -164,9 +164,14 @@ test('the import checker reports each cycle once, whatever its length', () => {
         'src/kv/b.ts': "import { c } from './c.ts';",
         'src/kv/c.ts': "import { a } from './a.ts';",
         'src/kv/d.ts': "import { a } from './a.ts';",
+        'assembly/e.ts': "import { f } from './f';",
+        'assembly/f.ts': "import { e } from './e';",
       }),
     ),
-    ['src/kv/a.ts -> src/kv/b.ts -> src/kv/c.ts -> src/kv/a.ts'],
+    [
+      'src/kv/a.ts -> src/kv/b.ts -> src/kv/c.ts -> src/kv/a.ts',
+      'assembly/e.ts -> assembly/f.ts -> assembly/e.ts',
+    ],
   );
 });
 

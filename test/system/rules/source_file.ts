@@ -163,5 +163,8 @@ export function readSources(folders: readonly string[]): SourceFile[] {
 
 /** Resolves a relative import to a source path. Returns undefined for packages and `node:` modules. */
 export function resolveImport(from: string, specifier: string): string | undefined {
-  return specifier.startsWith('.') ? posix.join(posix.dirname(from), specifier) : undefined;
+  if (!specifier.startsWith('.')) return undefined;
+  const path = posix.join(posix.dirname(from), specifier);
+  // AssemblyScript's imports have no extension.
+  return from.startsWith('assembly/') ? `${path}.ts` : path;
 }
