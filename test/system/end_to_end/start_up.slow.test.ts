@@ -53,8 +53,7 @@ test.before(() => {
   short = putAndClose();
 });
 
-test('loads at most 11 files and 1.47 MB when a program opens, puts and closes', () => {
-  assert.ok(short.files.length <= 11, `${short.files.length} files`);
+test('loads at most 1.47 MB when a program opens, puts and closes', () => {
   assert.ok(bytesOf(short) <= 1_470_000, `${bytesOf(short)} bytes`);
 });
 

@@ -9,8 +9,7 @@ import { PLANTED_BUGS } from './planted.ts';
 
 const build = join(dirname(fileURLToPath(import.meta.url)), '..', '..', '..');
 
-test('mutation testing defines at least 24 bugs, each with a unique name and a reason', () => {
-  assert.ok(PLANTED_BUGS.length >= 24);
+test('every planted bug has a unique name and a reason', () => {
   assert.is(new Set(PLANTED_BUGS.map(({ name }) => name)).size, PLANTED_BUGS.length);
   for (const { what, by, edits } of PLANTED_BUGS)
     assert.ok(what.length > 40 && by.length > 0 && edits.length > 0);

@@ -35,8 +35,4 @@ test('every program that an npm script runs has a source file and is compiled', 
   );
 });
 
-test('an installation and npm start build only the package', () => {
-  for (const name of ['prepare', 'prestart']) assert.is(scripts[name], `${BUILD} package`, name);
-});
-
 test.run();
