@@ -11,7 +11,7 @@ import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import { isTcpEndpoint, parseAddress } from '../src/foundation/address.ts';
 import { type CertificateNames, namesOf } from '../src/security/certificates/names.ts';
-import { OID } from '../src/security/certificates/x509.ts';
+import { USAGE } from '../src/security/certificates/x509.ts';
 import type { PeerClaim } from './connector.ts';
 import type { Refusal } from './peer_handshake.ts';
 import { FIRST_PROBE_ID } from './peer_handshake.ts';
@@ -86,7 +86,7 @@ function unmetRequirement(
     return `for the host ${allowedHostname} (peerTls.allowedHostname)`;
   const uris = names.uris.filter((uri) => uri.toLowerCase().startsWith(SCHEME));
   // The same CA issues user certificates. They allow only client authentication and name no cluster or host.
-  const isUserCertificate = certificate.keyUsage?.includes(OID.serverAuth) === false;
+  const isUserCertificate = certificate.keyUsage?.includes(USAGE.serverAuth) === false;
   if (isUserCertificate || (uris.length === 0 && names.hosts.length === 0))
     return 'a node certificate that names its cluster or hosts and allows serverAuth and clientAuth';
   const clusterUri = `kvorum://${cluster}`;

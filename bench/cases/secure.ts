@@ -16,7 +16,7 @@ import {
   type CertificateAndKey,
   issueCertificate,
   makeAuthority,
-} from '../../src/security/certificates/authority.ts';
+} from '../../src/cli/certificates/authority.ts';
 import { readTlsFiles } from '../../src/security/tls/tls_files.ts';
 import { compareInterleaved } from '../harness/interleaved.ts';
 import { median } from '../harness/latency.ts';
@@ -51,7 +51,7 @@ interface Secrets {
 }
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
-  const secrets = makeSecrets(join(options.directory, 'secrets'));
+  const secrets = await makeSecrets(join(options.directory, 'secrets'));
   const plain = await startKvorum(options);
   const secure = await startKvorum(options, {
     flagsOf: secrets.flagsOf,
@@ -138,10 +138,10 @@ async function connectTimes(times: number, port: number, secureContext: SecureCo
   }
 }
 
-function makeSecrets(directory: string): Secrets {
+async function makeSecrets(directory: string): Promise<Secrets> {
   mkdirSync(directory, { recursive: true, mode: 0o700 });
   const nowMs = Date.now();
-  const authority = makeAuthority({ name: 'bench', nowMs });
+  const authority = await makeAuthority({ name: 'bench', nowMs });
   const save = (name: string, text: string): string => {
     const path = join(directory, name);
     writeFileSync(path, text, { mode: 0o600 });
@@ -155,21 +155,24 @@ function makeSecrets(directory: string): Secrets {
   const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   const publicFile = save('jwt.pem', publicKey.export({ type: 'spki', format: 'pem' }).toString());
   const privateFile = save('jwt-key.pem', privateKey.export({ type: 'pkcs8', format: 'pem' }).toString());
-  const client = issueCertificate(authority, { commonName: 'bench', usage: 'client', nowMs });
-  const bare = issueCertificate(authority, { commonName: 'bare', usage: 'node', hosts: [HOST], nowMs });
+  const client = await issueCertificate(authority, { commonName: 'bench', usage: 'client', nowMs });
+  const bare = await issueCertificate(authority, { commonName: 'bare', usage: 'node', hosts: [HOST], nowMs });
+  const nodes = await Promise.all(
+    [1, 2, 3].map((id) =>
+      issueCertificate(authority, {
+        commonName: `node-${id}`,
+        usage: 'node',
+        hosts: [HOST],
+        uris: [`kvorum://main/${id}`],
+        nowMs,
+      }),
+    ),
+  );
   return {
     client: { caFile, ...saveCertAndKey('client', client) },
     node: { caFile, ...saveCertAndKey('bare', bare) },
     flagsOf(id) {
-      const uris = [`kvorum://main/${id}`];
-      const issued = issueCertificate(authority, {
-        commonName: `node-${id}`,
-        usage: 'node',
-        hosts: [HOST],
-        uris,
-        nowMs,
-      });
-      const { certFile, keyFile } = saveCertAndKey(`node-${id}`, issued);
+      const { certFile, keyFile } = saveCertAndKey(`node-${id}`, nodes[id - 1]!);
       const token = `jwt,pub-key=${publicFile},priv-key=${privateFile},sign-method=ES256,ttl=10m`;
       return [
         ...['--cert-file', certFile, '--key-file', keyFile, '--trusted-ca-file', caFile],

@@ -10,8 +10,8 @@ import * as assert from 'uvu/assert';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 import { probeTarget } from '../../src/backup/archiver/archiver.ts';
 import { openTarget, parseS3Url } from '../../src/backup/targets/open_target.ts';
+import { issueCertificate, makeAuthority } from '../../src/cli/certificates/authority.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
-import { issueCertificate, makeAuthority } from '../../src/security/certificates/authority.ts';
 import { failureOf } from '../support/outcomes.ts';
 import { skipOnWindows } from '../support/skip.ts';
 import { test } from '../support/suite.ts';
@@ -41,7 +41,7 @@ async function withStub(use: (stub: S3Stub, target: ArchiveTarget) => Promise<vo
   }
 }
 
-test('a directory passes the conformance checks for backup targets, with owner-only access', () =>
+test('a directory passes the conformance checks for backup targets, with owner-only access', async () =>
   withTempDirectory(async (path) => {
     const root = join(path, 'new', 'archive');
     const target = await openTarget(` ${root} `, { ports: realPorts(), env: {}, create: true });
@@ -52,7 +52,7 @@ test('a directory passes the conformance checks for backup targets, with owner-o
     assert.is((await failureOf(target.get('c/empty'))).code, 'CANCELLED');
   }));
 
-test('writes a backup to a directory on Windows, where the fsync of a directory fails', () =>
+test('writes a backup to a directory on Windows, where the fsync of a directory fails', async () =>
   withTempDirectory(async (path) => {
     const sample = await openFile(path);
     const handles: FileHandle = Object.getPrototypeOf(sample);
@@ -75,7 +75,7 @@ test('writes a backup to a directory on Windows, where the fsync of a directory 
     }
   }));
 
-test('reports an error instead of an empty backup when the backup directory is missing', () =>
+test('reports an error instead of an empty backup when the backup directory is missing', async () =>
   withTempDirectory(async (path) => {
     const target = await openTarget(join(path, 'unmounted'), { ports: realPorts(), env: {} });
     for (const work of [listNames(target), target.get('a'), target.put('a', bytes)]) {
@@ -85,7 +85,7 @@ test('reports an error instead of an empty backup when the backup directory is m
     }
   }));
 
-test('writes to a copied backup directory that lacks the empty staging directory', () =>
+test('writes to a copied backup directory that lacks the empty staging directory', async () =>
   withTempDirectory(async (path) => {
     const target = await openTarget(path, { ports: realPorts(), env: {}, create: true });
     await target.put('leases/a', bytes);
@@ -96,7 +96,7 @@ test('writes to a copied backup directory that lacks the empty staging directory
     assert.is((await failureOf(target.put('b', bytes))).code, 'UNAVAILABLE');
   }));
 
-test('removes the stale temporary files of a killed backup run', () =>
+test('removes the stale temporary files of a killed backup run', async () =>
   withTempDirectory(async (path) => {
     const later = { ...realPorts(), clock: { ...realPorts().clock, wallMs: () => Date.now() + 7_200_000 } };
     await openTarget(path, { ports: realPorts(), env: {}, create: true });
@@ -107,7 +107,7 @@ test('removes the stale temporary files of a killed backup run', () =>
     assert.equal(readdirSync(join(path, 'unfinished')), []);
   }));
 
-test('removes the temporary file of a killed backup run when its successor has run for an hour', () =>
+test('removes the temporary file of a killed backup run when its successor has run for an hour', async () =>
   withTempDirectory(async (path) => {
     let aheadMs = 0;
     const ports = { ...realPorts(), clock: { ...realPorts().clock, wallMs: () => Date.now() + aheadMs } };
@@ -118,7 +118,7 @@ test('removes the temporary file of a killed backup run when its successor has r
     assert.equal(readdirSync(join(path, 'unfinished')), []);
   }));
 
-test("removes a snapshot's folder when its last part is deleted", () =>
+test("removes a snapshot's folder when its last part is deleted", async () =>
   withTempDirectory(async (path) => {
     const target = await openTarget(path, { ports: realPorts(), env: {}, create: true });
     for (const name of ['0.part', '1.part']) await target.put(`parts/g/s/${name}`, bytes);
@@ -129,7 +129,7 @@ test("removes a snapshot's folder when its last part is deleted", () =>
     assert.equal(readdirSync(join(path, 'parts', 'g')), []);
   }));
 
-test('an S3 target passes the conformance checks, pages its listings and stays in its prefix', () =>
+test('an S3 target passes the conformance checks, pages its listings and stays in its prefix', async () =>
   withStub(async (stub, target) => {
     stub.pageSize = 2;
     stub.objects.set('other', { bytes, modified: new Date() });
@@ -137,7 +137,7 @@ test('an S3 target passes the conformance checks, pages its listings and stays i
     assert.ok([...stub.objects.keys()].every((key) => key === 'other' || key.startsWith('some/place/')));
   }));
 
-test('retries transient S3 errors and does not report a conflict when a success response is lost', () =>
+test('retries transient S3 errors and does not report a conflict when a success response is lost', async () =>
   withStub(async (stub, target) => {
     let left = 3;
     stub.fault = () => (left-- > 0 ? 'refuse' : 'none');
@@ -158,7 +158,7 @@ test('retries transient S3 errors and does not report a conflict when a success 
     assert.is((await waiting).code, 'CANCELLED');
   }));
 
-test('retries when S3 reports a timeout, throttling or a body corrupted in transit', () =>
+test('retries when S3 reports a timeout, throttling or a body corrupted in transit', async () =>
   withStub(async (stub, target) => {
     const codes = [
       'RequestTimeout',
@@ -184,7 +184,7 @@ test('retries when S3 reports a timeout, throttling or a body corrupted in trans
     assert.is(stub.requests.length, 1);
   }));
 
-test('writes to an S3 bucket with Object Lock and reports its refusal to delete', () =>
+test('writes to an S3 bucket with Object Lock and reports its refusal to delete', async () =>
   withStub(async (stub, target) => {
     stub.fault = ({ method, headers }) =>
       method === 'PUT' && headers['content-md5'] === undefined ? [400, 'InvalidRequest'] : 'none';
@@ -193,7 +193,7 @@ test('writes to an S3 bucket with Object Lock and reports its refusal to delete'
     assert.match((await probeTarget(target, realPorts().random)).undeletable ?? '', /ObjectLocked/);
   }));
 
-test('reports conditional writes as unsupported when the object store rejects If-None-Match', () =>
+test('reports conditional writes as unsupported when the object store rejects If-None-Match', async () =>
   withStub(async (stub, target) => {
     const { random } = realPorts();
     for (const fault of [
@@ -211,13 +211,13 @@ test('reports conditional writes as unsupported when the object store rejects If
     assert.is((await failureOf(probeTarget(target, random))).code, 'UNAVAILABLE', 'an outage proves nothing');
   }));
 
-test('trusts only the certificate authorities in AWS_CA_BUNDLE or ca_bundle when one is set', () =>
+test('trusts only the certificate authorities in AWS_CA_BUNDLE or ca_bundle when one is set', async () =>
   withTempDirectory(async (home) => {
     const nowMs = Date.now();
-    const ca = makeAuthority({ name: 'store', nowMs });
-    const own = issueCertificate(ca, { commonName: 's3', usage: 'node', hosts: ['127.0.0.1'], nowMs });
+    const ca = await makeAuthority({ name: 'store', nowMs });
+    const own = await issueCertificate(ca, { commonName: 's3', usage: 'node', hosts: ['127.0.0.1'], nowMs });
     writeFileSync(join(home, 'ca'), ca.certificatePem);
-    writeFileSync(join(home, 'other'), makeAuthority({ name: 'other', nowMs }).certificatePem);
+    writeFileSync(join(home, 'other'), (await makeAuthority({ name: 'other', nowMs })).certificatePem);
     writeFileSync(join(home, 'config'), `[default]\nca_bundle = ${join(home, 'ca')}\n`);
     const stub = await S3Stub.start({ cert: own.certificatePem, key: own.keyPem });
     const put = async (env: Record<string, string>): Promise<void> =>
@@ -239,7 +239,7 @@ test('trusts only the certificate authorities in AWS_CA_BUNDLE or ca_bundle when
     }
   }));
 
-test('fails at once without leaking secrets when the S3 keys, bucket or token are wrong', () =>
+test('fails at once without leaking secrets when the S3 keys, bucket or token are wrong', async () =>
   withStub(async (stub) => {
     const refusal = async (env: Record<string, string>, place = 's3://bucket'): Promise<string> => {
       const target = await openTarget(place, { ports: portsWithoutBackoff(), env: { ...stub.env, ...env } });
@@ -256,7 +256,7 @@ test('fails at once without leaking secrets when the S3 keys, bucket or token ar
     assert.match(await refusal({ AWS_ACCESS_KEY_ID: '' }), /CONFIG_INVALID .*AWS_ACCESS_KEY_ID/);
   }));
 
-test('reads S3 credentials from the environment, profile files or the container service', () =>
+test('reads S3 credentials from the environment, profile files or the container service', async () =>
   withStub(async (stub) =>
     withTempDirectory(async (home) => {
       const { AWS_ENDPOINT_URL_S3: endpoint = '' } = stub.env;

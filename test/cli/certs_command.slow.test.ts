@@ -16,6 +16,7 @@ import {
 } from '../../src/cli/certificates/certificate_folder.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { namesOf } from '../../src/security/certificates/names.ts';
+import { failureOf } from '../support/outcomes.ts';
 import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 
@@ -30,6 +31,11 @@ const issueNode = (request: Parameters<typeof issueForNode>[1]) => issueForNode(
 
 const error = (pattern: RegExp) => (thrown: unknown) =>
   thrown instanceof KvError && pattern.test(thrown.message);
+
+async function refused(work: Promise<unknown>, isExpected: (thrown: unknown) => boolean): Promise<void> {
+  const thrown = await failureOf(work);
+  assert.ok(isExpected(thrown), thrown.message);
+}
 
 test('kvorum certs creates a CA, issues node and user certificates, and revokes one', async () => {
   const early = await kvorum(['certs', 'client', 'ann', ...dir]);
@@ -56,7 +62,7 @@ test('kvorum certs creates a CA, issues node and user certificates, and revokes 
   const revoked = await kvorum(['certs', 'revoke', certificate, ...dir]);
   assert.is(revoked.stdout, `${pathOf('revoked.pem')}\n`);
   assert.match(revoked.stderr, /^revoked "ann", serial [0-9A-F]{32}\n1 revoked in all\. .*\n.*copy the list/);
-  assert.is(revoke(directory, [certificate]).certificates[0]?.isNew, false);
+  assert.is((await revoke(directory, [certificate])).certificates[0]?.isNew, false);
 
   const shown = await kvorum(['certs', 'show', certificate, key, pathOf('revoked.pem'), '--json']);
   assert.is(shown.status, 1);
@@ -69,13 +75,13 @@ test('kvorum certs creates a CA, issues node and user certificates, and revokes 
   assert.match(shown.stderr, /is a private key, not a certificate/);
 });
 
-test('never overwrites an existing CA, even when only one of its files exists', () => {
+test('never overwrites an existing CA, even when only one of its files exists', async () => {
   const before = readFileSync(pathOf('ca.pem'));
-  assert.throws(() => initFolder(directory, { cluster: 'main' }), error(/ca\.pem already exists/));
+  await refused(initFolder(directory, { cluster: 'main' }), error(/ca\.pem already exists/));
   const half = pathOf('half');
   mkdirSync(half);
   writeFileSync(join(half, 'ca-key.pem'), 'mine');
-  assert.throws(() => initFolder(half, {}), error(/ca-key\.pem already exists/));
+  await refused(initFolder(half, {}), error(/ca-key\.pem already exists/));
   // Simulates another command creating the file after the existence check.
   assert.throws(
     () => writeFiles([{ path: join(half, 'ca-key.pem'), text: 'new', secret: true }], false),
@@ -83,18 +89,18 @@ test('never overwrites an existing CA, even when only one of its files exists', 
   );
   assert.equal([readFileSync(join(half, 'ca-key.pem'), 'utf8'), readdirSync(half)], ['mine', ['ca-key.pem']]);
   assert.equal(readFileSync(pathOf('ca.pem')), before);
-  assert.throws(() => initFolder(pathOf('x'), { cluster: 'a/b' }), error(/^the cluster is "a\/b"/));
+  await refused(initFolder(pathOf('x'), { cluster: 'a/b' }), error(/^the cluster is "a\/b"/));
 });
 
 test('certs init adds missing files and changes no existing file when run again', async () => {
   const folder = temporaryDirectory();
   const contents = () => readdirSync(folder).map((name) => `${name} ${readFileSync(join(folder, name))}`);
-  initFolder(folder, { hosts: ['db1.example.com'] });
-  revoke(folder, [issueForClient(folder, 'ann', undefined).certificate]);
+  await initFolder(folder, { hosts: ['db1.example.com'] });
+  await revoke(folder, [(await issueForClient(folder, 'ann', undefined)).certificate]);
   const complete = contents();
   const again = await kvorum(['certs', 'init', '--dir', folder]);
   assert.equal([again.status, contents()], [1, complete]);
-  assert.throws(() => initFolder(folder, { hosts: ['db2.example.com'] }), error(/but does not cover db2/));
+  await refused(initFolder(folder, { hosts: ['db2.example.com'] }), error(/but does not cover db2/));
   for (const name of ['audit-key.pem', 'audit-pub.pem']) rmSync(join(folder, name));
   const older = contents();
   const { made } = JSON.parse((await kvorum(['certs', 'init', '--certs-dir', folder, '--json'])).stdout);
@@ -103,18 +109,18 @@ test('certs init adds missing files and changes no existing file when run again'
   assert.equal(others, older);
 });
 
-test('issues a node certificate without a node ID, by default for the local host names', () => {
-  const joining = issueNode({ hosts: ['DB9.example.com', '::1'] });
+test('issues a node certificate without a node ID, by default for the local host names', async () => {
+  const joining = await issueNode({ hosts: ['DB9.example.com', '::1'] });
   assert.match(joining.certificate, /node-DB9\.example\.com-[0-9a-f]{12}\.pem$/);
   assert.equal(namesIn(joining.certificate).uris, ['kvorum://shop']);
-  const local = issueNode({ name: 'local', cluster: 'other' });
+  const local = await issueNode({ name: 'local', cluster: 'other' });
   assert.is(local.certificate, pathOf('node-local.pem'));
   const { hosts, uris } = namesIn(local.certificate);
   assert.equal(uris, ['kvorum://other']);
   for (const host of ['localhost', '127.0.0.1', '::1']) assert.ok(hosts.includes(host), host);
 });
 
-test("keeps each user's certificate files separate and inside the directory, whatever the name", () => {
+test("keeps each user's certificate files separate and inside the directory, whatever the name", async () => {
   const before = readdirSync(directory).length;
   const names = [
     '../../up',
@@ -130,7 +136,7 @@ test("keeps each user's certificate files separate and inside the directory, wha
     'C:\\x',
   ];
   for (const name of names) {
-    const { certificate, key } = issueForClient(directory, name, undefined);
+    const { certificate, key } = await issueForClient(directory, name, undefined);
     assert.match(certificate.slice(directory.length), /^\/client-[\w.@-]{1,90}\.pem$/);
     assert.is(namesIn(certificate).commonName, name);
     assert.ok(
@@ -142,18 +148,18 @@ test("keeps each user's certificate files separate and inside the directory, wha
   }
   const files = new Set(readdirSync(directory).map((file) => file.toLowerCase()));
   assert.is(files.size, before + 2 * names.length);
-  assert.throws(() => issueForClient(directory, '', undefined), error(/1 to 64 characters/));
+  await refused(issueForClient(directory, '', undefined), error(/1 to 64 characters/));
 });
 
-test('keeps earlier revocations when the CRL is rewritten', () => {
-  assert.is(revoke(directory, [pathOf('client-bob.pem'), pathOf('client-bob.pem')]).count, 2);
-  assert.is(revoke(directory, []).count, 2);
-  assert.throws(
-    () => revoke(directory, [pathOf('client-bob.pem'), pathOf('ca.pem')]),
+test('keeps earlier revocations when the CRL is rewritten', async () => {
+  assert.is((await revoke(directory, [pathOf('client-bob.pem'), pathOf('client-bob.pem')])).count, 2);
+  assert.is((await revoke(directory, [])).count, 2);
+  await refused(
+    revoke(directory, [pathOf('client-bob.pem'), pathOf('ca.pem')]),
     error(/cannot revoke itself/),
   );
   writeFileSync(pathOf('revoked.pem'), 'damaged');
-  assert.throws(() => revoke(directory, [pathOf('client-j_rg.pem')]), error(/damaged/));
+  await refused(revoke(directory, [pathOf('client-j_rg.pem')]), error(/damaged/));
   assert.is(readFileSync(pathOf('revoked.pem'), 'utf8'), 'damaged');
   rmSync(pathOf('revoked.pem'));
 });

@@ -26,9 +26,9 @@ const WAIT_MS = 30_000;
 
 test.after(killAll);
 
-function newFolder(): string {
+async function newFolder(): Promise<string> {
   const folder = temporaryDirectory();
-  initFolder(folder, {});
+  await initFolder(folder, {});
   return folder;
 }
 
@@ -42,7 +42,7 @@ async function serveWith(folder: string) {
 }
 
 test('refuses a local cluster without the CRL, and says when the CRL is recreated', async () => {
-  const folder = newFolder();
+  const folder = await newFolder();
   const list = join(folder, 'revoked.pem');
   rmSync(list);
   const local = await kvorum([
@@ -64,15 +64,15 @@ test('refuses a local cluster without the CRL, and says when the CRL is recreate
 });
 
 test('names the user in the server log and audit log when a certificate is revoked', async () => {
-  const folder = newFolder();
-  const { certificate, key } = issueForClient(folder, 'ann', undefined);
+  const folder = await newFolder();
+  const { certificate, key } = await issueForClient(folder, 'ann', undefined);
   const { node, endpoint, run, audit } = await serveWith(folder);
   const [ca, cert, secret] = [join(folder, 'ca.pem'), certificate, key].map((file) => readFileSync(file));
   const socket = connectTls({ ...parseAddress(endpoint), ca, cert, key: secret });
   socket.on('error', () => socket.destroy());
   socket.write('GET /v1/kv/a HTTP/1.1\r\nhost: localhost\r\n\r\n');
   await once(socket, 'data');
-  revoke(folder, [certificate]);
+  await revoke(folder, [certificate]);
   await until(() => socket.closed, 'the connection is closed', WAIT_MS);
   const { stderr } = await run('get', 'a', '--user', 'ann');
   const log = (await node.stop()).stderr.split('\n');
@@ -86,9 +86,9 @@ test('names the user in the server log and audit log when a certificate is revok
 });
 
 test('keeps the old certificate for later revocation when it is reissued', async () => {
-  const folder = newFolder();
+  const folder = await newFolder();
   const certs = (...args: string[]) => kvorum(['certs', ...args, '--dir', folder]);
-  const { certificate } = issueForClient(folder, 'ann', undefined);
+  const { certificate } = await issueForClient(folder, 'ann', undefined);
   const first = readFileSync(certificate, 'utf8');
   const { stderr } = await certs('client', 'ann');
   const kept = readdirSync(folder).filter((name) => name.startsWith('client-ann.pem.'));
@@ -104,12 +104,12 @@ test('keeps the old certificate for later revocation when it is reissued', async
 });
 
 test('audit verify checks signatures when given the certificate directory', async () => {
-  const folder = newFolder();
+  const folder = await newFolder();
   const { node, audit } = await serveWith(folder);
   await node.stop();
   const verify = (...args: string[]) => kvorum(['audit', 'verify', audit, ...args]);
   assert.match((await verify('--certs-dir', folder)).stdout, 'signed up to');
-  const other = newFolder();
+  const other = await newFolder();
   assert.is((await kvorum(['audit', 'verify', audit], { env: { KVORUM_CERTS_DIR: other } })).status, 1);
   assert.is((await verify('--certs-dir', other, '--key', join(folder, 'audit-pub.pem'))).status, 0);
   assert.is((await verify('--certs-dir', temporaryDirectory())).status, 2);
@@ -121,8 +121,8 @@ test('audit verify exits with 2 on a usage error', async () => {
 });
 
 test('suggests adding the user when a client certificate names an unknown one', async () => {
-  const folder = newFolder();
-  issueForClient(folder, 'eve', undefined);
+  const folder = await newFolder();
+  await issueForClient(folder, 'eve', undefined);
   const { node, run } = await serveWith(folder);
   await run('auth', 'enable', '--add-root');
   const { stderr } = await run('get', 'a', '--user', 'eve');
@@ -131,7 +131,7 @@ test('suggests adding the user when a client certificate names an unknown one', 
 });
 
 test('reports that the certificate directory is complete when init runs again', async () => {
-  const { stderr } = await kvorum(['certs', 'init', '--dir', newFolder()]);
+  const { stderr } = await kvorum(['certs', 'init', '--dir', await newFolder()]);
   assert.match(stderr, /no file is missing.*certs client/);
 });
 

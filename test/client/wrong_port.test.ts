@@ -27,7 +27,7 @@ test('reports the mistake when the client dials the peer port', async () => {
 });
 
 test('suggests TLS when the client dials a TLS port without it', async () => {
-  const certificates = testCertificates();
+  const certificates = await testCertificates();
   const own = certificates.server;
   const secure = await startTestServer({ tls: { certFile: own.certificate, keyFile: own.key } });
   try {

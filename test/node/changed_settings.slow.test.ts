@@ -32,7 +32,7 @@ const SLOW = { timeoutMs: 60_000 };
 const LIMIT_CODES = ['KEY_TOO_LARGE', 'VALUE_TOO_LARGE', 'REQUEST_TOO_LARGE'];
 
 const root = temporaryDirectory();
-const certificates = testCertificates();
+const certificates = await testCertificates();
 test.after(() => certificates.remove());
 const { ca, node, server, revocationList } = certificates;
 writeFileSync(

@@ -101,13 +101,13 @@ function servedCertificates(files: CertificateFiles): Promise<X509Certificate[]>
 }
 
 async function waitForCertificates(what: string, expected: (one: X509Certificate) => boolean): Promise<void> {
-  const files = trio.issueClient('watcher');
+  const files = await trio.issueClient('watcher');
   await eventually(what, async () => ((await servedCertificates(files)).every(expected) ? true : undefined));
 }
 
 if (binaries !== undefined) {
   test('a secured cluster serves etcdctl, the etcd3 npm client, curl, the CLI and the library', async () => {
-    const files = trio.issueClient('app');
+    const files = await trio.issueClient('app');
     const { certFile, keyFile } = files;
     const flags = ['--cacert', trio.caFile, '--cert', certFile, '--key', keyFile];
     const urls = trio.endpoints.map((one) => `https://${one}`);
@@ -141,11 +141,11 @@ if (binaries !== undefined) {
   test('rotates certificates, the CA and the signing key under load', async () => {
     const byPassword = await trio.connect('app', { user: 'app', password: PASSWORD });
     const byCertificate = await trio.connect('app');
-    let npm = etcdClient(trio.issueClient('app'));
+    let npm = etcdClient(await trio.issueClient('app'));
     const npmClients = [npm];
     // This client does not reload its certificate files, so a new one takes over when they change.
     const replaceNpm = async (): Promise<void> => {
-      npm = etcdClient(trio.issueClient('app'));
+      npm = etcdClient(await trio.issueClient('app'));
       npmClients.push(npm);
       await moreCalls(loads, 1);
     };
@@ -158,11 +158,11 @@ if (binaries !== undefined) {
       }),
     ];
     const first = trio.authority;
-    const second = newAuthority('second');
+    const second = await newAuthority('second');
 
     // Rotate the node certificates under the same CA.
-    const [before] = await servedCertificates(trio.issueClient('watcher'));
-    for (const id of [1, 2, 3]) trio.issueNode(id);
+    const [before] = await servedCertificates(await trio.issueClient('watcher'));
+    for (const id of [1, 2, 3]) await trio.issueNode(id);
     await waitForCertificates('new certificates', (one) => one.serialNumber !== before?.serialNumber);
 
     // Rotate the token signing key.
@@ -176,8 +176,8 @@ if (binaries !== undefined) {
     trio.trust([first, second]);
     await replaceNpm();
     trio.useAuthority(second);
-    for (const id of [1, 2, 3]) trio.issueNode(id);
-    trio.issueClient('app');
+    for (const id of [1, 2, 3]) await trio.issueNode(id);
+    await trio.issueClient('app');
     await waitForCertificates('certificates of the new authority', (one) => one.issuer.includes('second'));
     await replaceNpm();
     trio.trust([second]);

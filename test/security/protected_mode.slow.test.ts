@@ -158,7 +158,7 @@ test('refuses an anonymous call at once, since catching up may reveal that authe
 
 test('is lifted by a client certificate, but not by TLS alone', async () => {
   const folder = temporaryDirectory();
-  initFolder(folder, {});
+  await initFolder(folder, {});
   const filesOf = (stem: string) => ({
     certFile: join(folder, `${stem}.pem`),
     keyFile: join(folder, `${stem}-key.pem`),

@@ -5,14 +5,14 @@
 import { generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { connect } from '../../src/client/connect.ts';
-import type { ConnectOptions } from '../../src/client/connect_with.ts';
-import type { Store } from '../../src/client/types/store_types.ts';
 import {
   type CertificateAndKey,
   issueCertificate,
   makeAuthority,
-} from '../../src/security/certificates/authority.ts';
+} from '../../src/cli/certificates/authority.ts';
+import { connect } from '../../src/client/connect.ts';
+import type { ConnectOptions } from '../../src/client/connect_with.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import type { NodeOptions } from '../support/process_cluster.ts';
 import { type ServedCluster, servedCluster, temporaryDirectory } from '../support/processes.ts';
 import { eventually } from '../support/waiting.ts';
@@ -38,17 +38,17 @@ export class SecuredTrio {
   readonly #cluster: ServedCluster;
   #authority: CertificateAndKey;
 
-  private constructor(cluster: ServedCluster) {
+  private constructor(cluster: ServedCluster, authority: CertificateAndKey) {
     this.#cluster = cluster;
     this.endpoints = cluster.endpoints;
-    this.#authority = newAuthority('first');
+    this.#authority = authority;
     this.trust([this.#authority]);
-    for (const id of IDS) this.issueNode(id);
     this.useSigningKey(newSigningKey());
   }
 
   static async start(): Promise<SecuredTrio> {
-    const trio = new SecuredTrio(await servedCluster(IDS.length));
+    const trio = new SecuredTrio(await servedCluster(IDS.length), await newAuthority('first'));
+    for (const id of IDS) await trio.issueNode(id);
     await trio.#cluster.startAll(({ id, data }) => trio.#prepareNode(id, data));
     const root = await trio.connect('root');
     await enableAuth(root);
@@ -74,12 +74,17 @@ export class SecuredTrio {
     writeFileSync(this.caFile, authorities.map(({ certificatePem }) => certificatePem).join(''));
   }
 
-  issueNode(id: number): void {
+  async issueNode(id: number): Promise<void> {
     const uris = [`kvorum://main/${id}`];
-    this.#issue(`node-${id}`, { commonName: `node-${id}`, usage: 'node', hosts: [HOST, 'localhost'], uris });
+    await this.#issue(`node-${id}`, {
+      commonName: `node-${id}`,
+      usage: 'node',
+      hosts: [HOST, 'localhost'],
+      uris,
+    });
   }
 
-  issueClient(user: string): CertificateFiles {
+  issueClient(user: string): Promise<CertificateFiles> {
     return this.#issue(`client-${user}`, { commonName: user, usage: 'client' });
   }
 
@@ -99,9 +104,9 @@ export class SecuredTrio {
    * Connects with a client certificate for `user`. Pass the password in `more` once authentication is
    * enabled.
    */
-  connect(user: string, more: Partial<ConnectOptions> = {}): Promise<Store> {
+  async connect(user: string, more: Partial<ConnectOptions> = {}): Promise<Store> {
     const { endpoints, caFile } = this;
-    const tls = { caFile, ...this.issueClient(user) };
+    const tls = { caFile, ...(await this.issueClient(user)) };
     return eventually('a store', () => connect({ endpoints, tls, timeoutMs: CALL_TIMEOUT_MS, ...more }));
   }
 
@@ -130,8 +135,11 @@ export class SecuredTrio {
     return join(this.directory, `${name}.pem`);
   }
 
-  #issue(name: string, options: Omit<Parameters<typeof issueCertificate>[1], 'nowMs'>): CertificateFiles {
-    const made = issueCertificate(this.#authority, { ...options, nowMs: Date.now() });
+  async #issue(
+    name: string,
+    options: Omit<Parameters<typeof issueCertificate>[1], 'nowMs'>,
+  ): Promise<CertificateFiles> {
+    const made = await issueCertificate(this.#authority, { ...options, nowMs: Date.now() });
     const [certFile, keyFile] = [this.#path(name), this.#path(`${name}-key`)];
     writeFileSync(certFile, made.certificatePem);
     writeFileSync(keyFile, made.keyPem, { mode: 0o600 });
@@ -139,7 +147,8 @@ export class SecuredTrio {
   }
 }
 
-export const newAuthority = (name: string): CertificateAndKey => makeAuthority({ name, nowMs: Date.now() });
+export const newAuthority = (name: string): Promise<CertificateAndKey> =>
+  makeAuthority({ name, nowMs: Date.now() });
 
 export interface SigningKey {
   readonly publicPem: string;

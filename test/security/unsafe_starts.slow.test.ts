@@ -35,9 +35,9 @@ async function serveOutcome(env: Record<string, string>, ...args: string[]): Pro
   return stdout === '' ? stderr : 'started';
 }
 
-function newFolder() {
+async function newFolder() {
   const folder = temporaryDirectory();
-  initFolder(folder, {});
+  await initFolder(folder, {});
   const files = {
     certFile: join(folder, 'node-shared.pem'),
     keyFile: join(folder, 'node-shared-key.pem'),
@@ -49,7 +49,10 @@ function newFolder() {
 test('refuses a peer port beyond loopback unless it requires TLS', async () => {
   const server = { peerListen: FAR };
   assert.match(await refusalOf({ server }), /could act as a node.*peerTls.*server\.insecure/);
-  assert.match(await refusalOf({ server, peerTls: { ...newFolder().files, mode: 'both' } }), 'to require');
+  assert.match(
+    await refusalOf({ server, peerTls: { ...(await newFolder()).files, mode: 'both' } }),
+    'to require',
+  );
 });
 
 test("uses the image's peer address only on a node that has peers", () => {
@@ -63,7 +66,7 @@ test("uses the image's peer address only on a node that has peers", () => {
 });
 
 test('refuses a certificate folder without its revocation list, however it is named', async () => {
-  const { folder, files } = newFolder();
+  const { folder, files } = await newFolder();
   rmSync(join(folder, 'revoked.pem'));
   const why = /revoked\.pem is missing.*kvorum certs revoke/;
   assert.match(await refusalOf({ tls: files }), why);
@@ -105,15 +108,15 @@ test('refuses a user claim other than sub without a prefix', async () => {
   assert.match(await refusalOf({ auth }), /auth\.userPrefix.*must be set/);
 });
 
-test("keeps private keys out of git, and hides none of the user's files", () => {
-  const { folder } = newFolder();
+test("keeps private keys out of git, and hides none of the user's files", async () => {
+  const { folder } = await newFolder();
   assert.is(readFileSync(join(folder, '.gitignore'), 'utf8'), '*\n');
   assert.not(existsSync(join(folder, '.npmignore')));
   for (const own of [{ 'app.js': '' }, { 'app.js': '', '.gitignore': 'build' }]) {
     const project = temporaryDirectory();
     for (const [name, text] of Object.entries(own)) writeFileSync(join(project, name), text);
-    initFolder(project, {});
-    issueForClient(project, 'Ann', undefined);
+    await initFolder(project, {});
+    await issueForClient(project, 'Ann', undefined);
     const others = readdirSync(project).filter((name) => !name.endsWith('-key.pem'));
     const git = (...args: string[]): string =>
       execFileSync('git', args, { cwd: project, encoding: 'utf8', stdio: 'pipe' });

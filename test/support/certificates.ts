@@ -10,8 +10,8 @@ import {
   type CertificateOptions,
   issueCertificate,
   makeAuthority,
-} from '../../src/security/certificates/authority.ts';
-import { issueRevocationList } from '../../src/security/certificates/revocation_list.ts';
+} from '../../src/cli/certificates/authority.ts';
+import { issueRevocationList } from '../../src/cli/certificates/revocation.ts';
 
 /** Paths of a certificate and its key. */
 export interface CertificateFiles extends CertificateAndKey {
@@ -34,13 +34,13 @@ export interface TestCertificates {
    * Issues another certificate from the same CA and writes `NAME.pem` and `NAME-key.pem`. For an expired
    * certificate, pass a past `nowMs` and a small `days`.
    */
-  issue(name: string, options: Partial<CertificateOptions>): CertificateFiles;
+  issue(name: string, options: Partial<CertificateOptions>): Promise<CertificateFiles>;
   remove(): void;
 }
 
 const HOSTS = ['localhost', '127.0.0.1', '::1'];
 
-export function testCertificates(cluster = 'main'): TestCertificates {
+export async function testCertificates(cluster = 'main'): Promise<TestCertificates> {
   const nowMs = Date.now();
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-certificates-'));
   const saved = (name: string, made: CertificateAndKey): CertificateFiles => {
@@ -50,18 +50,18 @@ export function testCertificates(cluster = 'main'): TestCertificates {
     return { certificate, key, ...made };
   };
   // Backdate the CA so that it can issue certificates that have already expired.
-  const ca = saved('ca', makeAuthority({ name: 'test authority', nowMs: nowMs - 365 * 86_400_000 }));
-  const issue = (name: string, options: Partial<CertificateOptions>): CertificateFiles =>
-    saved(name, issueCertificate(ca, { commonName: name, usage: 'client', nowMs, ...options }));
-  const revoked = issue('bob', {});
+  const ca = saved('ca', await makeAuthority({ name: 'test authority', nowMs: nowMs - 365 * 86_400_000 }));
+  const issue = async (name: string, options: Partial<CertificateOptions>): Promise<CertificateFiles> =>
+    saved(name, await issueCertificate(ca, { commonName: name, usage: 'client', nowMs, ...options }));
+  const revoked = await issue('bob', {});
   const revocationList = join(directory, 'revoked.pem');
-  writeFileSync(revocationList, issueRevocationList(ca, [revoked.certificatePem], { nowMs }));
+  writeFileSync(revocationList, await issueRevocationList(ca, [revoked.certificatePem], { nowMs }));
   return {
     directory,
     ca,
-    node: issue('node-1', { usage: 'node', hosts: HOSTS, uris: [`kvorum://${cluster}/1`] }),
-    server: issue('server', { usage: 'server', hosts: HOSTS }),
-    client: issue('ann', {}),
+    node: await issue('node-1', { usage: 'node', hosts: HOSTS, uris: [`kvorum://${cluster}/1`] }),
+    server: await issue('server', { usage: 'server', hosts: HOSTS }),
+    client: await issue('ann', {}),
     revoked,
     revocationList,
     issue,

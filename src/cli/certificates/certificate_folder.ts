@@ -2,43 +2,47 @@
  * Manages the folder of a small CA: the authority, its revocation list, the certificates that it has issued,
  * and the keys that sign tokens and audit logs.
  *
- * Invariant: `initFolder` never overwrites a file.
+ * Invariants:
+ * - `initFolder` never overwrites a file.
+ * - Commands import this module lazily, because it loads the X.509 library and its global polyfill.
  */
 import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { existsSync, readdirSync, statSync } from 'node:fs';
-import { isIP } from 'node:net';
 import { hostname } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { isNatsName } from '../../foundation/address.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
-import {
-  type CertificateAndKey,
-  type CertificateOptions,
-  issueCertificate,
-  makeAuthority,
-} from '../../security/certificates/authority.ts';
-import { alternativeNames, isHost, namesOf } from '../../security/certificates/names.ts';
+import { namesOf } from '../../security/certificates/names.ts';
 import { pemBlocks } from '../../security/certificates/pem.ts';
 import {
   CRL_FILE_NAME,
   CRL_PEM_LABEL,
-  issueRevocationList,
   readRevocationList,
 } from '../../security/certificates/revocation_list.ts';
 import { COMMAND_NAME } from '../command_name.ts';
 import { note } from '../terminal/output.ts';
 import {
+  type CertificateAndKey,
+  type CertificateOptions,
+  issueCertificate,
+  makeAuthority,
+} from './authority.ts';
+import {
+  certificateIn,
   ignoreKeys,
+  isForHost,
+  kvorumNameOf,
   makeFolder,
   type NewFile,
   readBytes,
   readCertificate,
+  SCHEME,
   writeFiles,
 } from './certificate_files.ts';
 import { authorityFiles, type FilePair, holderFiles, SHARED_NODE, signingFiles } from './folder_layout.ts';
+import { issueRevocationList } from './revocation.ts';
+import { hostName, isHost } from './valid_names.ts';
 
-/** Node certificates carry the URI `kvorum://CLUSTER/ID`. The CA certificate carries `kvorum://CLUSTER`. */
-const SCHEME = 'kvorum://';
 const LOCAL_HOSTS = ['localhost', '127.0.0.1', '::1'];
 
 export interface IssuedFiles {
@@ -65,12 +69,12 @@ interface InitializedFolder {
  * Makes whatever a secure cluster needs and the folder lacks.
  * @throws KvError if the request contradicts a file that exists
  */
-export function initFolder(directory: string, request: FolderRequest): InitializedFolder {
+export async function initFolder(directory: string, request: FolderRequest): Promise<InitializedFolder> {
   const { cluster, days } = request;
   const hosts = [...(request.hosts ?? []), ...localHosts()];
   const [ca, node] = [authorityFiles(directory), holderFiles(directory, 'node', SHARED_NODE)];
   // Reject a bad host before anything is written.
-  alternativeNames(hosts, []);
+  for (const host of hosts) hostName(host);
   if (exists(ca) && (!existsSync(ca.certFile) || days !== undefined)) throw authorityExistsError(ca);
   if (exists(ca) && cluster !== undefined && cluster !== (kvorumNameOf(ca.certFile)?.cluster ?? 'main'))
     throw authorityExistsError(ca);
@@ -82,19 +86,19 @@ export function initFolder(directory: string, request: FolderRequest): Initializ
     );
   const isNew = !exists(ca);
   const made: [string[], string][] = [];
-  const make = (files: string[], purpose: string, write: () => unknown): void => {
+  const make = async (files: string[], purpose: string, write: () => unknown): Promise<void> => {
     if (files.some((file) => existsSync(file))) return;
-    write();
+    await write();
     made.push([files, purpose]);
   };
-  make(Object.values(ca), 'certificate authority (CA)', () =>
+  await make(Object.values(ca), 'certificate authority (CA)', () =>
     makeAuthorityFiles(directory, cluster ?? 'main', days),
   );
-  make([join(directory, CRL_FILE_NAME)], 'empty revocation list', () => revoke(directory, [], isNew));
-  make(Object.values(node), `all nodes at ${[...new Set(hosts)].join(', ')}`, () =>
+  await make([join(directory, CRL_FILE_NAME)], 'empty revocation list', () => revoke(directory, [], isNew));
+  await make(Object.values(node), `all nodes at ${[...new Set(hosts)].join(', ')}`, () =>
     issueForNode(directory, { hosts, name: SHARED_NODE }),
   );
-  make(Object.values(holderFiles(directory, 'client', 'root')), 'the user root', () =>
+  await make(Object.values(holderFiles(directory, 'client', 'root')), 'the user root', () =>
     issueForClient(directory, 'root', undefined),
   );
   for (const [use, purpose] of [
@@ -102,7 +106,7 @@ export function initFolder(directory: string, request: FolderRequest): Initializ
     ['audit', 'signs audit logs'],
   ] as const) {
     const files = signingFiles(directory, use);
-    make(Object.values(files), purpose, () => makeSigningKey(files));
+    await make(Object.values(files), purpose, () => makeSigningKey(files));
   }
   return { authority: describe(ca), made };
 }
@@ -126,9 +130,13 @@ function makeSigningKey(files: FilePair): void {
   save(files, { certificatePem: publicKey, keyPem: privateKey }, false);
 }
 
-function makeAuthorityFiles(directory: string, cluster: string, days: number | undefined): void {
+async function makeAuthorityFiles(
+  directory: string,
+  cluster: string,
+  days: number | undefined,
+): Promise<void> {
   const nowMs = Date.now();
-  const issued = makeAuthority({
+  const issued = await makeAuthority({
     // The date distinguishes this CA from a later replacement.
     name: `${checkCluster(cluster).slice(0, 40)} authority ${new Date(nowMs).toISOString().slice(0, 10)}`,
     uris: [SCHEME + cluster],
@@ -149,10 +157,10 @@ interface NodeRequest {
   readonly days?: number | undefined;
 }
 
-export function issueForNode(
+export async function issueForNode(
   directory: string,
   request: NodeRequest,
-): IssuedFiles & { readonly names: readonly string[] } {
+): Promise<IssuedFiles & { readonly names: readonly string[] }> {
   const authority = readAuthority(directory);
   const cluster = checkCluster(
     request.cluster ?? kvorumNameOf(authorityFiles(directory).certFile)?.cluster ?? 'main',
@@ -162,7 +170,7 @@ export function issueForNode(
   const name = request.name ?? id?.toString() ?? hosts[0] ?? '';
   const unique = [...new Set(hosts)];
   const commonName = `node-${name}`.slice(0, 64);
-  const issued = issue(authority, holderFiles(directory, 'node', name), {
+  const issued = await issue(authority, holderFiles(directory, 'node', name), {
     commonName,
     usage: 'node',
     hosts: unique,
@@ -173,9 +181,13 @@ export function issueForNode(
 }
 
 /** @param name The user name, which must be a valid common name. */
-export function issueForClient(directory: string, name: string, days: number | undefined): IssuedFiles {
+export async function issueForClient(
+  directory: string,
+  name: string,
+  days: number | undefined,
+): Promise<IssuedFiles> {
   const authority = readAuthority(directory);
-  return issue(authority, holderFiles(directory, 'client', name), {
+  return await issue(authority, holderFiles(directory, 'client', name), {
     commonName: name,
     usage: 'client',
     days,
@@ -194,12 +206,16 @@ interface Revoked {
 }
 
 /** Adds certificates to the revocation list. With no files, reissues the list with its existing entries. */
-export function revoke(directory: string, files: readonly string[], isNewAuthority = false): Revoked {
+export async function revoke(
+  directory: string,
+  files: readonly string[],
+  isNewAuthority = false,
+): Promise<Revoked> {
   const authority = readAuthority(directory);
   const list = join(directory, CRL_FILE_NAME);
   const earlier = existsSync(list) ? readBytes(list).toString() : undefined;
   const pems = files.map(readCertificate);
-  const text = issueRevocationList(authority, pems, { nowMs: Date.now(), earlier });
+  const text = await issueRevocationList(authority, pems, { nowMs: Date.now(), earlier });
   const before = earlier === undefined ? [] : serialsOf(earlier);
   writeFiles([{ path: list, text }], true);
   if (earlier === undefined && !isNewAuthority)
@@ -231,27 +247,6 @@ function readAuthority(directory: string): CertificateAndKey {
   return { certificatePem: readCertificate(files.certFile), keyPem: readBytes(files.keyFile).toString() };
 }
 
-function certificateIn(file: string): X509Certificate {
-  const pem = readCertificate(file);
-  try {
-    return new X509Certificate(pem);
-  } catch (cause) {
-    throw new KvError('INVALID_ARGUMENT', `${file} contains a damaged certificate`, { cause });
-  }
-}
-
-/** Returns the cluster and node that a certificate's URI names. */
-export function kvorumNameOf(certFile: string): { cluster: string; id: number | undefined } | undefined {
-  const uri = namesOf(certificateIn(certFile).raw).uris.find((one) => one.startsWith(SCHEME));
-  const [cluster, id] = uri?.slice(SCHEME.length).split('/') ?? [];
-  return cluster === undefined ? undefined : { cluster, id: id === undefined ? undefined : Number(id) };
-}
-
-export function isForHost(certFile: string, host: string): boolean {
-  const certificate = certificateIn(certFile);
-  return (isIP(host) === 0 ? certificate.checkHost(host) : certificate.checkIP(host)) !== undefined;
-}
-
 function checkCluster(cluster: string): string {
   if (isNatsName(cluster)) return cluster;
   throw new KvError(
@@ -260,12 +255,12 @@ function checkCluster(cluster: string): string {
   );
 }
 
-function issue(
+async function issue(
   authority: CertificateAndKey,
   files: FilePair,
   options: Omit<CertificateOptions, 'nowMs'>,
-): IssuedFiles {
-  const issued = issueCertificate(authority, { ...options, nowMs: Date.now() });
+): Promise<IssuedFiles> {
+  const issued = await issueCertificate(authority, { ...options, nowMs: Date.now() });
   const kept = copyOf(files.certFile);
   save(files, issued, true, kept);
   for (const { path } of kept) note(`the earlier certificate stays valid unless it is revoked: ${path}`);

@@ -59,7 +59,7 @@ export function addCertsCommands(program: Command): void {
       const { initFolder } = await loadFolderModule();
       const folder = folderOf(flags);
       const request = { cluster: flags.cluster, hosts: hostsOf(flags.host), days: daysOf(flags) };
-      const { authority, made } = initFolder(folder, request);
+      const { authority, made } = await initFolder(folder, request);
       const where = shellQuote(folder);
       if (made.length === 0)
         throw new KvError(
@@ -91,7 +91,7 @@ Issue a separate certificate for a node or a user:
     .option('--days <n>', 'validity in days (default 365)')
     .addHelpText('after', '\nExample:\n  kvorum certs node --id 1 --host db1.example.com,10.0.0.1')
     .action(async (flags: Flags & { id?: string; host?: string; name?: string; cluster?: string }) => {
-      const { names, ...made } = (await loadFolderModule()).issueForNode(folderOf(flags), {
+      const { names, ...made } = await (await loadFolderModule()).issueForNode(folderOf(flags), {
         id: flags.id === undefined ? undefined : positiveInteger('--id', flags.id),
         hosts: hostsOf(flags.host),
         name: flags.name,
@@ -108,7 +108,7 @@ Issue a separate certificate for a node or a user:
     .option('--days <n>', 'validity in days (default 365)')
     .addHelpText('after', '\nExample:\n  kvorum certs client ann')
     .action(async (name: string, flags: Flags) =>
-      report((await loadFolderModule()).issueForClient(folderOf(flags), name, daysOf(flags))),
+      report(await (await loadFolderModule()).issueForClient(folderOf(flags), name, daysOf(flags))),
     );
 
   withDirectory(certs.command('revoke'))
@@ -116,7 +116,7 @@ Issue a separate certificate for a node or a user:
     .argument('[file...]', 'certificate files; if omitted, reissue the current list')
     .addHelpText('after', '\nExample:\n  kvorum certs revoke certs/client-ann.pem')
     .action(async (files: string[], flags: Flags) => {
-      const { list, count, certificates } = (await loadFolderModule()).revoke(folderOf(flags), files);
+      const { list, count, certificates } = await (await loadFolderModule()).revoke(folderOf(flags), files);
       if (isJson()) return printJson({ list, revoked: count, certificates });
       print(list);
       for (const { name, serial, isNew } of certificates)

@@ -10,7 +10,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import { type Founders, withOwnId } from '../../server/founders.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
-import { isForHost, kvorumNameOf } from '../certificates/certificate_folder.ts';
+import { isForHost, kvorumNameOf } from '../certificates/certificate_files.ts';
 import {
   authorityFiles,
   type FilePair,

@@ -1,24 +1,17 @@
 /**
- * Encodes and decodes the subset of DER that X.509 needs.
+ * Decodes the subset of DER that X.509 needs.
  *
- * Invariants:
- * - The output is canonical DER.
- * - The decoder checks every length against the bounds of its input.
+ * Invariant: every length is checked against the bounds of the input.
  */
 import { KvError } from '../../foundation/errors.ts';
 
 export const TAG = {
-  BOOLEAN: 0x01,
-  INTEGER: 0x02,
-  BIT_STRING: 0x03,
   OCTET_STRING: 0x04,
-  OBJECT_ID: 0x06,
   UTF8_STRING: 0x0c,
   UTC_TIME: 0x17,
   GENERALIZED_TIME: 0x18,
   BMP_STRING: 0x1e,
   SEQUENCE: 0x30,
-  SET: 0x31,
 } as const;
 
 /** Returns the context-specific tag `[number]`, primitive or constructed. */
@@ -27,59 +20,6 @@ export const contextTag = (number: number, constructed: boolean): number =>
 
 /** The decoder accepts length fields of up to 4 bytes (4 GiB). */
 const MAX_LENGTH_BYTES = 4;
-
-export function element(tag: number, ...contents: readonly Uint8Array[]): Buffer {
-  const content = Buffer.concat(contents);
-  if (content.length < 0x80) return Buffer.concat([Buffer.from([tag, content.length]), content]);
-  const length = bigEndian(BigInt(content.length));
-  return Buffer.concat([Buffer.from([tag, 0x80 + length.length]), length, content]);
-}
-
-export const sequence = (...items: readonly Uint8Array[]): Buffer => element(TAG.SEQUENCE, ...items);
-
-export const octetString = (...contents: readonly Uint8Array[]): Buffer =>
-  element(TAG.OCTET_STRING, ...contents);
-
-/** @param unusedBits The number of padding bits in the last byte. */
-export const bitString = (bytes: Uint8Array, unusedBits = 0): Buffer =>
-  element(TAG.BIT_STRING, Buffer.from([unusedBits]), bytes);
-
-export const TRUE = element(TAG.BOOLEAN, Buffer.from([0xff]));
-
-/** REQUIRES: `value` is not negative. */
-export function integer(value: bigint): Buffer {
-  const bytes = bigEndian(value);
-  // Prepend a zero byte if the top bit is set, which would otherwise mean a negative number.
-  return bytes[0]! < 0x80 ? element(TAG.INTEGER, bytes) : element(TAG.INTEGER, Buffer.from([0]), bytes);
-}
-
-function bigEndian(value: bigint): Buffer {
-  const digits = value.toString(16);
-  return Buffer.from(digits.padStart(digits.length + (digits.length % 2), '0'), 'hex');
-}
-
-/** @param dotted for example `2.5.29.14` */
-export function objectId(dotted: string): Buffer {
-  const [first = 0, second = 0, ...rest] = dotted.split('.').map(Number);
-  return element(TAG.OBJECT_ID, Buffer.from([first * 40 + second, ...rest.flatMap(base128)]));
-}
-
-function base128(value: number): number[] {
-  const bytes = [value % 128];
-  for (let left = Math.floor(value / 128); left > 0; left = Math.floor(left / 128))
-    bytes.unshift(0x80 + (left % 128));
-  return bytes;
-}
-
-/**
- * Encodes a time in whole seconds. X.509 uses two-digit years before 2050 and four-digit years from then on.
- */
-export function time(timeMs: number): Buffer {
-  const digits = `${new Date(timeMs).toISOString().slice(0, 19).replaceAll(/[-:T]/g, '')}Z`;
-  return digits < '2050'
-    ? element(TAG.UTC_TIME, Buffer.from(digits.slice(2)))
-    : element(TAG.GENERALIZED_TIME, Buffer.from(digits));
-}
 
 /** @throws KvError CORRUPT */
 export function parseTime({ tag, content }: Element): number {

@@ -9,13 +9,14 @@
  */
 import { X509Certificate } from 'node:crypto';
 import type { DetailedPeerCertificate, TLSSocket } from 'node:tls';
-import { objectId, sequence } from '../certificates/der.ts';
 import { pemOf } from '../certificates/pem.ts';
 import { isSameIssuer, issuedBy, type RevocationList } from '../certificates/revocation_list.ts';
-import { OID } from '../certificates/x509.ts';
 
-/** OpenSSL's trust settings, which follow the certificate in a TRUSTED CERTIFICATE block. */
-const TRUSTED_USES = sequence(sequence(objectId(OID.serverAuth), objectId(OID.clientAuth)));
+/**
+ * OpenSSL's trust settings, which follow the certificate in a TRUSTED CERTIFICATE block:
+ * SEQUENCE { SEQUENCE { serverAuth, clientAuth } }.
+ */
+const TRUSTED_USES = Buffer.from('3016301406082b0601050507030106082b06010505070302', 'hex');
 
 const isIssuedBy = (certificate: X509Certificate, issuer: X509Certificate): boolean =>
   certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);

@@ -19,9 +19,9 @@ import { failureOf, failureOfSync } from '../../support/outcomes.ts';
 import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 
-function newFolder(): string {
+async function newFolder(): Promise<string> {
   const folder = temporaryDirectory();
-  initFolder(folder, { cluster: 'shop', hosts: ['db9'] });
+  await initFolder(folder, { cluster: 'shop', hosts: ['db9'] });
   return folder;
 }
 function remove(folder: string, pattern: RegExp): void {
@@ -31,7 +31,7 @@ const chosen = async (folder: string, options: SettingOptions, node: NodeFacts =
   basename((await readSettings(options, folder, node)).config.peerTls.certFile!);
 
 test('configures TLS, tokens and audit from the certificate directory unless overridden', async () => {
-  const folder = newFolder();
+  const folder = await newFolder();
   const { config } = await readSettings({}, folder, { data: 'one' });
   assert.equal([config.tls.trustedCaFile, config.peerTls.cluster], [join(folder, 'ca.pem'), 'shop']);
   assert.match(config.auth.token, /^jwt,priv-key=.*token-key\.pem,pub-key=.*token-pub\.pem,/);
@@ -45,9 +45,9 @@ test('configures TLS, tokens and audit from the certificate directory unless ove
 });
 
 test('picks the node certificate by host and ID when the directory has several', async () => {
-  const folder = newFolder();
-  for (const id of [1, 2]) issueForNode(folder, { id, hosts: [`db${id}`, 'localhost'] });
-  issueForNode(folder, { hosts: ['db3'] });
+  const folder = await newFolder();
+  for (const id of [1, 2]) await issueForNode(folder, { id, hosts: [`db${id}`, 'localhost'] });
+  await issueForNode(folder, { hosts: ['db3'] });
   const members = parseMembers('1=db1:2/db1:1,2=db2:2/db2:1');
   assert.is(await chosen(folder, { listen: 'localhost:1' }), 'node-1.pem');
   assert.is(await chosen(folder, { listen: 'localhost:1' }, { isJoining: true }), 'node-shared.pem');
@@ -62,13 +62,13 @@ test('picks the node certificate by host and ID when the directory has several',
 });
 
 test('enables only TLS from a 0.2.0 certificate directory, and reports missing or ambiguous files', async () => {
-  const folder = newFolder();
+  const folder = await newFolder();
   remove(folder, /^(?!ca)/);
   assert.match(
     (await failureOf(chosen(folder, {}))).message,
     /no certificate and key for node 1.*certs node/,
   );
-  for (const id of [1, 2]) issueForNode(folder, { id });
+  for (const id of [1, 2]) await issueForNode(folder, { id });
   const { config } = await readSettings({}, folder, { data: 'one' });
   assert.is(config.tls.certFile, join(folder, 'node-1.pem'));
   assert.equal([config.auth.token, config.audit.directory], ['simple', undefined]);
@@ -77,9 +77,9 @@ test('enables only TLS from a 0.2.0 certificate directory, and reports missing o
 });
 
 test("picks the user's client certificate, else the only one, else root's", async () => {
-  const certsDir = newFolder();
+  const certsDir = await newFolder();
   const shown = (options: GlobalOptions = {}): string => basename(tlsOf({ certsDir, ...options })!.certFile!);
-  for (const name of ['Ann', 'key']) issueForClient(certsDir, name, undefined);
+  for (const name of ['Ann', 'key']) await issueForClient(certsDir, name, undefined);
   assert.equal([shown(), shown({ cert: 'a', key: 'b' })], ['client-root.pem', 'a']);
   assert.match(shown({ user: 'Ann' }), /^client-Ann-/);
   assert.equal(await resolveCredentials({ certsDir, user: 'Ann' }), {});

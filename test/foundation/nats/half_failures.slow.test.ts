@@ -120,9 +120,9 @@ scenario('uses its own inbox prefix, and names a subscription that the server re
 });
 
 scenario('starts with the TLS handshake if it is told to, and checks the certificate', async (stack) => {
-  const { ca, issue, remove } = testCertificates();
+  const { ca, issue, remove } = await testCertificates();
   stack.push(remove);
-  const files = issue('front', { usage: 'server', hosts: ['127.0.0.1'] });
+  const files = await issue('front', { usage: 'server', hosts: ['127.0.0.1'] });
   const config = `tls { cert_file: "${files.certificate}", key_file: "${files.key}" }\nallow_non_tls: true`;
   const { broker, open } = await setUp(stack, config, { tlsCaFile: ca.certificate });
   // Like a server with `handshake_first`, which needs NATS 2.10, this says nothing before the handshake.

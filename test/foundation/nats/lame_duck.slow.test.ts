@@ -81,8 +81,11 @@ if (binaries !== undefined) {
   });
 
   test("verifies a discovered NATS server's certificate against the seed server's host name", async () => {
-    const { ca, issue, remove } = testCertificates();
-    const { certificate, key }: CertificateFiles = issue('named', { usage: 'server', hosts: ['localhost'] });
+    const { ca, issue, remove } = await testCertificates();
+    const { certificate, key }: CertificateFiles = await issue('named', {
+      usage: 'server',
+      hosts: ['localhost'],
+    });
     const { configs, monitor } = await clusterConfigs(
       `tls { cert_file: "${certificate}", key_file: "${key}" }`,
     );

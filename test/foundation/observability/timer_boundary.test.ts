@@ -57,7 +57,7 @@ test('keeps a periodic timer running, and limits its log lines, when it always t
 
 test('keeps serving when the certificate directory is unreadable or a reload throws', async () => {
   if (skipOnWindows('symbolic links without a privilege')) return;
-  const certificates = testCertificates();
+  const certificates = await testCertificates();
   const { directory, server: own } = certificates;
   const logger = new RecordedLogger();
   const server = await serve({ logger, config: { tls: { certFile: own.certificate, keyFile: own.key } } });
@@ -73,7 +73,7 @@ test('keeps serving when the certificate directory is unreadable or a reload thr
     logger.info = (message) => {
       if (message.includes('certificates')) throw new Error('planted');
     };
-    certificates.issue('server', { usage: 'server', hosts: ['127.0.0.1'] });
+    await certificates.issue('server', { usage: 'server', hosts: ['127.0.0.1'] });
     const isPlanted = (facts: unknown): boolean => String(Object(facts).error).includes('planted');
     await until(() => logger.lines.some(({ facts }) => isPlanted(facts)), 'the reload is logged', 30_000);
     assert.is(server.service.status().role, 'leader');

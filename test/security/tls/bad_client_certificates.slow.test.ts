@@ -20,11 +20,11 @@ const REFUSED = 'refused';
 /** Status of the plain HTTP response that explains why the connection is rejected. */
 const BAD_REQUEST = '400';
 
-const trustedCerts = testCertificates();
-const untrustedCerts = testCertificates();
+const trustedCerts = await testCertificates();
+const untrustedCerts = await testCertificates();
 const { ca, client, server, revoked } = trustedCerts;
-const expired = trustedCerts.issue('late', { nowMs: Date.now() - 30 * DAY_MS, days: 1 });
-const notYetValid = trustedCerts.issue('early', { nowMs: Date.now() + 30 * DAY_MS });
+const expired = await trustedCerts.issue('late', { nowMs: Date.now() - 30 * DAY_MS, days: 1 });
+const notYetValid = await trustedCerts.issue('early', { nowMs: Date.now() + 30 * DAY_MS });
 
 const tlsOptionsFor = (one: CertificateFiles, more: TlsClient = {}): TlsClient => ({
   ca: ca.certificatePem,
@@ -157,7 +157,8 @@ test('rejects invalid TLS files without leaking the private key in the error', (
     }
   }));
 
-test('keeps its data and serves other clients after invalid TLS connections', () => target.checkUnharmed());
+test('keeps its data and serves other clients after invalid TLS connections', async () =>
+  target.checkUnharmed());
 
 test.after(async () => {
   trustedCerts.remove();

@@ -15,25 +15,36 @@ import { Target } from '../../system/malformed_requests/target.ts';
 const DAY_MS = 86_400_000;
 const REFUSED = 'UNAUTHENTICATED, closed';
 
-const trustedCerts = testCertificates();
-const untrustedCerts = testCertificates();
+const trustedCerts = await testCertificates();
+const untrustedCerts = await testCertificates();
 const { ca, node, client, server, revoked } = trustedCerts;
 const HOSTS = ['127.0.0.1'];
-const issueNodeCert = (uri: string, more: object = {}): CertificateFiles =>
+const issueNodeCert = (uri: string, more: object = {}): Promise<CertificateFiles> =>
   trustedCerts.issue(uri.replaceAll(/\W+/g, '-'), { usage: 'node', hosts: HOSTS, uris: [uri], ...more });
-const expired = issueNodeCert(`kvorum://main/${FAKE_PEER_ID}`, { nowMs: Date.now() - 30 * DAY_MS, days: 1 });
+const expired = await issueNodeCert(`kvorum://main/${FAKE_PEER_ID}`, {
+  nowMs: Date.now() - 30 * DAY_MS,
+  days: 1,
+});
 
 const CERTIFICATES: readonly Row<CertificateFiles | undefined>[] = [
-  ['the right certificate', issueNodeCert(`kvorum://main/${FAKE_PEER_ID}`), 'welcome, served'],
+  ['the right certificate', await issueNodeCert(`kvorum://main/${FAKE_PEER_ID}`), 'welcome, served'],
   ['no certificate', undefined, REFUSED],
-  ['that of another node', issueNodeCert('kvorum://main/6'), REFUSED],
+  ['that of another node', await issueNodeCert('kvorum://main/6'), REFUSED],
   ['that of the node which is asked', node, REFUSED],
-  ['that of a node of another cluster', issueNodeCert(`kvorum://other/${FAKE_PEER_ID}`), REFUSED],
-  ['that of a cluster whose name begins alike', issueNodeCert(`kvorum://mainland/${FAKE_PEER_ID}`), REFUSED],
-  ['that of a node whose id begins alike', issueNodeCert(`kvorum://main/${FAKE_PEER_ID}0`), REFUSED],
+  ['that of a node of another cluster', await issueNodeCert(`kvorum://other/${FAKE_PEER_ID}`), REFUSED],
+  [
+    'that of a cluster whose name begins alike',
+    await issueNodeCert(`kvorum://mainland/${FAKE_PEER_ID}`),
+    REFUSED,
+  ],
+  ['that of a node whose id begins alike', await issueNodeCert(`kvorum://main/${FAKE_PEER_ID}0`), REFUSED],
   [
     'that of the same node from another authority',
-    untrustedCerts.issue('other', { usage: 'node', hosts: HOSTS, uris: [`kvorum://main/${FAKE_PEER_ID}`] }),
+    await untrustedCerts.issue('other', {
+      usage: 'node',
+      hosts: HOSTS,
+      uris: [`kvorum://main/${FAKE_PEER_ID}`],
+    }),
     REFUSED,
   ],
   ['that of a user', client, REFUSED],
@@ -82,7 +93,7 @@ test('rejects plaintext connections on a TLS peer port', async () => {
   );
 });
 
-test('keeps its data and serves clients after invalid peer certificates', () => target.checkUnharmed());
+test('keeps its data and serves clients after invalid peer certificates', async () => target.checkUnharmed());
 
 test.after(async () => {
   trustedCerts.remove();

@@ -19,7 +19,7 @@ import { killAll } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 import { eventually } from '../../support/waiting.ts';
 
-const certificates = testCertificates();
+const certificates = await testCertificates();
 const { ca, client, server: shown, directory } = certificates;
 const [certFile, keyFile] = [join(directory, 'in-use.pem'), join(directory, 'in-use-key.pem')];
 const installCertificate = ({ certificate, key }: typeof shown): void => {
@@ -51,7 +51,7 @@ if (binaries !== undefined) {
   });
 
   test("authenticates etcdctl as the user in its certificate's common name", async () => {
-    const root = as(certificates.issue('root', {}));
+    const root = as(await certificates.issue('root', {}));
     for (const words of [
       'user add root:secret',
       'user grant-role root root',
@@ -61,7 +61,7 @@ if (binaries !== undefined) {
       await root.lines(words.split(' '));
     assert.equal(await root.lines(['put', 'a', 'b']), ['OK']);
     assert.match(await as(client).failure(['put', 'a', 'b']), 'permission denied');
-    assert.match(await as(certificates.issue('carl', {})).failure(['get', 'a']), 'user name is empty');
+    assert.match(await as(await certificates.issue('carl', {})).failure(['get', 'a']), 'user name is empty');
     await root.lines(['auth', 'disable']);
   });
 
@@ -71,7 +71,7 @@ if (binaries !== undefined) {
       await as(client).lines(['put', 'w0', 'first']);
       return /first/.test(watch.out()) ? true : undefined;
     });
-    installCertificate(certificates.issue('server-2', { usage: 'server', hosts: ['127.0.0.1'] }));
+    installCertificate(await certificates.issue('server-2', { usage: 'server', hosts: ['127.0.0.1'] }));
     await eventually('the new certificate is shown', async () =>
       (await presentedCertificate()) === 'server-2' ? true : undefined,
     );
@@ -152,7 +152,7 @@ test('drains HTTP/1.1 and HTTP/2 connections on certificate rotation without a f
     isAskedToLeave = true;
   });
   await new Promise((resolve) => session.once('remoteSettings', resolve));
-  installCertificate(certificates.issue('server-3', { usage: 'server', hosts: ['127.0.0.1'] }));
+  installCertificate(await certificates.issue('server-3', { usage: 'server', hosts: ['127.0.0.1'] }));
   const closing = await eventually('HTTP/1.1 ends its connection', async () => {
     const { status, connection } = await get(agent);
     assert.is(status, 200);

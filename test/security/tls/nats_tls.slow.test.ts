@@ -57,11 +57,11 @@ if (binaries !== undefined) {
   });
 
   test('verifies the NATS server certificate against the dialed IP address or host name', async () => {
-    const { ca, issue, remove } = testCertificates();
+    const { ca, issue, remove } = await testCertificates();
     const hosts = ['127.0.0.1', 'localhost'];
     try {
       for (const certified of hosts) {
-        const certificate = issue(certified, { usage: 'server', hosts: [certified] });
+        const certificate = await issue(certified, { usage: 'server', hosts: [certified] });
         const broker = await NatsServer.start(binaries['nats-server'], tlsOf(certificate));
         try {
           for (const host of hosts) {
@@ -81,7 +81,7 @@ if (binaries !== undefined) {
   });
 
   test('presents a rotated client certificate on the next NATS connection', async () => {
-    const certificates = testCertificates();
+    const certificates = await testCertificates();
     const { ca, server, directory, issue } = certificates;
     const tls = `tls { cert_file: "${server.certificate}", key_file: "${server.key}", ca_file: "${ca.certificate}", verify_and_map: true }`;
     const users = `authorization { users [ { user: "CN=first" }, { user: "CN=second" } ] }`;
@@ -91,7 +91,7 @@ if (binaries !== undefined) {
       copyFileSync(certificate, tlsCertFile);
       copyFileSync(key, tlsKeyFile);
     };
-    use(issue('first', { usage: 'client' }));
+    use(await issue('first', { usage: 'client' }));
     const bus = new NatsBus({
       servers: [broker.address],
       name: 'test',
@@ -103,7 +103,7 @@ if (binaries !== undefined) {
     try {
       await until(() => bus.connected, 'the first connection');
       // After its restart, the server accepts only the second certificate.
-      use(issue('second', { usage: 'client' }));
+      use(await issue('second', { usage: 'client' }));
       await broker.kill();
       await until(() => !bus.connected, 'the connection to break');
       await broker.start(`${tls}\nauthorization { users [ { user: "CN=second" } ] }`);

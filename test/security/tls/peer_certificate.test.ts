@@ -1,18 +1,18 @@
 /** Tests how peer certificates are matched to nodes. */
 import { X509Certificate } from 'node:crypto';
 import * as assert from 'uvu/assert';
-import type { CertificateOptions } from '../../../src/security/certificates/authority.ts';
+import type { CertificateOptions } from '../../../src/cli/certificates/authority.ts';
 import type { PeerClaim } from '../../../transports/connector.ts';
 import { checkPeerCertificate, type PeerCertificateRules } from '../../../transports/peer_certificate.ts';
 import { FIRST_PROBE_ID } from '../../../transports/peer_handshake.ts';
 import { testCertificates } from '../../support/certificates.ts';
 import { test } from '../../support/suite.ts';
 
-const certificates = testCertificates();
+const certificates = await testCertificates();
 test.after(() => certificates.remove());
 
-const issue = (options: Partial<CertificateOptions>): X509Certificate =>
-  new X509Certificate(certificates.issue('db', { usage: 'node', ...options }).certificatePem);
+const issue = async (options: Partial<CertificateOptions>): Promise<X509Certificate> =>
+  new X509Certificate((await certificates.issue('db', { usage: 'node', ...options })).certificatePem);
 const rejectionReason = (
   certificate: X509Certificate | undefined,
   claim: PeerClaim,
@@ -23,8 +23,8 @@ const rejectionReason = (
 
 const peerClaim = (id: number, ...places: string[]): PeerClaim => ({ id, places });
 
-test('accepts a certificate with a node id for that node only, at any address', () => {
-  const two = issue({ uris: ['kvorum://main/2'] });
+test('accepts a certificate with a node id for that node only, at any address', async () => {
+  const two = await issue({ uris: ['kvorum://main/2'] });
   assert.is(rejectionReason(two, peerClaim(2, '10.0.0.2:7401')), undefined);
   assert.is(
     rejectionReason(two, peerClaim(3, '10.0.0.3:7401')),
@@ -35,8 +35,8 @@ test('accepts a certificate with a node id for that node only, at any address', 
   assert.is(rejectionReason(two, peerClaim(FIRST_PROBE_ID + 5)), undefined);
 });
 
-test('rejects a certificate of another cluster, even from a joining node', () => {
-  const other = issue({ uris: ['kvorum://other/2'], hosts: ['10.0.0.2'] });
+test('rejects a certificate of another cluster, even from a joining node', async () => {
+  const other = await issue({ uris: ['kvorum://other/2'], hosts: ['10.0.0.2'] });
   assert.match(
     rejectionReason(other, peerClaim(2, '10.0.0.2:7401')) ?? '',
     /it should be for kvorum:\/\/main\/2$/,
@@ -45,12 +45,15 @@ test('rejects a certificate of another cluster, even from a joining node', () =>
     rejectionReason(other, peerClaim(FIRST_PROBE_ID)) ?? '',
     /^a joining node presented .* should be for kvorum:\/\/main$/,
   );
-  assert.match(rejectionReason(issue({ uris: ['kvorum://mainly/2'] }), peerClaim(2)) ?? '', /should be/);
+  assert.match(
+    rejectionReason(await issue({ uris: ['kvorum://mainly/2'] }), peerClaim(2)) ?? '',
+    /should be/,
+  );
 });
 
-test("accepts a certificate without a node id only for the node's registered hosts", () => {
+test("accepts a certificate without a node id only for the node's registered hosts", async () => {
   for (const uris of [[], ['kvorum://main']]) {
-    const names = issue({ uris, hosts: ['db2.example', '*.dc1.example', '10.0.0.2', '::1'] });
+    const names = await issue({ uris, hosts: ['db2.example', '*.dc1.example', '10.0.0.2', '::1'] });
     for (const place of ['db2.example:1', 'x.dc1.example:1', '10.0.0.2:1', '[::1]:1', 'DB2.example.:1'])
       assert.is(rejectionReason(names, peerClaim(2, '192.0.2.1:1', place)), undefined, place);
     assert.match(
@@ -60,11 +63,11 @@ test("accepts a certificate without a node id only for the node's registered hos
     assert.is(rejectionReason(names, peerClaim(9)), undefined, 'a node that is not known yet');
   }
   // The common name does not count as a host name.
-  assert.ok(rejectionReason(issue({ commonName: 'db3.example' }), peerClaim(2, 'db3.example:1')));
+  assert.ok(rejectionReason(await issue({ commonName: 'db3.example' }), peerClaim(2, 'db3.example:1')));
 });
 
-test("also checks the peer certificate's common name or host name when configured to", () => {
-  const certificate = issue({ uris: ['kvorum://main/2'], hosts: ['peers.example'] });
+test("also checks the peer certificate's common name or host name when configured to", async () => {
+  const certificate = await issue({ uris: ['kvorum://main/2'], hosts: ['peers.example'] });
   const claim = peerClaim(2, '10.0.0.2:1');
   assert.is(
     rejectionReason(certificate, claim, { allowedCn: 'db', allowedHostname: 'peers.example' }),
@@ -74,8 +77,8 @@ test("also checks the peer certificate's common name or host name when configure
   assert.match(rejectionReason(certificate, claim, { allowedHostname: 'x.example' }) ?? '', /host x.example/);
 });
 
-test('describes a TLS verification error in readable words of bounded length', () => {
-  const long = issue({ hosts: Array.from({ length: 50 }, (_, i) => `host-${i}.example`) });
+test('describes a TLS verification error in readable words of bounded length', async () => {
+  const long = await issue({ hosts: Array.from({ length: 50 }, (_, i) => `host-${i}.example`) });
   const claim = peerClaim(2, 'db.example:1');
   assert.match(rejectionReason(undefined, claim) ?? '', /^node 2 presented no certificate/);
   assert.match(rejectionReason(long, claim, {}, 'CERT_REVOKED') ?? '', /of db, which is revoked$/);

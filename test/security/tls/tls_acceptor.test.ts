@@ -10,7 +10,7 @@ import { TlsCredentials } from '../../../src/security/tls/tls_credentials.ts';
 import { testCertificates } from '../../support/certificates.ts';
 import { test } from '../../support/suite.ts';
 
-const certificates = testCertificates();
+const certificates = await testCertificates();
 const { ca, server } = certificates;
 const credentials = new TlsCredentials({
   files: { certFile: server.certificate, keyFile: server.key, caFile: ca.certificate },

@@ -18,8 +18,8 @@ import { eventually } from '../../support/waiting.ts';
 import { sendHttp } from '../../system/malformed_requests/whole_request.ts';
 
 const DAY_MS = 86_400_000;
-const certificates = testCertificates();
-const untrustedCertificates = testCertificates();
+const certificates = await testCertificates();
+const untrustedCertificates = await testCertificates();
 const { ca, client, server, directory, revoked, revocationList } = certificates;
 const activeFiles = {
   certFile: join(directory, 'in-use.pem'),
@@ -66,7 +66,7 @@ test('the client reads and writes over TLS with a certificate given as files or 
 });
 
 test('the client fails immediately with the reason when its TLS connection is rejected', async () => {
-  const expired = certificates.issue('old', { nowMs: Date.now() - 100 * DAY_MS, days: 10 });
+  const expired = await certificates.issue('old', { nowMs: Date.now() - 100 * DAY_MS, days: 10 });
   assert.match(
     await connectError({ caFile: ca.certificate }),
     /^AUTH_FAILED the node requires a client certificate/,
@@ -159,7 +159,7 @@ test('the TLS client batches the calls of one event loop turn into few socket wr
 });
 
 test('takes the user from the client certificate when authentication is enabled', async () => {
-  const root = await connectClient(tlsOptionsFor(certificates.issue('root', {})), mixedModeNode.tcp);
+  const root = await connectClient(tlsOptionsFor(await certificates.issue('root', {})), mixedModeNode.tcp);
   await root.auth.addUser('root', 'secret');
   await root.auth.grantRole('root', 'root');
   await root.auth.addUser('ann', 'secret');
@@ -170,7 +170,10 @@ test('takes the user from the client certificate when authentication is enabled'
   await using ann = await connectClient(tlsOptionsFor(client), mixedModeNode.tcp);
   await ann.put('app/1', 'x');
   assert.is(await codeOf(ann.put('other', 'x')), 'PERMISSION_DENIED');
-  await using nobody = await connectClient(tlsOptionsFor(certificates.issue('carl', {})), mixedModeNode.tcp);
+  await using nobody = await connectClient(
+    tlsOptionsFor(await certificates.issue('carl', {})),
+    mixedModeNode.tcp,
+  );
   const refused = await failureOf(nobody.get('app/1'));
   assert.is(refused.code, 'USER_EMPTY');
   assert.match(refused.message, 'user carl of the client certificate does not exist');
@@ -211,7 +214,7 @@ test('rotates certificates without failing running calls or a watch', async () =
     }
   };
   const work = Promise.all([0, 1, 2, 3].map(worker));
-  installCertificate(certificates.issue('server-2', { usage: 'server', hosts: ['127.0.0.1'] }));
+  installCertificate(await certificates.issue('server-2', { usage: 'server', hosts: ['127.0.0.1'] }));
   await eventually('the certificate is reread', () =>
     logger.messagesAt('info').includes('reloaded TLS certificates') ? true : undefined,
   );

@@ -11,7 +11,7 @@ import { test } from '../../support/suite.ts';
 
 reuseCommandProcess();
 
-const certificates = testCertificates();
+const certificates = await testCertificates();
 const { ca, client, server } = certificates;
 const data = temporaryDirectory();
 const [clientPort, peerPort, otherPort, otherPeerPort] = await freePorts(4);

@@ -10,7 +10,7 @@ import { test } from '../../support/suite.ts';
 import { TestTime } from '../../support/test_time.ts';
 
 const DAY_MS = 86_400_000;
-const certificates = testCertificates();
+const certificates = await testCertificates();
 const { client, server, directory } = certificates;
 const [certFile, keyFile] = [join(directory, 'used.pem'), join(directory, 'used-key.pem')];
 

@@ -8,7 +8,7 @@ import { failureOf } from '../../support/outcomes.ts';
 import { skipOnWindows } from '../../support/skip.ts';
 import { test } from '../../support/suite.ts';
 
-const certificates = testCertificates();
+const certificates = await testCertificates();
 const { ca, client, server, directory, revocationList } = certificates;
 const fileOf = (name: string, content: string | Uint8Array): string => {
   const path = join(directory, name);

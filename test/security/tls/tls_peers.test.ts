@@ -6,9 +6,9 @@ import { copyFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import * as assert from 'uvu/assert';
+import type { CertificateOptions } from '../../../src/cli/certificates/authority.ts';
+import { issueRevocationList } from '../../../src/cli/certificates/revocation.ts';
 import { parseAddress } from '../../../src/foundation/address.ts';
-import type { CertificateOptions } from '../../../src/security/certificates/authority.ts';
-import { issueRevocationList } from '../../../src/security/certificates/revocation_list.ts';
 import { type CertificateFiles, testCertificates } from '../../support/certificates.ts';
 import { test } from '../../support/suite.ts';
 import { until } from '../../support/waiting.ts';
@@ -16,8 +16,8 @@ import type { TestNode } from '../../transports/conformance.ts';
 import { type Lab, scenariosOf } from '../../transports/tcp_lab.ts';
 import { closeCredentials, type TlsNodeOptions, tlsSockets } from './tls_lab.ts';
 
-const certificates = testCertificates();
-const untrustedCertificates = testCertificates();
+const certificates = await testCertificates();
+const untrustedCertificates = await testCertificates();
 const ca = certificates.ca.certificate;
 const LOOPBACK = ['127.0.0.1'];
 let issued = 0;
@@ -25,7 +25,7 @@ const nodeCertificate = (
   id: number,
   from = certificates,
   more: Partial<CertificateOptions> = {},
-): CertificateFiles =>
+): Promise<CertificateFiles> =>
   from.issue(`${++issued}`, {
     commonName: `node-${id}`,
     usage: 'node',
@@ -33,11 +33,7 @@ const nodeCertificate = (
     uris: [`kvorum://main/${id}`],
     ...more,
   });
-const [one, two, three] = [1, 2, 3].map((id) => nodeCertificate(id)) as [
-  CertificateFiles,
-  CertificateFiles,
-  CertificateFiles,
-];
+const [one, two, three] = [await nodeCertificate(1), await nodeCertificate(2), await nodeCertificate(3)];
 test.after(() => {
   closeCredentials();
   certificates.remove();
@@ -75,7 +71,7 @@ async function assertRejected(lab: Lab, from: TestNode, to: TestNode, reason: Re
 
 scenario("rejects a peer with another node's certificate and logs why at both ends", async (lab) => {
   const acceptor = await startTlsNode(lab, 1, one, { crl: certificates.revocationList });
-  const expired = nodeCertificate(7, certificates, { nowMs: Date.now() - 9 * 86_400_000, days: 2 });
+  const expired = await nodeCertificate(7, certificates, { nowMs: Date.now() - 9 * 86_400_000, days: 2 });
   const revoked = { ...certificates.revoked };
   for (const [id, files, reason] of [
     [
@@ -83,8 +79,12 @@ scenario("rejects a peer with another node's certificate and logs why at both en
       two,
       /node 3 presented the certificate of node-2 for kvorum:\/\/main\/2.* should be for kvorum:\/\/main\/3/,
     ],
-    [3, nodeCertificate(3, untrustedCertificates), /issued by a CA that the other node does not trust/],
-    [3, nodeCertificate(3, certificates, { uris: ['kvorum://other/3'] }), /should be for kvorum:\/\/main\/3/],
+    [3, await nodeCertificate(3, untrustedCertificates), /issued by a CA that the other node does not trust/],
+    [
+      3,
+      await nodeCertificate(3, certificates, { uris: ['kvorum://other/3'] }),
+      /should be for kvorum:\/\/main\/3/,
+    ],
     [7, expired, /has expired/],
     [5, revoked, /is revoked/],
   ] as const) {
@@ -114,7 +114,7 @@ scenario('rejects a dialed peer that does not present its own certificate', asyn
   await assertRejected(
     lab,
     dialer,
-    await startTlsNode(lab, 2, nodeCertificate(2, untrustedCertificates), { ca }),
+    await startTlsNode(lab, 2, await nodeCertificate(2, untrustedCertificates), { ca }),
     /a CA that the other node does not trust/,
   );
 });
@@ -180,7 +180,7 @@ scenario('renews peer connections without losing a frame when certificates are r
   a.transport.setPeer(2, address);
   b.transport.setPeer(1, a.address);
   await until(() => a.connected.has(2) && b.connected.has(1), 'both are connected');
-  live.use(nodeCertificate(1));
+  live.use(await nodeCertificate(1));
   const sent = { a: 0, b: 0 };
   await until(() => {
     for (let i = 0; i < 20; i++) {
@@ -204,7 +204,10 @@ scenario('closes both connections of a peer when its certificate is revoked', as
     peer.transport.setPeer(1, a.address);
   }
   await until(() => a.connected.size === 2 && b.connected.has(1) && c.connected.has(1), 'all are connected');
-  writeFileSync(live.crl, issueRevocationList(certificates.ca, [two.certificatePem], { nowMs: Date.now() }));
+  writeFileSync(
+    live.crl,
+    await issueRevocationList(certificates.ca, [two.certificatePem], { nowMs: Date.now() }),
+  );
   await until(() => !a.connected.has(2) && !b.connected.has(1), 'the revoked node is out');
   await until(() => /node 2 .* is revoked/.test(rejectionReasons(lab).dialer), 'it is told why');
   await c.sendWithRetry(1, [Buffer.from('still there')]);

@@ -5,8 +5,8 @@ import { transportConformance } from '../../transports/conformance.ts';
 import { tcpHarness } from '../../transports/tcp_harness.ts';
 import { closeCredentials, tlsSockets } from './tls_lab.ts';
 
-const certificates = testCertificates();
-const sharedCertificate = certificates.issue('shared', {
+const certificates = await testCertificates();
+const sharedCertificate = await certificates.issue('shared', {
   usage: 'node',
   hosts: ['127.0.0.1'],
   uris: ['kvorum://main'],

@@ -6,10 +6,10 @@ import { chmodSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { connect as connectTls } from 'node:tls';
 import * as assert from 'uvu/assert';
+import { issueRevocationList } from '../../../src/cli/certificates/revocation.ts';
 import { parseAddress } from '../../../src/foundation/address.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
 import { connect } from '../../../src/index.ts';
-import { issueRevocationList } from '../../../src/security/certificates/revocation_list.ts';
 import type { TlsOptions } from '../../../src/security/tls/tls_options.ts';
 import { type Server, type ServerOptions, startServer } from '../../../src/server/start_server.ts';
 import { requireBinaries } from '../../support/binaries.ts';
@@ -52,7 +52,7 @@ const own = (name: string, ...chain: string[]) => ({
   certFile: save(`${name}.chain`, ...[name, ...chain].map(pem)),
   keyFile: at(`${name}.key`),
 });
-const listOf = (authority: string, revoked: string[], days?: number, nowMs = Date.now()): string =>
+const listOf = (authority: string, revoked: string[], days?: number, nowMs = Date.now()): Promise<string> =>
   issueRevocationList(
     { certificatePem: pem(authority), keyPem: readFileSync(at(`${authority}.key`), 'utf8') },
     revoked.map(pem),
@@ -104,20 +104,20 @@ test('trusts an intermediate CA, but not its siblings, when the root is not in t
 test("applies the CRLs below an intermediate CA without needing the root's CRL", async () => {
   issue('team', 'issuing', AUTHORITY);
   issue('member', 'team', NODE);
-  const crlFile = save('lists', listOf('issuing', ['bob', 'team']), listOf('team', []));
+  const crlFile = save('lists', await listOf('issuing', ['bob', 'team']), await listOf('team', []));
   const trustedCaFile = save('two', pem('issuing'), pem('sibling'));
   await using node = await start({ tls: { ...own('node'), trustedCaFile, crlFile } });
   await put(node, { ...own('ann', 'issuing', 'root'), caFile });
   assert.match(await refusalOf(node, { ...own('bob'), caFile }), 'CERT_REVOKED');
   assert.match(await refusalOf(node, { ...own('member', 'team'), caFile }), 'CERT_REVOKED');
   assert.match(await refusalOf(node, { ...own('cousin'), caFile }), 'UNABLE_TO_GET_CRL');
-  save('lists', listOf('issuing', [], 1, Date.now() - 2 * 86_400_000));
+  save('lists', await listOf('issuing', [], 1, Date.now() - 2 * 86_400_000));
   await until(() => node.logger.messagesAt('warn').includes('the revocation list has expired'), 'a reload');
   assert.match(await refusalOf(node, { ...own('ann'), caFile }), 'CRL_HAS_EXPIRED');
 });
 
 test("rejects an intermediate CA revoked by the root's CRL, even when both are trusted", async () => {
-  const crlFile = save('lists', listOf('issuing', []), listOf('root', ['issuing']));
+  const crlFile = save('lists', await listOf('issuing', []), await listOf('root', ['issuing']));
   const trustedCaFile = save('both', pem('issuing'), pem('root'));
   await using node = await start({ tls: { ...own('node'), trustedCaFile, crlFile } });
   assert.match(await refusalOf(node, { ...own('ann'), caFile }), 'CERT_REVOKED');
@@ -127,7 +127,7 @@ test('accepts a revoked serial number when another CA with the same name issued 
   issue('issuing-twin', 'root', AUTHORITY);
   issue('old', 'issuing', [...NODE, '-set_serial=7']);
   issue('new', 'issuing-twin', [...NODE, '-set_serial=7']);
-  const crlFile = save('lists', listOf('issuing', ['old']), listOf('issuing-twin', []));
+  const crlFile = save('lists', await listOf('issuing', ['old']), await listOf('issuing-twin', []));
   const trustedCaFile = save('twins', pem('issuing'), pem('issuing-twin'));
   await using node = await start({ tls: { ...own('node'), trustedCaFile, crlFile } });
   await put(node, { ...own('new'), caFile });
@@ -135,9 +135,9 @@ test('accepts a revoked serial number when another CA with the same name issued 
 });
 
 test('disconnects revoked clients and peers when revoked.pem appears next to the CA file', async () => {
-  const { ca, node: first, client, revocationList, issue: issueOne, remove } = testCertificates();
+  const { ca, node: first, client, revocationList, issue: issueOne, remove } = await testCertificates();
   rmSync(revocationList);
-  const second = issueOne('node-2', { usage: 'node', hosts: ['127.0.0.1'] });
+  const second = await issueOne('node-2', { usage: 'node', hosts: ['127.0.0.1'] });
   const filesOf = ({ certificate, key }: typeof ca) => ({ certFile: certificate, keyFile: key });
   const tlsOf = (one: typeof ca) => ({ ...filesOf(one), caFile: ca.certificate });
   const files = { ...filesOf(first), trustedCaFile: ca.certificate };
@@ -157,14 +157,14 @@ test('disconnects revoked clients and peers when revoked.pem appears next to the
 
   writeFileSync(
     revocationList,
-    issueRevocationList(ca, [cert, second.certificatePem], { nowMs: Date.now() }),
+    await issueRevocationList(ca, [cert, second.certificatePem], { nowMs: Date.now() }),
   );
   const logOf = ({ logger }: typeof node): string => JSON.stringify(logger.lines);
   await until(() => socket.closed && /its certificate was revoked/.test(logOf(node)), 'the client is out');
   await until(() => /node 2 presented [^"]*which is revoked/.test(logOf(node)), 'the peer is out', 20_000);
   await until(() => /other nodes will refuse this node[^"]*revoked/.test(logOf(peer)), 'the peer knows');
   assert.match(await refusalOf(node, tlsOf(client)), '"ann": CERT_REVOKED');
-  const other = tlsOf(issueOne('eve', {}));
+  const other = tlsOf(await issueOne('eve', {}));
   await put(node, other);
   assert.match(await refusalOf(peer, other), "the node's certificate is revoked");
 
@@ -177,7 +177,7 @@ test('disconnects revoked clients and peers when revoked.pem appears next to the
 test("warns about and exports the earliest expiry, even when it is not the node certificate's", async () => {
   issue('ending', 'root', AUTHORITY, 2);
   issue('lasting', 'ending', NODE);
-  const crlFile = save('lists', listOf('issuing', [], 2));
+  const crlFile = save('lists', await listOf('issuing', [], 2));
   const cases: [string, ConfigInput][] = [
     ['intermediate certificate', { tls: own('lasting', 'ending') }],
     ['trusted authority', { peerTls: { ...own('node'), trustedCaFile: at('ending.pem') } }],

@@ -157,6 +157,7 @@ export class Cluster {
   }
 
   async startMember(member: Member, join?: string): Promise<void> {
+    const tls = await this.#options.certificates?.environment(member.slot, member.addresses);
     const { clientListen, peerListen, clientAdvertise, peerAdvertise, nats } = member.addresses;
     const place = { data: member.dataDirectory, endpoint: clientListen, peerListen };
     const words = serveArgs(place, { args: ['--config', this.#configFile] });
@@ -172,7 +173,7 @@ export class Cluster {
         KVORUM_CHAOS_CLOCK: member.clockFile,
         // In network namespaces, clients and peers are not on loopback.
         KVORUM_SERVER_INSECURE: 'yes',
-        ...this.#options.certificates?.environment(member.slot, member.addresses),
+        ...tls,
       },
       launcher: this.#options.network.commandPrefix(member.slot),
       nodeFlags: ['--import', SHIFTED_CLOCK],

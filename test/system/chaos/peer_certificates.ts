@@ -2,20 +2,21 @@
  * Issues peer certificates for a chaos round. Each names the node's host, because a joining node has no ID
  * yet.
  */
-import { type TestCertificates, testCertificates } from '../../support/certificates.ts';
+import type { TestCertificates } from '../../support/certificates.ts';
 import type { Addresses } from './network.ts';
 
 export class PeerCertificates {
-  readonly #certificates: TestCertificates = testCertificates();
+  readonly #certificates: TestCertificates;
 
-  constructor() {
+  constructor(certificates: TestCertificates) {
+    this.#certificates = certificates;
     process.on('exit', () => this.#certificates.remove());
   }
 
   /** Issues a certificate for a node and returns its TLS settings as environment variables. */
-  environment(slot: number, { peerAdvertise }: Addresses): NodeJS.ProcessEnv {
+  async environment(slot: number, { peerAdvertise }: Addresses): Promise<NodeJS.ProcessEnv> {
     const host = peerAdvertise.slice(0, peerAdvertise.lastIndexOf(':'));
-    const made = this.#certificates.issue(`slot-${slot}`, {
+    const made = await this.#certificates.issue(`slot-${slot}`, {
       usage: 'node',
       hosts: [host],
       uris: ['kvorum://main'],

@@ -9,6 +9,7 @@
 import { cpSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { findBinary } from '../../support/binaries.ts';
+import { testCertificates } from '../../support/certificates.ts';
 import { SeededRandom } from '../../support/random.ts';
 import { Workload } from './clients.ts';
 import { Cluster } from './cluster.ts';
@@ -74,7 +75,6 @@ class Round {
   readonly #recorder = new Recorder();
   readonly #random: SeededRandom;
   readonly #notes: string[] = [];
-  readonly #certificates: PeerCertificates | undefined;
   #network: Network | undefined;
   #cluster: Cluster | undefined;
   #workload: Workload | undefined;
@@ -85,7 +85,6 @@ class Round {
     this.#plan = plan;
     this.#directory = directory;
     this.#random = new SeededRandom(plan.seed);
-    this.#certificates = plan.tls ? new PeerCertificates() : undefined;
   }
 
   async run(): Promise<void> {
@@ -140,7 +139,7 @@ class Round {
       config: plan.config,
       nodes: plan.nodes,
       smallDisks: new Set(problem === undefined ? slots : []),
-      certificates: this.#certificates,
+      certificates: plan.tls ? new PeerCertificates(await testCertificates()) : undefined,
       note: (text) => this.#note(text),
       now: () => this.#recorder.now(),
     });

@@ -154,7 +154,7 @@ test("the plain manifests run with the manual's certificate, including a pod tha
   const manifests = parseManifests(readFileSync(PLAIN_MANIFESTS_PATH, 'utf8'));
   const { pods, image, files, mayJoin } = clusterOf(manifests, 4);
   const folder = temporaryDirectory();
-  initFolder(folder, { hosts: ['*.kvorum-peers.stores.svc', 'kvorum.stores.svc'] });
+  await initFolder(folder, { hosts: ['*.kvorum-peers.stores.svc', 'kvorum.stores.svc'] });
   const read = (stem: string): string => readFileSync(join(folder, `${stem}.pem`), 'utf8');
   writeSecret(
     join(files, 'kvorum-tls'),

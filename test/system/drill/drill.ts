@@ -86,7 +86,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
 
   const prometheus = await Prometheus.start(
     binaries.prometheus,
-    writeExampleConfig(nodes.directory, { ...nodes, ...nodes.clientFiles('prometheus') }),
+    writeExampleConfig(nodes.directory, { ...nodes, ...(await nodes.clientFiles('prometheus')) }),
   );
   await report.step('Watched by a Prometheus', async (tell) => {
     await eventually('three nodes in Prometheus', async () =>
@@ -99,7 +99,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
   const objects = await startSeaweed(binaries.weed);
   const archive = 's3://bucket/drill';
   const backup = new Command(
-    [...nodes.flagsOf('root'), 'backup', 'start', '--to', archive, '--log-every', '1s'],
+    [...(await nodes.flagsOf('root')), 'backup', 'start', '--to', archive, '--log-every', '1s'],
     { env: objects.env },
   );
   await report.step('Backed up to an object store', async (tell) => {
@@ -148,7 +148,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     await run.ok(['recover', nodes.dataOf(3), '--yes']);
     await nodes.start(3, { security: 'require', bootstrap: [] });
     for (const place of [1, 2]) {
-      await nodes.start(place, { security: 'require', bootstrap: nodes.joinArgs(3) });
+      await nodes.start(place, { security: 'require', bootstrap: await nodes.joinArgs(3) });
     }
     await eventually('three voters', async () => {
       const { members } = JSON.parse(await run.ok(['member', 'list', '--json'])) as { members: MemberInfo[] };
@@ -187,8 +187,8 @@ interface Commands {
 }
 
 function commandsOf(nodes: DrilledNodes): Commands {
-  const any: Commands['any'] = (args, env = {}) =>
-    kvorum([...nodes.flagsOf('root'), ...args], { env, limitMs: 120_000 });
+  const any: Commands['any'] = async (args, env = {}) =>
+    kvorum([...(await nodes.flagsOf('root')), ...args], { env, limitMs: 120_000 });
   return {
     any,
     async ok(args, env) {
@@ -200,14 +200,16 @@ function commandsOf(nodes: DrilledNodes): Commands {
 }
 
 /** Connects as a user. With `certificate`, connects over TLS as the user that the certificate names. */
-function open(
+async function open(
   nodes: DrilledNodes,
   as: { readonly user?: string; readonly password?: string },
   certificate?: string,
 ): Promise<Store> {
   const { endpoints } = nodes;
   const tls =
-    certificate === undefined ? {} : { tls: { caFile: nodes.caFile, ...nodes.clientFiles(certificate) } };
+    certificate === undefined
+      ? {}
+      : { tls: { caFile: nodes.caFile, ...(await nodes.clientFiles(certificate)) } };
   const { user, password } = as;
   const login = password === undefined ? {} : { user: user!, password };
   return eventually('a store', () => connect({ endpoints, timeoutMs: CALL_LIMIT_MS, ...tls, ...login }));

@@ -8,7 +8,7 @@ import {
   type CertificateAndKey,
   issueCertificate,
   makeAuthority,
-} from '../../../src/security/certificates/authority.ts';
+} from '../../../src/cli/certificates/authority.ts';
 import type { MemberOptions } from '../../support/process_cluster.ts';
 import { type ServedCluster, servedCluster } from '../../support/processes.ts';
 
@@ -35,9 +35,10 @@ export class DrilledNodes {
   readonly directory: string;
   readonly endpoints: readonly string[];
   readonly caFile: string;
-  readonly #authority: CertificateAndKey = makeAuthority({ name: 'drill', nowMs: Date.now() });
+  readonly #authority: CertificateAndKey;
 
-  private constructor(cluster: ServedCluster) {
+  private constructor(cluster: ServedCluster, authority: CertificateAndKey) {
+    this.#authority = authority;
     this.cluster = cluster;
     this.directory = cluster.directory;
     this.endpoints = cluster.endpoints;
@@ -46,7 +47,8 @@ export class DrilledNodes {
   }
 
   static async create(): Promise<DrilledNodes> {
-    return new DrilledNodes(await servedCluster(IDS.length, START_LIMIT_MS));
+    const authority = await makeAuthority({ name: 'drill', nowMs: Date.now() });
+    return new DrilledNodes(await servedCluster(IDS.length, START_LIMIT_MS), authority);
   }
 
   dataOf(place: number): string {
@@ -60,7 +62,7 @@ export class DrilledNodes {
   /** Starts the node in one of the three slots and waits until it listens. */
   async start(place: number, { security, ...options }: StartOptions): Promise<void> {
     mkdirSync(this.dataOf(place), { recursive: true, mode: 0o700 });
-    await this.cluster.start(place, { ...options, config: this.#config(place, security) });
+    await this.cluster.start(place, { ...options, config: await this.#config(place, security) });
   }
 
   /** Simulates the loss of a machine and its disk. */
@@ -71,30 +73,30 @@ export class DrilledNodes {
   }
 
   /** Issues a client certificate for a user. */
-  clientFiles(user: string): CertificateFiles {
+  clientFiles(user: string): Promise<CertificateFiles> {
     return this.#issue(`client-${user}`, { commonName: user, usage: 'client' });
   }
 
   /** Returns the CLI flags for connecting to the nodes as `user`. */
-  flagsOf(user: string): string[] {
-    const { certFile, keyFile } = this.clientFiles(user);
+  async flagsOf(user: string): Promise<string[]> {
+    const { certFile, keyFile } = await this.clientFiles(user);
     const endpoints = ['--endpoints', this.endpoints.join()];
     return [...endpoints, '--cacert', this.caFile, '--cert', certFile, '--key', keyFile];
   }
 
   /** Returns the flags with which a new node joins through the node in slot `through`. */
-  joinArgs(through: number): string[] {
-    const { certFile, keyFile } = this.clientFiles('root');
+  async joinArgs(through: number): Promise<string[]> {
+    const { certFile, keyFile } = await this.clientFiles('root');
     return [
       ...['--join', this.endpoints[through - 1]!],
       ...['--cacert', this.caFile, '--cert', certFile, '--key', keyFile],
     ];
   }
 
-  #config(place: number, security: TlsMode): Record<string, unknown> {
+  async #config(place: number, security: TlsMode): Promise<Record<string, unknown>> {
     if (security === 'off') return {};
     // A replacement node gets a new id, so the certificate names only the host.
-    const { certFile, keyFile } = this.#issue(`node-${place}`, {
+    const { certFile, keyFile } = await this.#issue(`node-${place}`, {
       commonName: `node-${place}`,
       usage: 'node',
       hosts: [HOST, 'localhost'],
@@ -103,8 +105,11 @@ export class DrilledNodes {
     return { tls: files, peerTls: files, audit: { directory: this.auditOf(place) } };
   }
 
-  #issue(name: string, options: Omit<Parameters<typeof issueCertificate>[1], 'nowMs'>): CertificateFiles {
-    const made = issueCertificate(this.#authority, { ...options, nowMs: Date.now() });
+  async #issue(
+    name: string,
+    options: Omit<Parameters<typeof issueCertificate>[1], 'nowMs'>,
+  ): Promise<CertificateFiles> {
+    const made = await issueCertificate(this.#authority, { ...options, nowMs: Date.now() });
     const [certFile, keyFile] = [
       join(this.directory, `${name}.pem`),
       join(this.directory, `${name}-key.pem`),

@@ -87,7 +87,6 @@ const NOT_SIMULATED = [
   'src/readers.ts',
   'src/security/bcrypt.ts',
   'src/security/bcrypt_worker.ts',
-  'src/security/certificates/',
   'src/security/jwt/',
   'src/security/tls/',
   'src/storage/disk/node_retries.ts',

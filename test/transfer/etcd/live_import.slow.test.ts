@@ -278,7 +278,7 @@ if (binaries !== undefined) {
     });
 
   test('reaches an etcd that demands a client certificate', async () => {
-    const { ca, server, client, remove } = testCertificates();
+    const { ca, server, client, remove } = await testCertificates();
     const [plain, secure] = [await freePort(), await freePort()];
     const tls = ['--cert-file', server.certificate, '--key-file', server.key, '--client-cert-auth'];
     const etcd = await gatewayOf(

@@ -9,14 +9,14 @@ import {
   type CertificateAndKey,
   issueCertificate,
   makeAuthority,
-} from '../../../src/security/certificates/authority.ts';
+} from '../../../src/cli/certificates/authority.ts';
+import { issueRevocationList } from '../../../src/cli/certificates/revocation.ts';
 import { namesOf } from '../../../src/security/certificates/names.ts';
 import { pemBlocks } from '../../../src/security/certificates/pem.ts';
-import { issueRevocationList } from '../../../src/security/certificates/revocation_list.ts';
 import { testCertificates } from '../../support/certificates.ts';
 import { test } from '../../support/suite.ts';
 
-const certificates = testCertificates();
+const certificates = await testCertificates();
 const { ca, node, client, revoked, issue } = certificates;
 const nowMs = Date.now();
 const DAY_MS = 86_400_000;
@@ -58,7 +58,7 @@ async function handshake(
   return answer;
 }
 
-const revocations = issueRevocationList(ca, [revoked.certificatePem], { nowMs });
+const revocations = await issueRevocationList(ca, [revoked.certificatePem], { nowMs });
 const serverOptions = { ...certAndKey(node), ca: ca.certificatePem, crl: revocations };
 
 test('identifies a TLS client by name, and rejects revoked, expired and untrusted certificates', async () => {
@@ -67,10 +67,10 @@ test('identifies a TLS client by name, and rejects revoked, expired and untruste
   assert.is(await from(client), 'ann');
   assert.is(await from(node), 'node-1');
   assert.is(await from(revoked), 'CERT_REVOKED');
-  assert.is(await from(issue('late', { nowMs: nowMs - 10 * DAY_MS, days: 9 })), 'CERT_HAS_EXPIRED');
+  assert.is(await from(await issue('late', { nowMs: nowMs - 10 * DAY_MS, days: 9 })), 'CERT_HAS_EXPIRED');
   assert.is(await from(certificates.server), 'INVALID_PURPOSE');
-  const stranger = makeAuthority({ name: 'test authority', nowMs });
-  const foreign = issueCertificate(stranger, { commonName: 'ann', usage: 'client', nowMs });
+  const stranger = await makeAuthority({ name: 'test authority', nowMs });
+  const foreign = await issueCertificate(stranger, { commonName: 'ann', usage: 'client', nowMs });
   assert.is(await from(foreign), 'UNABLE_TO_VERIFY_LEAF_SIGNATURE');
   const strict = { ...serverOptions, rejectUnauthorized: true };
   assert.is(await handshake(strict, { ...certAndKey(client), ca: ca.certificatePem }), 'ann');
@@ -84,10 +84,10 @@ test('a TLS client rejects a server with the wrong name or a client-only certifi
 });
 
 test('trusts both CAs, each with its own CRL, during CA rotation', async () => {
-  const next = makeAuthority({ name: 'test authority', nowMs });
-  const later = issueCertificate(next, { commonName: 'eve', usage: 'client', nowMs });
+  const next = await makeAuthority({ name: 'test authority', nowMs });
+  const later = await issueCertificate(next, { commonName: 'eve', usage: 'client', nowMs });
   const trusted = ca.certificatePem + next.certificatePem;
-  const lists = revocations + issueRevocationList(next, [], { nowMs });
+  const lists = revocations + (await issueRevocationList(next, [], { nowMs }));
   // Node 20 reads only the first CRL in a PEM string.
   const crl = pemBlocks(lists).map(({ pem }) => pem);
   const both = { ...certAndKey(node), ca: trusted, crl };
