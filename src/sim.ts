@@ -27,7 +27,6 @@ export { resultText, sceneOfResult } from './sim/history/report.ts';
 export type { Scene, SceneArrow, SceneOperation } from './sim/history/scene.ts';
 export type { Violation as LinearizabilityViolation } from './sim/history/search/violation.ts';
 export type { TxnAnomaly } from './sim/history/transactions/txn_graph.ts';
-export type { BrokerLimits } from './sim/machines/message_broker.ts';
 export type { LinkFault } from './sim/machines/node_network.ts';
 export type { DiskSpeed, SimDisk } from './sim/machines/sim_disk.ts';
 export type { NodeStateName, SimNode } from './sim/machines/sim_node.ts';

@@ -3,7 +3,7 @@ import { Scheduler } from '../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MachineClock, SimProcess } from '../../src/sim/core/sim_process.ts';
 import { Trace } from '../../src/sim/core/trace.ts';
-import { type BrokerLimits, MessageBroker } from '../../src/sim/machines/message_broker.ts';
+import { type BrokerLimits, MessageBroker } from './harness/machines/message_broker.ts';
 
 export class BrokerLab {
   readonly scheduler = new Scheduler();

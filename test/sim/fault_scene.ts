@@ -1,9 +1,11 @@
 /** A small simulated cluster into which a test injects faults directly. */
+
 import * as assert from 'uvu/assert';
-import type { BrokerLimits } from '../../src/sim/machines/message_broker.ts';
 import { World } from '../../src/sim/world.ts';
 import type { FaultStep } from './harness/faults/fault_plan.ts';
 import { Hazards } from './harness/faults/hazards.ts';
+import { throughBroker } from './harness/machines/bus_network.ts';
+import type { BrokerLimits } from './harness/machines/message_broker.ts';
 
 /** A fault step without its id and start time. */
 export type FaultSpec = FaultStep extends infer Step
@@ -26,7 +28,7 @@ export async function scene(
   play: (scene: Scene) => Promise<void>,
   broker?: BrokerLimits,
 ): Promise<void> {
-  const world = new World({ seed: 5, nodes, broker, record: true });
+  const world = new World({ seed: 5, nodes, network: broker && throughBroker(broker), record: true });
   const hazards = new Hazards(world);
   let id = 0;
   await world.run(async () => {

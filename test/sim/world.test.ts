@@ -35,4 +35,9 @@ test('a simulated cluster gives the same trace for the same seed, whatever ran i
   assert.is(await scenarioHash(2), other);
 });
 
+test('refuses an option that a world does not have', () => {
+  for (const name of ['broker', 'slowReads', 'node'])
+    assert.throws(() => new World({ seed: 1, [name]: true }), new RegExp(`World.*\\b${name}\\b`));
+});
+
 test.run();

@@ -6,11 +6,11 @@
 import * as assert from 'uvu/assert';
 import { messageOf } from '../../src/foundation/errors.ts';
 import type { SimProcess } from '../../src/sim/core/sim_process.ts';
-import type { MessageBroker } from '../../src/sim/machines/message_broker.ts';
 import type { PeerConnector } from '../../transports/connector.ts';
 import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { BrokerLab } from '../sim/broker_lab.ts';
+import type { MessageBroker } from '../sim/harness/machines/message_broker.ts';
 import { firstSeed } from '../support/budget.ts';
 import { test } from '../support/suite.ts';
 

@@ -1,7 +1,4 @@
-/**
- * The interface of the network between simulated nodes, used by the world, faults and checks. It is
- * implemented by direct links (peer_network.ts) and by a message broker (bus_network.ts).
- */
+/** The interface of the network between simulated nodes. peer_network.ts implements it by direct links. */
 import type { Transport } from '../../../transports/transport.ts';
 import type { Identity } from '../../node/directory/identity.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -49,6 +46,8 @@ export interface FrameObserver {
 export interface NodeNetwork {
   /** Observes every frame between nodes. */
   observer: FrameObserver | undefined;
+  /** Returns a machine's peer address. */
+  addressOf(host: string): string;
   transport(identity: Identity, address: string, process: SimProcess): NodeTransport;
   /** Replaces the fault on the link from one node to another. */
   setLink(from: NodeId, to: NodeId, fault: LinkFault): void;

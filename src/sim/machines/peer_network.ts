@@ -77,6 +77,10 @@ export class PeerNetwork implements NodeNetwork, MemoryLinks<SimProcess> {
   }
 
   /** Creates the network endpoint of one node incarnation. */
+  addressOf(host: string): string {
+    return `${host}:7401`;
+  }
+
   transport({ nodeId }: Identity, address: string, process: SimProcess): NodeTransport {
     return new MemoryTransport<SimProcess>(this, nodeId, address, process);
   }

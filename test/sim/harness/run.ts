@@ -7,13 +7,13 @@
  * - Violations are returned in the result and never thrown.
  * - A run leaves no state behind in the process.
  */
+
 import { asError, isError } from '../../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
 import { SimulationError } from '../../../src/sim/core/scheduler.ts';
 import { SeededRandom } from '../../../src/sim/core/seeded_random.ts';
 import { SIM_EPOCH_MS } from '../../../src/sim/core/sim_process.ts';
 import type { TraceEvent } from '../../../src/sim/core/trace.ts';
-import type { BrokerLimits } from '../../../src/sim/machines/message_broker.ts';
 import { mergeSettings } from '../../../src/sim/machines/sim_config.ts';
 import { World } from '../../../src/sim/world.ts';
 import type { Violation } from './events/observations.ts';
@@ -37,6 +37,9 @@ import type { Recorder } from './load/recorder.ts';
 import { SimReplica } from './load/replica_machine.ts';
 import { SCHEDULING_MS, Scheduling } from './load/scheduling.ts';
 import { Workload } from './load/workload.ts';
+import { throughBroker } from './machines/bus_network.ts';
+import type { BrokerLimits } from './machines/message_broker.ts';
+import { SlowReads } from './machines/slow_reads.ts';
 
 /** The options of `runSeed`. */
 export interface RunOptions {
@@ -174,6 +177,7 @@ class Run {
   readonly #scheduling: Scheduling | undefined;
   readonly #disturbances: Disturbances;
   readonly #random: SeededRandom;
+  readonly #slowReads: SlowReads | undefined;
   readonly #admin: Login | undefined;
   readonly #orderCounts: Record<string, number> = {};
   readonly #orderedGapMs: number;
@@ -214,12 +218,15 @@ class Run {
     this.#plan = addsFaults ? withQueueFaults(plan, random.fork('queue faults'), scope) : plan;
     const config = mergeSettings(drawConfig(random.fork('config')), options.config);
     const admin = parts.has('rights') ? ROOT_LOGIN : undefined;
+    this.#slowReads = parts.has('pages')
+      ? new SlowReads(new SeededRandom(seed).fork('slow reads'))
+      : undefined;
     const world = new World({
       seed,
       nodes: this.#nodes,
       config,
-      broker,
-      slowReads: parts.has('pages'),
+      network: broker && throughBroker(broker),
+      readPacer: this.#slowReads,
       record: options.record,
       admin,
     });
@@ -292,7 +299,7 @@ class Run {
     if (this.#hasReplicas) void ordered.addReplica();
     void ordered.run(this.#orderedGapMs, true);
     await Promise.all([this.#scheduling?.run(), workload.done.then(() => ordered.stop())]);
-    if (this.#world.slowReads !== undefined) this.#world.slowReads.pauses = false;
+    if (this.#slowReads !== undefined) this.#slowReads.pauses = false;
     const endDisturbance = this.#disturbances.begin();
     await hazards.end({
       majorityFirst: this.#random.fork('majority').chance(0.5),

@@ -48,7 +48,13 @@ export class ModuleGraph {
 
   static async read(build: string): Promise<ModuleGraph> {
     const texts = new Map<string, string>();
-    for (const folder of ['src', 'transports', 'test/system/operator', 'test/system/months']) {
+    for (const folder of [
+      'src',
+      'transports',
+      'test/sim/harness',
+      'test/system/operator',
+      'test/system/months',
+    ]) {
       for (const name of await readdir(join(build, folder), { recursive: true })) {
         const file = join(folder, name);
         if (file.endsWith('.js')) texts.set(file, await readFile(join(build, file), 'utf8'));

@@ -155,7 +155,7 @@ const RESERVED: readonly [pattern: RegExp, places: readonly string[], instead: s
   ],
   [
     /\bhealth [!=]== '[A-Z_]+'/g,
-    ['src/service/condition.ts', 'src/sim/', 'src/console/'],
+    ['src/service/condition.ts', 'src/console/'],
     'read the condition with src/service/condition.ts',
   ],
   [

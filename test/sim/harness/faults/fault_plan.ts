@@ -12,8 +12,8 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../../../src/foundation/errors.ts';
-import type { ConfigInput } from '../../../../src/foundation/settings/config.ts';
-import { isSimConfig } from '../../../../src/sim/machines/sim_config.ts';
+import { type ConfigInput, parseConfig } from '../../../../src/foundation/settings/config.ts';
+import { simConfig } from '../../../../src/sim/machines/sim_config.ts';
 import type { LOSS_RULES } from '../../../../src/storage/disk/memory_disk_nodes.ts';
 
 const MAX_STEPS = 10_000;
@@ -230,3 +230,15 @@ export const IRRITATION_KINDS = [
  * leads, a handover, or a rolling restart.
  */
 export type IrritationKind = (typeof IRRITATION_KINDS)[number];
+
+/** Whether a simulated node can be started with these settings. */
+function isSimConfig(input: unknown): input is ConfigInput {
+  try {
+    parseConfig(input);
+    simConfig(input as ConfigInput);
+    return true;
+  } catch (error) {
+    if (error instanceof KvError) return false;
+    throw error;
+  }
+}

@@ -6,10 +6,12 @@
  * - Overlapping steps combine, and disk damage stays within the budget.
  * - A step that does not apply when it is due is skipped, with the reason in the trace.
  */
+
 import { asError, KvError, messageOf } from '../../../../src/foundation/errors.ts';
 import type { NodeId } from '../../../../src/raft/types.ts';
 import type { SimNode } from '../../../../src/sim/machines/sim_node.ts';
 import type { World } from '../../../../src/sim/world.ts';
+import { BusNetwork } from '../machines/bus_network.ts';
 import type { DamageBudget } from './damage_budget.ts';
 import {
   copyDirectory,
@@ -66,7 +68,7 @@ export class Faults {
     this.#budget = budget;
     this.#keeper = keeper;
     this.#clients = new ClientFaults(world);
-    this.#broker = world.broker && new BrokerFaults(world.broker);
+    this.#broker = world.network instanceof BusNetwork ? new BrokerFaults(world.network.broker) : undefined;
     this.#restarts = new Restarts(world, budget, keeper);
     this.#links = new LinkEffects(world);
   }

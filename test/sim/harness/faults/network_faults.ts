@@ -3,10 +3,10 @@
  * combine.
  */
 import type { NodeId } from '../../../../src/raft/types.ts';
-import type { AccessFault, MessageBroker } from '../../../../src/sim/machines/message_broker.ts';
 import { HEALTHY, type LinkFault } from '../../../../src/sim/machines/node_network.ts';
 import type { StreamFault } from '../../../../src/sim/machines/streams.ts';
 import type { World } from '../../../../src/sim/world.ts';
+import type { AccessFault, MessageBroker } from '../machines/message_broker.ts';
 import type { FaultKind, FaultStep } from './fault_plan.ts';
 
 const CUT: LinkFault = { blocked: true };

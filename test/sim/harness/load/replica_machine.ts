@@ -77,7 +77,7 @@ export class SimReplica {
     const logger = { ...traceLogger(world.trace, name), info };
     const parts = { disk: this.disk.view(process), path: 'replica', config, ports, logger, cluster };
     const replica = await ApplicationReplica.open({ ...parts, maxStaleMs: options.maxStaleMs });
-    replica.copy.engine.readPace = world.slowReads?.paceOn(ports.timers);
+    replica.copy.engine.readPace = world.readPacer?.paceOn(ports.timers);
     this.#open = { replica, channel: new ReplicaChannel(replica, cluster, config.limits.maxSessionResults) };
     return lastCopyBegan !== undefined;
   }

@@ -7,14 +7,15 @@
  *
  * Invariant: only reads of the workload's plain keys pause. Checkers hold expiry and queues to deadlines.
  */
-import type { Timers } from '../../foundation/ports.ts';
-import { compareKeys, type KeyRange } from '../../foundation/record.ts';
-import { sleep } from '../../foundation/sleep.ts';
-import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
-import type { ReadPace } from '../../storage/engine/engine_pages.ts';
-import { TablesTree } from '../../storage/tables/tables_tree.ts';
-import type { Tree } from '../../storage/tree.ts';
-import type { SeededRandom } from '../core/seeded_random.ts';
+import type { Timers } from '../../../../src/foundation/ports.ts';
+import { compareKeys, type KeyRange } from '../../../../src/foundation/record.ts';
+import { sleep } from '../../../../src/foundation/sleep.ts';
+import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../../../src/kv/model/keyspace.ts';
+import type { SeededRandom } from '../../../../src/sim/core/seeded_random.ts';
+import type { ReadPacer } from '../../../../src/sim/machines/sim_node.ts';
+import type { ReadPace } from '../../../../src/storage/engine/engine_pages.ts';
+import { TablesTree } from '../../../../src/storage/tables/tables_tree.ts';
+import type { Tree } from '../../../../src/storage/tree.ts';
 
 const keyOf = (text: string): Uint8Array => storedKey(new TextEncoder().encode(text));
 /** The prefixes k/, l/ and n/. */
@@ -25,7 +26,7 @@ const SLOW_PAGE_CHANCE = 0.2;
 const SCATTERED_CHANCE = 0.3;
 const SCATTERED_TABLES = 100;
 
-export class SlowReads {
+export class SlowReads implements ReadPacer {
   /** Clear it to end the pauses. */
   pauses = true;
   readonly #random: SeededRandom;
@@ -40,7 +41,6 @@ export class SlowReads {
     this.#maxPauseMs = random.pick([20, 100, 300]);
   }
 
-  /** Returns the `readPace` of an engine whose process has these timers. */
   paceOn(timers: Timers): (range: KeyRange, tree: Tree) => ReadPace {
     const random = this.#random;
     const pause = (): Promise<void> => sleep({ timers }, random.int(1, this.#maxPauseMs));

@@ -5,19 +5,14 @@
  * The network tracks every frame from `send` to delivery and reports unexpected frames to its observer.
  */
 
-import { NatsConnector } from '../../../transports/nats.ts';
-import { StreamTransport } from '../../../transports/stream_transport.ts';
-import { joinParts, type TransportEvents, type TransportStats } from '../../../transports/transport.ts';
-import { natsNameOf } from '../../foundation/address.ts';
-import type { Bus } from '../../foundation/nats/bus.ts';
-import { VACANT_RETRY_MS } from '../../node/checks/fork_check.ts';
-import type { Identity } from '../../node/directory/identity.ts';
-import type { NodeId } from '../../raft/types.ts';
-import { crc32 } from '../../storage/crc32.ts';
-import type { SimProcess } from '../core/sim_process.ts';
-import type { Trace } from '../core/trace.ts';
-import { describeFrame } from './frame_text.ts';
-import type { MessageBroker } from './message_broker.ts';
+import { natsAddress, natsNameOf } from '../../../../src/foundation/address.ts';
+import type { Bus } from '../../../../src/foundation/nats/bus.ts';
+import { VACANT_RETRY_MS } from '../../../../src/node/checks/fork_check.ts';
+import type { Identity } from '../../../../src/node/directory/identity.ts';
+import type { NodeId } from '../../../../src/raft/types.ts';
+import type { SimProcess } from '../../../../src/sim/core/sim_process.ts';
+import type { Trace } from '../../../../src/sim/core/trace.ts';
+import { describeFrame } from '../../../../src/sim/machines/frame_text.ts';
 import {
   type FrameObserver,
   HEALTHY,
@@ -26,7 +21,13 @@ import {
   linkKey,
   type NodeNetwork,
   type NodeTransport,
-} from './node_network.ts';
+} from '../../../../src/sim/machines/node_network.ts';
+import type { WorldOptions } from '../../../../src/sim/world.ts';
+import { crc32 } from '../../../../src/storage/crc32.ts';
+import { NatsConnector } from '../../../../transports/nats.ts';
+import { StreamTransport } from '../../../../transports/stream_transport.ts';
+import { joinParts, type TransportEvents, type TransportStats } from '../../../../transports/transport.ts';
+import { type BrokerLimits, MessageBroker } from './message_broker.ts';
 
 const CLUSTER = 'sim';
 
@@ -37,9 +38,15 @@ interface SentFrame {
   readonly sizeBytes: number;
 }
 
+/** Returns the `network` of a `World` whose nodes talk through a broker with these limits. */
+export function throughBroker(limits: BrokerLimits): WorldOptions['network'] {
+  return (scheduler, trace, random) =>
+    new BusNetwork(new MessageBroker(scheduler, trace, random.fork('broker'), limits), trace);
+}
+
 export class BusNetwork implements NodeNetwork {
   observer: FrameObserver | undefined;
-  readonly #broker: MessageBroker;
+  readonly broker: MessageBroker;
   readonly #trace: Trace;
   readonly #links = new Map<string, LinkFault>();
   /** In-flight frames per link, oldest first. A lost frame stays until a later one arrives. */
@@ -47,15 +54,19 @@ export class BusNetwork implements NodeNetwork {
   #frames = 0;
 
   constructor(broker: MessageBroker, trace: Trace) {
-    this.#broker = broker;
+    this.broker = broker;
     this.#trace = trace;
+  }
+
+  addressOf(host: string): string {
+    return natsAddress(host);
   }
 
   transport(identity: Identity, address: string, process: SimProcess): NodeTransport {
     const name = natsNameOf(address);
     if (name === undefined) throw new Error(`${address} is no address of a message broker`);
     const { ports } = process;
-    const bus = this.#broker.bus(process);
+    const bus = this.broker.bus(process);
     const transport = new StreamTransport({
       id: identity.nodeId,
       clusterId: identity.clusterId,
@@ -63,13 +74,13 @@ export class BusNetwork implements NodeNetwork {
       ports,
       vacantRetryMs: VACANT_RETRY_MS,
     });
-    const end = (powerLost: boolean): void => this.#broker.processEnded(process, powerLost);
+    const end = (powerLost: boolean): void => this.broker.processEnded(process, powerLost);
     return new ObservedTransport({ network: this, id: identity.nodeId, transport, bus, end });
   }
 
   setLink(from: NodeId, to: NodeId, fault: LinkFault): void {
     this.#links.set(linkKey(from, to), fault);
-    this.#broker.setRoute(laneOf(from), laneOf(to), fault);
+    this.broker.setRoute(laneOf(from), laneOf(to), fault);
   }
 
   fault(from: NodeId, to: NodeId): LinkFault {
@@ -78,7 +89,7 @@ export class BusNetwork implements NodeNetwork {
 
   heal(): void {
     this.#links.clear();
-    this.#broker.heal();
+    this.broker.heal();
   }
 
   /** @internal Called when a transport accepts a frame. */

@@ -10,16 +10,21 @@
  * disconnected as a slow consumer. Messages are copied, so processes share no memory.
  */
 
-import type { Bus, BusMessage, BusSubscription, PublishOptions } from '../../foundation/nats/bus.ts';
-import { crc32 } from '../../storage/crc32.ts';
-import type { Scheduler } from '../core/scheduler.ts';
-import type { SeededRandom } from '../core/seeded_random.ts';
-import type { SimProcess } from '../core/sim_process.ts';
-import type { Trace } from '../core/trace.ts';
-import { Bottleneck } from './bottleneck.ts';
-import { HEALTHY, type LinkFault, linkKey } from './node_network.ts';
+import type {
+  Bus,
+  BusMessage,
+  BusSubscription,
+  PublishOptions,
+} from '../../../../src/foundation/nats/bus.ts';
+import type { Scheduler } from '../../../../src/sim/core/scheduler.ts';
+import type { SeededRandom } from '../../../../src/sim/core/seeded_random.ts';
+import type { SimProcess } from '../../../../src/sim/core/sim_process.ts';
+import type { Trace } from '../../../../src/sim/core/trace.ts';
+import { Bottleneck } from '../../../../src/sim/machines/bottleneck.ts';
+import { HEALTHY, type LinkFault, linkKey } from '../../../../src/sim/machines/node_network.ts';
+import { crc32 } from '../../../../src/storage/crc32.ts';
 
-/** The limits of the simulated message broker, for the `broker` option of `World`. */
+/** The limits of the simulated message broker. */
 export interface BrokerLimits {
   readonly maxPayloadBytes: number;
   /** A client that has more than this to read is disconnected. */
