@@ -2,11 +2,9 @@
  * A node's condition, and its spelling in the node's status. Probes, metrics, peers and the command all read
  * it with `conditionOf`. src/node/condition/ decides what the condition is.
  *
- * `health` names only the gravest trouble, so `metrics` lists each one. Every release passes those through.
+ * `health` names only the gravest trouble, so `metrics` lists each one.
  *
- *     condition{PART="STATE"}     1 for each part that is not in its first state; absent before 0.7.0
- *     storage_reclaiming_space    1 while `space` is `reclaiming`; older peers read it
- *     stands_aside                1 while `candidacy` is `aside`; older peers read it
+ *     condition{PART="STATE"}     1 for each part that is not in its first state
  */
 import type { NodeStatus } from '../wire/messages/messages.ts';
 
@@ -51,40 +49,18 @@ export function healthOf(condition: Condition, failureCode = 'INTERNAL'): string
 
 export const isHealthy = (condition: Condition): boolean => healthOf(condition) === 'ok';
 
-/** What the health alone tells. Any other health is the code of a failure. */
-const BY_HEALTH = new Map<string, Partial<Condition>>([
-  ['ok', {}],
-  ['REMOVED', { life: 'removed' }],
-  ['CORRUPT', { data: 'repairing' }],
-  ['NO_SPACE', { space: 'full' }],
-  ['DISK_STALLED', { pace: 'stalled' }],
-  ['UNAVAILABLE', { data: 'missing' }],
-]);
-const RECLAIMING_METRIC = 'storage_reclaiming_space';
-const ASIDE_METRIC = 'stands_aside';
-
 const metricOf = (part: Part, state: string): string => `condition{${part}="${state}"}`;
 
 export function conditionMetrics(condition: Condition): Record<string, number> {
   const names = PARTS.filter((part) => condition[part] !== HEALTHY[part]).map((part) =>
     metricOf(part, condition[part]),
   );
-  if (condition.space === 'reclaiming') names.push(RECLAIMING_METRIC);
-  if (condition.candidacy === 'aside') names.push(ASIDE_METRIC);
   return Object.fromEntries(names.map((name) => [name, 1]));
 }
 
-/** Reads the condition from the status of a node of any release. */
-export function conditionOf({ health, metrics }: Pick<NodeStatus, 'health' | 'metrics'>): Condition {
+export function conditionOf({ metrics }: Pick<NodeStatus, 'metrics'>): Condition {
   const listed = PARTS.flatMap((part) =>
     STATES[part].filter((state) => metricOf(part, state) in metrics).map((state) => [part, state]),
   );
-  const condition: Condition = {
-    ...HEALTHY,
-    ...(RECLAIMING_METRIC in metrics && { space: 'reclaiming' }),
-    ...(ASIDE_METRIC in metrics && { candidacy: 'aside' }),
-    ...Object.fromEntries(listed),
-  };
-  if (healthOf(condition, health) === health) return condition;
-  return { ...condition, ...(BY_HEALTH.get(health) ?? { life: 'failed' }) };
+  return { ...HEALTHY, ...Object.fromEntries(listed) };
 }

@@ -4,15 +4,15 @@
  *
  *     leader_priority                          the node's own `membership.priority`
  *     disk_wait_seconds                        how long the node has been waiting for its disk
- *     disk_longest_wait_seconds                its longest recent wait or flush; absent before 0.6.0
- *     write_delay_seconds                      what its disk and processor add to a write; since 0.7.0
+ *     disk_longest_wait_seconds                its longest recent wait or flush
+ *     write_delay_seconds                      what its disk and processor add to a write
  *     member_silent_seconds{member="3"}        time since the last response; absent if responsive
  *     member_replaced_in_seconds{member="3"}   time until replacement; absent if none is scheduled
  *     member_spare{member="4"}                 1 for a learner that can replace a voter
  */
 import type { NodeStatus } from '../wire/messages/messages.ts';
 
-/** The default of `membership.priority`. Also assumed for older releases, which report none. */
+/** The default of `membership.priority`. */
 export const DEFAULT_PRIORITY = 1;
 
 const SILENT_METRIC = 'member_silent_seconds';
@@ -47,9 +47,9 @@ export const paceMetrics = (pace: Record<'waitMs' | 'longestWaitMs' | 'mostDelay
 
 export function paceOf({
   metrics,
-}: Pick<NodeStatus, 'metrics'>): Record<'longestWaitMs' | 'mostDelayMs', number | undefined> {
-  const ms = (seconds: number | undefined): number | undefined => seconds && seconds * 1_000;
-  return { longestWaitMs: ms(metrics[LONGEST_DISK_WAIT_METRIC]), mostDelayMs: ms(metrics[DELAY_METRIC]) };
+}: Pick<NodeStatus, 'metrics'>): Record<'longestWaitMs' | 'mostDelayMs', number> {
+  const ms = (name: string): number => (metrics[name] ?? Number.POSITIVE_INFINITY) * 1_000;
+  return { longestWaitMs: ms(LONGEST_DISK_WAIT_METRIC), mostDelayMs: ms(DELAY_METRIC) };
 }
 
 const memberMetricName = (name: string, id: number): string => `${name}{member="${id}"}`;

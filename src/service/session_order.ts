@@ -13,7 +13,7 @@
  * - A write is sent on only after the earlier writes of its pipeline were sent on, or have failed for good.
  * - The writes in flight of a pipeline go to one leader, in the name of one login.
  * - No write is refused twice for the same earlier write. Its retry begins a new pipeline, and so does a
- *   write whose client no longer awaits the refused ones.
+ *   write whose client no longer awaits the refused ones. A client holds new writes back while a retry waits.
  */
 import { KvError } from '../foundation/errors.ts';
 import type { MaybePromise } from '../foundation/record.ts';
@@ -56,25 +56,13 @@ export function orderOf(caller: Caller | undefined): SessionOrder | undefined {
   return order;
 }
 
-/** Call it for a client that sends its writes through a `WriteLine`, before the first. */
-export function expectOrderedRetries(caller: Caller): void {
-  orders.set(caller, new SessionOrder(SESSIONS_OF_A_CLIENT, true));
-}
-
 export class SessionOrder {
   readonly #active = new Map<number, Pipeline>();
   /** The pipelines without a pending write, oldest first. */
   readonly #idle = new Map<number, Pipeline>();
   readonly #maxIdle: number;
-  readonly #retriesInOrder: boolean;
 
-  /**
-   * @param retriesInOrder Whether the client holds new writes back while a retry waits. A refusal then lasts
-   * until the last refused write has settled. Other clients may never pause, so for them it lasts only while
-   * they await the first.
-   */
-  constructor(maxIdle: number, retriesInOrder = false) {
-    this.#retriesInOrder = retriesInOrder;
+  constructor(maxIdle: number) {
     this.#maxIdle = maxIdle;
   }
 
@@ -108,7 +96,6 @@ export class SessionOrder {
     if (distance !== undefined) return distance > 0 && id.sequence - distance === lastSequence;
     if (id.sequence <= lastSequence || id.acknowledgedBelow > lastSequence) return false;
     if (refused === undefined) return true;
-    if (!this.#retriesInOrder) return id.acknowledgedBelow <= refused.sequence;
     // The client may have sent all refused writes again through another node.
     return !(sessions?.has(id.session) && sessions.answers({ ...id, sequence: lastSequence }));
   }

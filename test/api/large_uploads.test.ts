@@ -134,7 +134,7 @@ overTcp('pings a waiting client, and reads its later calls when writes stall', a
   await assertGets(client);
 });
 
-overTcp('does not pause a connection on which an earlier release renews a lease', async (lab, dial) => {
+overTcp('does not pause a connection on which a client without RENW renews a lease', async (lab, dial) => {
   put(await dial());
   await lab.reaches(1, 0);
   const client = await dial();

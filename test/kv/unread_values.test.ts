@@ -77,7 +77,6 @@ async function flushedStore(isCold: boolean, minSeparatedBytes = 512) {
   const settings = { blockCacheBytes: 0, minSeparatedBytes };
   const tree = await TablesTree.open({ disk, path: '/tree', ports: { ...ports, clock }, settings });
   const engine = createEngine(tree);
-  engine.separateValues();
   const [member, model] = [new Member(engine, HIGH_LIMITS), new Member(new PlainEngine(), HIGH_LIMITS)];
   for (const one of [member, model]) await one.entry(LOAD, 1_000);
   await member.checkpoint();

@@ -261,9 +261,8 @@ test('collects few value tables in one merge when their blocks are large', async
   const tree = await openTestTree({
     disk,
     runner,
-    settings: { tableSizeBytes: 64 * MIB, levelBaseBytes: 256 * MIB },
+    settings: { tableSizeBytes: 64 * MIB, levelBaseBytes: 256 * MIB, minSeparatedBytes: 64 },
   });
-  tree.separateValues();
   for (let i = 1; i <= 9; i++) {
     const records = [
       plainRecord(keyOf(0), i, Buffer.alloc(1)),

@@ -65,15 +65,6 @@ async function writeFor(node: LabNode, ms: number, value?: string): Promise<void
   while (testPorts.clock.monotonicMs() < endMs) await Promise.all([put(node, value), sleep(100)]);
 }
 
-/** Makes the others' statuses look like those of release 0.5.0. */
-function hideDiskWaits({ lab, leader }: Scene): void {
-  for (const { id, node } of lab.nodes.values())
-    if (id !== leader.id) {
-      const status = node.service.status.bind(node.service);
-      node.service.status = () => ({ ...status(), metrics: {} });
-    }
-}
-
 test('replaces a leader whose disk hangs, and lets it lead again once the disk answers', () =>
   withScene(3, {}, async (scene) => {
     const { lab, leader, follower, diskOf } = scene;
@@ -142,13 +133,6 @@ test('replaces a leader that was idle when its disk hung, together with a follow
     await sleep(3_000);
     scene.diskOf(scene.leader).hang();
     scene.diskOf([...scene.lab.nodes.values()].findLast((one) => one !== scene.leader)!).hang();
-    await writeUntilReplaced(scene);
-  }));
-
-test('replaces a hung leader when its peers report no disk waits', () =>
-  withScene(3, {}, async (scene) => {
-    hideDiskWaits(scene);
-    scene.diskOf(scene.leader).hang();
     await writeUntilReplaced(scene);
   }));
 

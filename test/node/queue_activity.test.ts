@@ -2,7 +2,6 @@
 import * as assert from 'uvu/assert';
 import { prefixOfQueue } from '../../src/api/queue_names.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
-import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { QueueKeys } from '../../src/wire/queue/job_keys.ts';
@@ -27,7 +26,7 @@ async function failOnce({ store }: LabNode, name: string): Promise<void> {
   await (await jobs.claim())!.fail('x'.repeat(1_000));
 }
 
-test("a follower returns the leader's activity, and nothing when the leader is old or gone", () =>
+test("a follower returns the leader's activity, and nothing when the leader is gone", () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
     const follower = lab.follower(leader);
@@ -35,11 +34,6 @@ test("a follower returns the leader's activity, and nothing when the leader is o
     const [report, ...others] = (await activityAt(follower))!;
     assert.equal([report!.lastMinute, report!.newestFailure?.id, others], [{ done: 0, failed: 1 }, 'j', []]);
     assert.ok(report!.newestFailure!.error.length <= 300);
-
-    // Release 0.4.0 rejects a query that it does not know.
-    const answerActivity = () => Promise.reject(new KvError('PROTOCOL', 'unknown status query'));
-    Object.assign(leader.node.parts.queues, { answerActivity });
-    assert.is(await activityAt(follower), undefined);
 
     for (const { id } of [...lab.nodes.values()]) if (id !== follower.id) lab.crash(id);
     assert.is(await activityAt(follower), undefined);

@@ -3,7 +3,6 @@ import * as assert from 'uvu/assert';
 import type { Command } from '../../src/kv/model/command.ts';
 import { MemberStore } from '../../src/server/member_store.ts';
 import { callerOf } from '../../src/service/caller.ts';
-import { expectOrderedRetries } from '../../src/service/session_order.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { FRAME_REQUEST } from '../../src/wire/peer_codec.ts';
 import { put, write } from '../kv/commands.ts';
@@ -29,9 +28,8 @@ interface WriteOptions {
 }
 
 /** Opens a session, and returns a function that sends a write on one connection and resolves to its code. */
-async function connectTo({ node }: LabNode, retriesInOrder = false) {
+async function connectTo({ node }: LabNode) {
   const caller = callerOf('kvorum', {});
-  if (retriesInOrder) expectOrderedRetries(caller);
   const send = async (command: Command, timeoutMs?: number) =>
     node.service.write(encodeCommand(command), { caller, timeoutMs });
   const opened = await send({ type: 'openSession' });
@@ -62,8 +60,8 @@ async function duringHandover<T>(lab: ClusterLab, leader: LabNode, work: () => P
   return result;
 }
 
-async function refuseFirst(lab: ClusterLab, leader: LabNode, retriesInOrder = false) {
-  const send = await connectTo(leader, retriesInOrder);
+async function refuseFirst(lab: ClusterLab, leader: LabNode) {
+  const send = await connectTo(leader);
   assert.is(await duringHandover(lab, leader, () => send(1)), 'NO_LEADER');
   return send;
 }
@@ -77,10 +75,10 @@ inCluster('refuses the writes after a refused one until that comes again', async
   assert.equal(await Promise.all([send(1), send(2), send(3)]), ['fine', 'fine', 'fine']);
 });
 
-inCluster('takes a write whose client no longer awaits the refused one', async (lab, leader) => {
+inCluster('takes a write whose client no longer awaits the refused ones', async (lab, leader) => {
   const send = await refuseFirst(lab, leader);
   assert.is.not(await send(2), 'fine');
-  assert.is(await send(3, { acknowledgedBelow: 2 }), 'fine');
+  assert.is(await send(3, { acknowledgedBelow: 3 }), 'fine');
 });
 
 inCluster('takes the unchanged retry of a write when the refused one never comes', async (lab, leader) => {
@@ -93,7 +91,7 @@ inCluster('takes the unchanged retry of a write when the refused one never comes
 inCluster(
   'lets no new write pass refused retries, when the first has succeeded elsewhere',
   async (lab, leader) => {
-    const send = await refuseFirst(lab, leader, true);
+    const send = await refuseFirst(lab, leader);
     // Write 2 was made while write 1 was pending, and write 3 after its success.
     assert.equal(await Promise.all([send(2), send(3, { acknowledgedBelow: 2 })]), ['NO_LEADER', 'NO_LEADER']);
     assert.is(await send(4, { acknowledgedBelow: 4 }), 'fine');

@@ -155,7 +155,7 @@ test('keeps a distant leader', () =>
     assert.equal([health(leader), statusOf(leader).role, statusOf(leader).term], ['ok', 'leader', term]);
   }));
 
-test('answers the link probes of release 0.7.0 as unknown queries, which that release takes for answered', () =>
+test('rejects unknown queries of any size, and keeps serving', () =>
   withCluster(async (lab, leader) => {
     const { id } = lab.follower(leader);
     const transport = lab.network.transportAt(id, `memory:${id}`)!;

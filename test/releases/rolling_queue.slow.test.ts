@@ -65,7 +65,6 @@ test('runs every job when workers, producers and leaders of both releases take t
   await until(() => produce().then(() => done.every(({ size }, at) => size > before[at]!)), 'both', LIMIT_MS);
   await Promise.all(workers.map((worker) => worker.close()));
   assert.equal([faults, (await queues[1]!.length()).dead], [[], 0]);
-  assert.is((await cluster.admin.upgradeStatus()).level, 0);
   await Promise.all(stores.map((store) => store.close()));
   await cluster.close();
 });

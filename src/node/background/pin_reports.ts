@@ -5,7 +5,7 @@
  *
  * The leader decides when to compact, but any node may serve a scan. A scan "pins" the revision that it
  * reads, which protects that revision from compaction. A follower reports its lowest pinned revision, and the
- * leader pins it too, until the reports stop. A leader of an earlier release ignores the reports.
+ * leader pins it too, until the reports stop.
  *
  *     query := { pin: REVISION }        answer := { pin: true }        as in status_queries.ts
  *

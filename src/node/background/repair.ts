@@ -57,7 +57,6 @@ const RETRY_MS = 1_000;
  */
 const MAX_RETRY_MS = 10_000;
 const CHUNK_ATTEMPTS = 4;
-const MAX_CHUNK_TIMEOUT_MS = 15_000;
 const CHUNK_BYTES = 512 * 1024;
 /**
  * How many times a node asks a peer whether the snapshot for its repair is ready, before it gives up on that
@@ -103,11 +102,6 @@ export class Repair {
   #running = false;
   #closed = false;
   #stuckIndex = 0;
-  /**
-   * The longest time that a request for a chunk has taken in the current snapshot download, whether or not it
-   * was answered. The timeout of later requests grows with it.
-   */
-  #chunkMs = 0;
   /**
    * True if all corruption reported so far lies in files that the LSM tree has marked as damaged. A single
    * node cannot fetch a snapshot, but it then counts as repaired once those files have left the tree.
@@ -364,7 +358,6 @@ export class Repair {
     const made = await this.#awaitSnapshot(peer, wasLeader);
     const { installer } = this.#replicator.snapshots;
     if (made === undefined || installer.isActive || this.#shouldAbort(wasLeader)) return;
-    this.#chunkMs = 0;
     await installer.pull(made, peer, async (offset) => {
       if (this.#shouldAbort(wasLeader))
         throw new KvError('UNAVAILABLE', 'snapshot download aborted: this node has become the leader');
@@ -380,20 +373,14 @@ export class Repair {
 
   /**
    * Fetches one chunk of a peer's snapshot. Retries after a lost message or connection, because giving up
-   * would restart the whole download. The timeout grows to twice the duration of the slowest request so far,
-   * because peers of releases up to 0.6.0 send large chunks even over a slow link.
+   * would restart the whole download.
    */
   async #readChunk(peer: NodeId, body: Uint8Array): Promise<Uint8Array> {
-    const { clock } = this.#replicator;
     for (let attempt = 1; ; attempt++) {
-      const startMs = clock.monotonicMs();
-      const timeoutMs = Math.min(MAX_CHUNK_TIMEOUT_MS, Math.max(CALL_TIMEOUT_MS, 2 * this.#chunkMs));
       try {
-        return await this.#options.rpc.call(peer, PEER_SNAPSHOT_READ, body, timeoutMs);
+        return await this.#options.rpc.call(peer, PEER_SNAPSHOT_READ, body, CALL_TIMEOUT_MS);
       } catch (error) {
         if (attempt === CHUNK_ATTEMPTS || !(error instanceof KvError && error.retryable)) throw error;
-      } finally {
-        this.#chunkMs = Math.max(this.#chunkMs, clock.monotonicMs() - startMs);
       }
       await this.#sleep.start(attempt * RETRY_MS);
     }

@@ -203,8 +203,7 @@ export class ForkCheck {
     const occasion = this.#occasion;
     askPeer(rpc, peer, { lineage: this.#claim() }, querySchema(), TIMEOUT_MS)
       .then((response) => {
-        if (response === undefined) this.#forked.delete(peer);
-        else this.#judge(response.lineage);
+        this.#judge(response.lineage);
         if (!this.#forked.has(peer)) this.#compared.set(peer, occasion);
       })
       .catch((error) =>

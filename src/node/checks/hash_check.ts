@@ -181,7 +181,7 @@ export class HashCheck {
   async #hashOf(peer: NodeId, request: Request): Promise<string | undefined> {
     const { rpc, logger } = this.#options;
     try {
-      return (await askPeer(rpc, peer, request, responseSchema(), TIMEOUT_MS))?.rangeHash;
+      return (await askPeer(rpc, peer, request, responseSchema(), TIMEOUT_MS)).rangeHash;
     } catch (error) {
       logger.debug('failed to fetch the hash of a key range from a peer', { peer, error });
       return undefined;

@@ -43,11 +43,10 @@ export interface PeerReport {
   readonly commitIndex: number;
   /**
    * `longestWaitMs` is the peer's longest recent wait for its disk. `mostDelayMs` is an upper bound on what
-   * its disk and CPU add to a write's latency. Releases before 0.6.0 report neither, and 0.6.0 reports only
-   * `longestWaitMs`.
+   * its disk and CPU add to a write's latency.
    */
-  readonly longestWaitMs: number | undefined;
-  readonly mostDelayMs: number | undefined;
+  readonly longestWaitMs: number;
+  readonly mostDelayMs: number;
 }
 
 /**

@@ -48,8 +48,7 @@ const MAX_IDLE_SESSIONS = 4_096;
 const ID_BYTES = 6;
 /**
  * The id of a forwarded write with a ticket also carries a mark, in multiples of this unit: one more than the
- * ticket's `distance`. No counter gets that far, and earlier releases only echo the id. A mark that is cut to
- * its maximum costs one retry.
+ * ticket's `distance`. No counter gets that far. A mark that is cut to its maximum costs one retry.
  */
 const MARK_UNIT = 2 ** 49;
 const MAX_MARK = 15;
@@ -194,7 +193,7 @@ export class PeerRpc {
   }
 
   onDisconnect(peer: NodeId): void {
-    // Forget that the peer supports tracing, because it may reconnect running an older release.
+    // Forget that the peer supports tracing, because it may reconnect without a tracer.
     this.#tracingPeers.delete(peer);
     this.#breaker.reset(peer);
     this.#lastIdAtResponse.delete(peer);

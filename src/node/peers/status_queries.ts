@@ -1,43 +1,32 @@
 /**
  * Named JSON queries between nodes, which let a release add a peer call without breaking a rolling upgrade. A
- * query travels in the body of a status request (PEER_STATUS), which every release accepts. For example, a
- * follower sends `{ "clocks": {} }`, and the leader's responder for `clocks` answers. Release 0.1.0 ignores
- * the body and responds with its status.
+ * query travels in the body of a status request (PEER_STATUS). For example, a follower sends
+ * `{ "clocks": {} }`, and the leader's responder for `clocks` answers.
  *
  *     query := { NAME: ... }          answer := { NAME: ... }          JSON
  *
- * A new peer call therefore needs no new operation code. If the response lacks NAME, the caller knows that
- * the peer does not support the query. Release 0.2.0 rejects an unknown query with PROTOCOL.
+ * A new peer call therefore needs no new operation code. A peer rejects an unknown query with PROTOCOL.
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
-import type { PeerRpc } from './peer_rpc.ts';
+import { type PeerRpc, parsePeerJson } from './peer_rpc.ts';
 
 const querySchema = lazy(() => z.record(z.string(), z.unknown()));
 
 export type StatusResponders = Readonly<Record<string, (body: Uint8Array) => Promise<Uint8Array>>>;
 
-/**
- * Sends a query. Returns undefined if the peer's release does not support it.
- * @throws KvError UNAVAILABLE, TIMEOUT, or the peer's own error
- */
+/** @throws KvError UNAVAILABLE, TIMEOUT, PROTOCOL, or the peer's own error */
 export async function askPeer<T>(
   rpc: PeerRpc,
   peer: NodeId,
   query: object,
   answerSchema: z.ZodType<T>,
   timeoutMs: number,
-): Promise<T | undefined> {
-  try {
-    const body = await rpc.call(peer, PEER_STATUS, encodeJson(query), timeoutMs);
-    return answerSchema.safeParse(decodeJson(body)).data;
-  } catch (error) {
-    if (error instanceof KvError && error.code === 'PROTOCOL') return undefined;
-    throw error;
-  }
+): Promise<T> {
+  return parsePeerJson(answerSchema, await rpc.call(peer, PEER_STATUS, encodeJson(query), timeoutMs));
 }
 
 /**

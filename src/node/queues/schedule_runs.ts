@@ -5,7 +5,7 @@
  * one short scan. For example, at 12:00 `fire` finds the `due` key of an hourly schedule. One move adds a
  * ready job and replaces that key with one for 13:00.
  *
- * Invariant: a `due` key is only a hint, because earlier releases and imports write a schedule without it. So
+ * Invariant: a `due` key is only a hint, because an old or imported schedule may have none. So
  * `check` examines every schedule when a dispatcher starts, when the schedule is written, and when the wall
  * clock goes back.
  */

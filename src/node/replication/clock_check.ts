@@ -14,7 +14,7 @@
  *
  * `lagMs` is at least as much as the store clock is behind. A small lag is common: a new leader continues
  * from a time that reached it late. If all nodes then restarted from their wall clocks, every TTL would end
- * early by the lag. Release 0.3.0 ignores `lagMs`, and releases up to 0.6.0 use it only with `isOff`.
+ * early by the lag.
  *
  * Invariants:
  * - If the wall clock jumps away and back while one process runs, reads at earlier times work again.

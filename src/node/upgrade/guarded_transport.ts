@@ -1,15 +1,15 @@
 /**
  * A transport wrapper that blocks peers whose release is too old for the cluster's feature level.
  *
- * For example, the feature level is 4, and a member restarts with a release that supports only 3. It could
+ * For example, the feature level is 6, and a member restarts with a release that supports only 5. It could
  * not apply the newer commands, so calls/feature_gate.ts calls `refuse` for it.
  *
  * A rejected peer remains a member, but no Raft messages are exchanged with it. Its connection is closed, and
  * the handshake reports the reason when it redials. After `REFUSED_MS` it may connect again, still without
  * Raft traffic, to report its release. It is admitted once it has been upgraded.
  *
- * Until a connected peer has reported a sufficient feature level, it gets heartbeats but no entries or
- * snapshots. Raft resends those as if they had been lost.
+ * Above `BASE_LEVEL`, a connected peer gets heartbeats but no entries or snapshots until it has reported a
+ * sufficient feature level. Raft resends those as if they had been lost.
  */
 import type {
   PeerRejection,

@@ -224,8 +224,7 @@ const KEY_AT = HEADER.length + 1;
  *               maxLeaseKeys minLeaseTtlMs maxUsers maxRoles maxRolesPerUser maxGrantsPerRole
  *               maxAuthBytes                                                             (varints)
  *
- * No store contains such a key, so older nodes treat the record as a no-op expiry. Only commands that depend
- * on a limit need the record before them.
+ * No store contains such a key. Only commands that depend on a limit need the record before them.
  *
  * Invariants: a limits record produces no result, and clients cannot send one.
  */

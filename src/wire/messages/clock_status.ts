@@ -1,4 +1,4 @@
-/** A node's view of the store clock, carried in the metrics of its status. Release 0.2.0 reports none. */
+/** A node's view of the store clock, carried in the metrics of its status. */
 import { formatDuration } from '../../foundation/durations.ts';
 import type { NodeStatus } from './messages.ts';
 

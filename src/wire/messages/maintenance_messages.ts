@@ -93,7 +93,7 @@ export interface MemberUpgrade {
   readonly peerAddress: string;
   /** Empty if the member has not responded since the queried node started. */
   readonly release: string;
-  /** Highest feature level that the release supports (node/upgrade/features.ts). Level 0 is release 0.1.0. */
+  /** Highest feature level that the release supports (node/upgrade/features.ts). 0 if unknown. */
   readonly level: number;
   /**
    * Why the member did not respond, or empty if it did. If set, the other fields hold its last known values.

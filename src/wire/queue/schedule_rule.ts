@@ -138,7 +138,7 @@ function patternOf({ everyMs, cron, timeZone = 'UTC' }: ScheduleRule): Pattern {
 
 const intervalOf = ({ everyMs, cron }: ScheduleRule): number | undefined =>
   cron === undefined ? everyMs : undefined;
-/** A leader of release 0.4.0 notes only `lastRunMs`. */
+/** A schedule that release 0.4.0 has stored has only `lastRunMs`. */
 const reachedOf = ({ reachedMs = 0, lastRunMs = 0 }: SchedulePosition): number =>
   Math.max(reachedMs, lastRunMs);
 

@@ -6,7 +6,6 @@ import { httpOf } from '../../client/options/http_in_process.ts';
 import { type ClusterLab, type LabNode, withLab } from '../../node/cluster_lab.ts';
 import { test } from '../../support/suite.ts';
 import { useVirtualTime } from '../../support/virtual_time.ts';
-import { until } from '../../support/waiting.ts';
 
 useVirtualTime();
 
@@ -82,34 +81,5 @@ test('rejects an Idempotency-Key used by another request, on every node and afte
     await lab.leader();
     await checkAll();
   }));
-
-for (const size of [1, 3])
-  test(`writes no new-format data to ${size} upgraded nodes until the upgrade is finalized`, () =>
-    withLab(size, async (lab) => {
-      await (await lab.leader()).store.put('old', 'data');
-      // A directory with data and without this file counts as one of 0.1.0.
-      for (const id of [...lab.nodes.keys()]) {
-        await lab.stopNode(id);
-        await lab.disks.get(id)!.remove(`node-${id}/release.json`);
-        await lab.startNode(id);
-      }
-      const session = await openSession(lab);
-      const leader = await lab.leader();
-      const { features, parts } = leader.node;
-      const first = await send(lab, leader, `${session}.1`, REQUESTS[0]!);
-      assert.is((await features.status()).level, 0);
-      const { results } = parts.storage.stateMachine
-        .captureState()
-        .sessions.find(({ id }) => id === session)!;
-      assert.equal(results.map(Object.keys), [['sequence', 'result']]);
-
-      await features.finish();
-      assert.is(await send(lab, leader, `${session}.1`, REQUESTS[0]!), first, 'a retry across the finish');
-      await send(lab, leader, `${session}.2`, REQUESTS[0]!);
-      for (const node of lab.nodes.values()) {
-        await until(async () => (await node.node.features.status()).level > 0);
-        assert.match(await send(lab, node, `${session}.2`, REQUESTS[1]!), REUSED);
-      }
-    }));
 
 test.run();

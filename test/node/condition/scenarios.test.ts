@@ -5,8 +5,7 @@
  *     voters N [learners N]  sets the cluster
  *     lead                   makes the node leader, with peers that are healthy and caught up
  *     set FACT=VALUE ...     changes facts (src/node/condition/facts.ts)
- *     peer ID NAME=VALUE ... changes a peer's facts, report or condition. `health=` is what an
- *                            older release says, and `report=none` is silence
+ *     peer ID NAME=VALUE ... changes a peer's facts, report or condition. `report=none` is silence
  *     measure NAME=VALUE ... takes a reading of the disk; the rest is as in the last one
  *     pass MS                lets time pass, in steps of 200 ms
  *     => NAME=VALUE ...      expects parts of the condition and the policy, `health`, `handOver` or `ranking`
@@ -21,7 +20,7 @@ import { initialFacts, type PeerFacts, type SpaceReading } from '../../../src/no
 import { handOver } from '../../../src/node/condition/policy.ts';
 import { successors } from '../../../src/node/condition/successor.ts';
 import { Health } from '../../../src/node/replication/health.ts';
-import { conditionMetrics, conditionOf, HEALTHY, healthOf } from '../../../src/service/condition.ts';
+import { HEALTHY, healthOf } from '../../../src/service/condition.ts';
 import { test } from '../../support/suite.ts';
 
 const MIB = 1024 * 1024;
@@ -71,12 +70,7 @@ function changedPeer(peer: PeerFacts, name: string, value: unknown): PeerFacts {
   if (name in peer) return { ...peer, [name]: value };
   const report = peer.report ?? REPORT;
   if (name in report) return { ...peer, report: { ...report, [name]: value } };
-  const said = name === 'health' ? undefined : changed(report.condition, { [name]: value });
-  const status = {
-    health: said ? healthOf(said) : String(value),
-    metrics: said ? conditionMetrics(said) : {},
-  };
-  return { ...peer, report: { ...report, condition: conditionOf(status) } };
+  return { ...peer, report: { ...report, condition: changed(report.condition, { [name]: value }) } };
 }
 
 function outcomeOf({ facts, assessment, condition, policy }: Health): Record<string, unknown> {

@@ -191,15 +191,10 @@ test('takes over a LOCK file after a power loss even when its pid belongs to a l
   processes.add(stranger);
   const opener = await LockProcess.start(root, { platform: 'darwin' });
   for (const pid of [999_999, stranger.pid, opener.child.pid]) {
-    fs.writeFileSync(`${root}/LOCK`, `${JSON.stringify({ pid, startTime: '', bootId: '' })}\n`);
+    fs.writeFileSync(`${root}/LOCK`, `${JSON.stringify({ pid, startTime: '', bootId: '', lock: 'file' })}\n`);
     assert.is(await opener.send('lock'), 'locked');
     assert.is(await opener.send('release'), 'released');
   }
-  // A lock holder from an earlier release is detected by its open files.
-  const file = fs.openSync(`${root}/node.json`, 'w');
-  fs.writeFileSync(`${root}/LOCK`, `${JSON.stringify({ pid: process.pid, startTime: '', bootId: '' })}\n`);
-  assert.match(await opener.send('lock'), `in use by process ${process.pid}`);
-  fs.closeSync(file);
 });
 
 test('removes the files left by processes that were killed while locking the directory', async () => {

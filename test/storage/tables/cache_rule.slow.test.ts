@@ -17,9 +17,8 @@ test('grows for hot values and for ranges that are read often, but not for unifo
   const settings = { blockCacheBytes: 1024 * MIB, cacheMayGrow: () => true, tableSizeBytes: 16 * MIB };
   const tree = await openTestTree({
     disk: new MemoryDisk(),
-    settings: { ...settings, levelBaseBytes: 64 * MIB },
+    settings: { ...settings, levelBaseBytes: 64 * MIB, minSeparatedBytes: 64 },
   });
-  tree.separateValues();
   for (let from = 0; from < KEYS; from += KEYS_OF_A_FLUSH) {
     const to = from + KEYS_OF_A_FLUSH;
     await tree.flush(runOf(records(from, to, from + 1, VALUE_BYTES)), stateAt(to));

@@ -57,7 +57,6 @@ async function withTree(
     ports: realPorts(),
     settings: { ...SMALL_SETTINGS, ...settings },
   });
-  if ('minSeparatedBytes' in settings) tree.separateValues();
   const random = seeded(7);
   let revision = 0;
   const flush = async (count: number): Promise<number> => {

@@ -26,7 +26,6 @@ export const SMALL_SETTINGS: TablesTreeSettings = {
   tableSizeBytes: 8 * 1024,
   blockCacheBytes: 64 * 1024,
   compression: 'none',
-  minSeparatedBytes: 64,
   compactionRateBytes: Number.POSITIVE_INFINITY,
   levelBaseBytes: 16 * 1024,
   growth: 3,

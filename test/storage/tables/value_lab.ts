@@ -44,8 +44,11 @@ export class Lab {
 
   async reopen(settings: Partial<TablesTreeSettings> = {}, separates = true): Promise<void> {
     await this.tree?.close();
-    this.tree = await openTestTree({ disk: this.disk, settings: { ...SETTINGS, ...settings } });
-    if (separates) this.tree.separateValues();
+    const minSeparatedBytes = separates ? 64 : undefined;
+    this.tree = await openTestTree({
+      disk: this.disk,
+      settings: { ...SETTINGS, minSeparatedBytes, ...settings },
+    });
   }
 
   /** Flushes a put of each key, or a delete without `valueBytes`, and drops all history. */

@@ -42,7 +42,6 @@ export const TABLES_TREE: TreeSubject = {
   randomOptions: randomSettings,
   async open(disk, path, ports, options) {
     const tree = await TablesTree.open({ disk, path, ports, settings: options });
-    if ('minSeparatedBytes' in options) tree.separateValues();
     return { tree, settled: () => tree.settled() };
   },
   check: async (disk, path) => [...(await verifyTree(disk, path)).damages],

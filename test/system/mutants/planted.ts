@@ -1024,15 +1024,6 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [{ find: 'isSlow || yieldsToQuorum ||', replace: 'isSlow ||' }],
   },
   {
-    name: 'outage-new-cluster-needs-all',
-    what: 'A new cluster enables a feature only when every member answers: a majority refuses its first collection.',
-    file: 'feature_gate.ts',
-    settings: ONLY_THE_OUTAGE,
-    ops: 20,
-    by: ['liveness'],
-    edits: [{ find: '? present : members', replace: '? members : members' }],
-  },
-  {
     name: 'outage-watch-stays-behind',
     what: 'A watch opens and resumes on the node that applies no writes: it is silent for ever.',
     file: 'cluster_watch.ts',
@@ -1141,6 +1132,11 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['crash', 'moveLeader'], nodes: 3 },
     ops: 2_000,
     by: ['order'],
-    edits: [{ find: 'if (!this.#retriesInOrder)', replace: '' }],
+    edits: [
+      {
+        find: 'if (refused === undefined) return true;',
+        replace: 'return refused === undefined || id.acknowledgedBelow <= refused.sequence;',
+      },
+    ],
   },
 ];

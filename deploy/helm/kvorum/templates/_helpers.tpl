@@ -87,7 +87,7 @@ capabilities:
   drop: [ALL]
 {{- end }}
 
-{{/* `helm upgrade --reuse-values` from chart 0.2.0 has no podSecurityContext. A subchart may see nulls. */}}
+{{/* podSecurityContext may be null, and a subchart may see nulls inside it. */}}
 {{- define "kvorum.podSecurity" -}}
 {{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
 {{- $given := ternary .Values.podSecurityContext (dict "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001) (kindIs "map" .Values.podSecurityContext) }}

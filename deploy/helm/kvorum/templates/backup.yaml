@@ -83,7 +83,6 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 12
-          # A query instead of a path, because the image of 0.2.0 serves only /metrics.
           readinessProbe:
             httpGet:
               path: /metrics?ready

@@ -243,8 +243,8 @@ function checkOrRetry<T>(barrier: () => Promise<void>, check: () => T): MaybePro
  * A root user keeps their identity, which is checked again on the leader or during apply. Any other user
  * needs an admin action (a right that a role can grant). `check` verifies the right on this node, after a
  * read barrier, and the call then proceeds under the unrestricted `INTERNAL_IDENTITY`. It cannot proceed
- * under the user's own identity: members on older releases know no admin actions, so they would reject the
- * command during apply, and the members would diverge.
+ * under the user's own identity: the state machine knows no admin actions, and would reject the command
+ * during apply.
  *
  * As a result, revoking the right does not stop a call that is already in flight.
  * @param barrier resolves when this node has applied everything that the cluster had committed

@@ -125,8 +125,7 @@ const REPLICA_GONE_MS = 60_000;
 const MARKER_FILE = 'log.archived';
 /**
  * A placeholder name for a continuous backup. It is used if the file `log.archived` exists but lists no
- * backup, so that the log is still retained after a restart. Releases before 0.6.0 write no names into that
- * file.
+ * backup, so that the log is still retained after a restart. A file from before release 0.6.0 has no names.
  */
 const EARLIER_READER = 'before the restart';
 

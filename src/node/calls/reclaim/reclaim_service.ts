@@ -180,9 +180,7 @@ export class ReclaimService {
     if (member === this.#replicator.raft.id) return this.#pollHere(request);
     try {
       const query = { reclaim: request };
-      const answer = await askPeer(this.#parts.rpc, member, query, answerSchema(), PEER_TIMEOUT_MS);
-      const problem = 'it runs a release before 0.6.0: upgrade it';
-      return answer?.reclaim ?? { ...NO_PROGRESS, step: 'ended', problem };
+      return (await askPeer(this.#parts.rpc, member, query, answerSchema(), PEER_TIMEOUT_MS)).reclaim;
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
       // The member could not be asked. Wait before reporting that, because the client polls again as soon as

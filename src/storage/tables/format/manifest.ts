@@ -17,7 +17,7 @@
  *
  * Invariants:
  * - Tables are listed level by level, in level order (levels.ts). Value tables follow as level 7.
- * - Without value tables, the manifest has version 1, which earlier releases can read.
+ * - Without value tables, the manifest has version 1.
  * - A manifest is written only if it can be decoded.
  * - A crash during replacement leaves either the old or the new manifest intact.
  */
