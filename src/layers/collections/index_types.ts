@@ -69,7 +69,7 @@ type PartsOfValues<T> = unknown extends T
     ? IndexPart[]
     : PartsOfValue<NonNullable<ItemOf<T>>>;
 
-/** The types of each index's parts. `By` and `Fields` map the names to what was declared, or to unknown. @hidden */
+/** The types of each index's parts. `By` and `Fields` map names to what was declared, or unknown. @hidden */
 export type PartsByIndex<Out, Index extends string, By, Fields> = string extends Index
   ? unknown
   : {
