@@ -2,7 +2,6 @@
  * Submits writes for listeners that build their own commands.
  *
  * Invariant: a retry gets the first command's result, and another command with the same write id is rejected.
- * Until an upgrade is finished the node drops the fingerprint, and only the result's type shows the reuse.
  */
 import { createHash } from 'node:crypto';
 import { KvError } from '../foundation/errors.ts';
