@@ -1,13 +1,13 @@
 /**
- * Runs `update` and `migrate` on the shapes of schema_shapes.ts. With `stored`, every result is right.
- * Without it, a call may be refused instead.
+ * Runs `update` and `migrate` on the shapes of schema_shapes.ts. A call is right, or is refused.
+ * With `stored`, only a record of another release may be refused.
  */
 import { inspect } from 'node:util';
 import * as assert from 'uvu/assert';
 import { open, richCodec } from '../../../src/index.ts';
 import { collection } from '../../../src/layers/collections.ts';
 import { firstSeed, scaledBudget } from '../../support/budget.ts';
-import { failureIfAny, failureIfAnySync } from '../../support/outcomes.ts';
+import { failureIfAny } from '../../support/outcomes.ts';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
 import { clock, drawShape, mapped, NEW_STAMP, type Row, type Schemas, type Shape } from './schema_shapes.ts';
@@ -20,6 +20,13 @@ const KINDS = (['update', 'migrate'] as const).flatMap((call) =>
   (['same', 'earlier', 'later'] as const).map((writer) => ({ call, writer })),
 );
 type Kind = (typeof KINDS)[number] & { shape: Shape; library: keyof Schemas; hasStored: boolean };
+
+/** The refusals that `stored` leaves, by the writer. */
+const REASONS = {
+  same: undefined,
+  earlier: /would replace the stored value|rearranges its list/,
+  later: /rearranges its list/,
+};
 
 async function start() {
   const store = await open({ memory: true, codec: richCodec() });
@@ -40,11 +47,11 @@ function matches(found: unknown, expected: unknown): boolean {
   return Object.keys({ ...found, ...expected }).every((name) => matches(found[name], expected[name]));
 }
 
-function withoutLater(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(withoutLater);
+function without(name: string, value: unknown): unknown {
+  if (Array.isArray(value)) return value.map((item) => without(name, item));
   if (!isRow(value)) return value;
-  const { later: _, ...known } = value;
-  return mapped(known, withoutLater);
+  const { [name]: _, ...rest } = value;
+  return mapped(rest, (part) => without(name, part));
 }
 
 let attempts = 0;
@@ -57,7 +64,7 @@ async function attempt(program: Program, { shape, library, call, writer, hasStor
   const edit =
     round % 6 === 5 ? { name: 'none', isValid: true, apply: (old: unknown) => old } : shape.edit(draft);
   const converted = shape.convert(edit.apply(draft));
-  const expected = shape.settle(call === 'migrate' ? withoutLater(converted) : converted, true);
+  const expected = shape.settle(call === 'migrate' ? without('later', converted) : converted, true);
   const change = hasStored ? () => structuredClone(converted) : edit.apply;
 
   const prefix = `${++attempts}/`;
@@ -68,14 +75,8 @@ async function attempt(program: Program, { shape, library, call, writer, hasStor
   });
   const error = await failureIfAny(call === 'update' ? rows.update(1, change) : rows.migrate(change));
   const after = await rows.get(1);
-  // An update need not tidy the lists of an earlier writer, but the sums must fit what it stores.
-  const mayStayUntidy = !hasStored && call === 'update' && writer === 'earlier';
-  const isExpected = () =>
-    matches(after, expected) ||
-    (mayStayUntidy &&
-      !failureIfAnySync(() => shape.settle(after, true)) &&
-      matches(after, shape.settle(after, false)) &&
-      matches(shape.settle(after, true), expected));
+  // An update keeps the field that the schema consumes, because it looks like an unknown one.
+  const isExpected = () => matches(call === 'update' ? without('old', after) : after, expected);
   const isRefused = error?.code === 'SCHEMA_VIOLATION' && matches(after, before);
   const isRight = edit.isValid ? error === undefined && isExpected() : isRefused;
   const values = () => inspect({ before, expected, after }, { depth: 9, breakLength: 400, compact: 9 });
@@ -92,11 +93,16 @@ function* kindsOf(library: keyof Schemas, hasStored: boolean) {
 for (const library of ['zod', 'Valibot'] as const) {
   test(`stores the right record when the collection has stored, with ${library}`, async () => {
     await using program = await start();
+    const counts = { right: 0, refused: 0 };
     for (const kind of kindsOf(library, true))
       for (let round = 0; round < CALLS_OF_A_KIND; round++) {
-        const { isRight, about } = await attempt(program, kind, round);
-        if (!isRight) assert.unreachable(`seed ${kind.seed}: ${about()}`);
+        const { isRight, isRefused, error, about } = await attempt(program, kind, round);
+        counts[isRight ? 'right' : 'refused']++;
+        if (isRight) continue;
+        const reason = REASONS[kind.writer];
+        assert.ok(isRefused && reason?.test(error!.message), `seed ${kind.seed}: ${about()}`);
       }
+    assert.ok(counts.right > 10 * counts.refused, JSON.stringify(counts));
   });
 
   test(`stores the right record, or refuses the call and names stored, with ${library} alone`, async () => {

@@ -3,6 +3,7 @@
 import * as assert from 'uvu/assert';
 import * as v from 'valibot';
 import { z } from 'zod';
+import { z as z3 } from 'zod/v3';
 import { rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
 import { holding, plainSchema, type Row } from './one_record.ts';
@@ -86,9 +87,61 @@ test('needs no stored when the schema validates, strips, fills defaults or repro
   await using rows = await holding({ name: 'a', count: 1, twice: 2, unknown: true }, { schema });
   const changed = { name: 'b', count: 2, twice: 4, tags: [] };
   assert.equal(await rows.set({ name: ' b ', count: 2, typo: 1 }), { ...changed, unknown: true });
-  assert.equal(await rows.migrated(), changed);
+  await rows.migrate(({ unknown: _, ...row }) => row);
+  assert.equal(await rows.get(1), changed);
   assert.equal(await rows.update(2, () => ({ name: ' b ', count: 2 })), changed);
   assert.not.match((await rejects(rows.set({ count: 'x' }), 'SCHEMA_VIOLATION')).message, 'stored');
+});
+
+test('refuses to migrate away a field that only some runs of the schema write', async () => {
+  const hashed = ({ password, ...user }: Row) => (password ? { ...user, hash: `#${password}` } : user);
+  for (const schema of [
+    z.object({ user: z.object({ password: z.string().optional() }).transform(hashed) }),
+    z3.object({ user: z3.object({ password: z3.string().optional() }).transform(hashed) }),
+    v.object({ user: v.pipe(v.object({ password: v.optional(v.string()) }), v.transform(hashed)) }),
+    plainSchema(({ user }) => ({ user: hashed({ password: (user as Row)['password'] }) })),
+  ]) {
+    await using rows = await holding({ user: { hash: '#a' } }, { schema });
+    await rows.refuses(rows.migrated());
+    await rows.refuses(rows.set({ user: { hash: '#a', password: 'b' } }));
+    assert.equal(await rows.set({}), { user: { hash: '#a' } });
+  }
+});
+
+for (const [library, schema] of Object.entries({
+  zod: z.object({
+    unit: z.string(),
+    list: z.array(z.object({ n: z.int() })),
+    isOn: z.boolean().default(false),
+  }),
+  'zod 3': z3.object({
+    unit: z3.string(),
+    list: z3.array(z3.object({ n: z3.number() })),
+    isOn: z3.boolean().default(false),
+  }),
+  Valibot: v.object({
+    unit: v.string(),
+    list: v.array(v.object({ n: v.number() })),
+    isOn: v.optional(v.boolean(), false),
+  }),
+}))
+  test(`repairs a record, adds a default, edits a list and removes a field without stored, with ${library}`, async () => {
+    const old = { list: [{ n: 1 }], wasOn: false };
+    const repaired = { list: [{ n: 1 }], unit: 'EUR', isOn: false };
+    await using migrated = await holding(old, { schema });
+    await migrated.migrate((row) => ({ ...row, unit: 'EUR' }));
+    assert.equal(await migrated.get(1), repaired);
+    await using rows = await holding(old, { schema });
+    assert.equal(await rows.set({ unit: 'EUR' }), { ...repaired, wasOn: false });
+    for (const list of [[{ n: 1 }, { n: 2 }], [{ n: 3 }, { n: 1 }], []])
+      assert.equal(await rows.set({ list }), { ...repaired, list, wasOn: false });
+    assert.equal(await rows.migrated(), { ...repaired, list: [] });
+  });
+
+test('names stored when the schema would reverse a stored list again', async () => {
+  const schema = z.object({ list: z.array(z.int()).transform((all) => all.toReversed()) });
+  await using rows = await holding({ list: [2, 1] }, { schema });
+  await rows.refuses(rows.set({ list: [2, 1, 3] }));
 });
 
 test.run();

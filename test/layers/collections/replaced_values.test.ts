@@ -1,4 +1,4 @@
-/** Tests that `migrate` renews no time stamp, and applies only the plain fallbacks. */
+/** Tests that no time stamp or fallback of a schema replaces a stored value. */
 import * as assert from 'uvu/assert';
 import * as v from 'valibot';
 import { z } from 'zod';
@@ -54,7 +54,7 @@ const vTheme = v.fallback(v.picklist(['light', 'dark']), 'light');
 const date = z.string().transform(toDate);
 const Tree: z.ZodType = z.lazy(() => z.object({ n: z.int(), kids: z.array(Tree) }).catch({ n: 0, kids: [] }));
 const formsOf = (schema: object) => [{ schema }, { stored: schema }, { schema, stored: schema }];
-/** A row has a schema for the field `x`, its stored value, and the value that a migration stores. */
+/** A row has a schema for the field `x`, its stored value, and a valid value. */
 const PLAIN: readonly (readonly [string, z.core.$ZodType | v.GenericSchema, unknown, unknown])[] = [
   ['a wrong type', count, 'many', 0],
   ['a dropped option', theme, 'sepia', 'light'],
@@ -98,24 +98,24 @@ const PLAIN: readonly (readonly [string, z.core.$ZodType | v.GenericSchema, unkn
 ];
 const objectOf = (x: z.core.$ZodType | v.GenericSchema) => ('_zod' in x ? z.object({ x }) : v.object({ x }));
 for (const [title, x, before, after] of PLAIN)
-  test(`migrate applies a plain fallback, with ${title}`, async () => {
+  test(`replaces a stored value only by the function's, and not by a fallback, with ${title}`, async () => {
     for (const options of formsOf(objectOf(x))) {
       await using rows = await holding({ x: before }, options);
-      assert.match((await rows.check({ schema: true })).problems[0]!.message, 'migrate converts it');
-      assert.equal(await rows.migrated(), { x: after });
+      assert.match((await rows.check({ schema: true })).problems[0]!.message, 'fallback');
+      await rows.refuses(rows.migrated(), 'fallback');
+      await rows.refuses(rows.set({}), 'fallback');
+      await rows.migrate(() => ({ x: after }));
+      assert.equal(await rows.get(1), { x: after });
     }
   });
 
-test('migrate applies a plain fallback beside a caught transform that stored describes', async () => {
-  const options = { schema: z.object({ theme, at: caught }), stored: z.object({ theme, at: z.date() }) };
-  await using rows = await holding({ theme: 'sepia', at: NOON }, options);
-  assert.equal(await rows.migrated(), { theme: 'light', at: NOON });
-});
-
-test('migrate applies the plain fallback of an object that holds a null', async () => {
-  const stored = z.object({ n: z.int().nullable() }).catch({ n: null });
-  await using rows = await holding({ n: 'many' }, { stored });
-  assert.equal(await rows.migrated(), { n: null });
+test('keeps the fields of an object whose fallback is empty, or refuses the migration', async () => {
+  for (const x of [z.record(z.string(), z.int()).catch({}), v.fallback(v.record(v.string(), v.number()), {})])
+    for (const options of formsOf(objectOf(x))) {
+      await using rows = await holding({ x: { a: 1, b: 'many' } }, options);
+      await rows.refuses(rows.migrated(), 'omit it in the function');
+      assert.equal(await rows.set({}), { x: { a: 1, b: 'many' } });
+    }
 });
 
 test('migrate without stored refuses to empty a caught array of dates', async () => {
@@ -255,97 +255,22 @@ test('migrate refuses to filter out the dates that a fallback has erased', async
 });
 
 test('migrate converts, fills in and derives beside fallbacks, and takes what its function sets', async () => {
-  const schema = z
-    .object({
-      at: caught,
-      none: checked.catch(null),
-      missing: count,
-      wrong: count,
-      role: z.string().toLowerCase().catch('user'),
-      isOn: z.coerce.boolean(),
-    })
+  const stored = z
+    .object({ at: caught, missing: count, wrong: count, role: z.string().toLowerCase().catch('user') })
     .transform((row) => ({ ...row, total: row.missing + 7 }));
-  const record = { at: NOON.toJSON(), none: '', wrong: 'many', role: 'USER', isOn: 1, total: 1 };
-  await using rows = await holding(record, { stored: schema });
-  await rows.migrate((row) => ({ ...row, wrong: 0 }));
-  const expected = { at: NOON, missing: 0, wrong: 0, role: 'user', isOn: true, total: 7 };
-  assert.equal(await rows.get(1), { ...expected, none: null });
-});
-
-const doubled = (row: { n: number }) => ({ ...row, total: 2 * row.n || null });
-for (const [title, schema, record, expected] of [
-  [
-    'a total that has a fallback',
-    z.object({ n: z.int(), total: count }).transform(doubled),
-    { n: 2, total: 5 },
-    { n: 2, total: 4 },
-  ],
-  [
-    'a null in a loose object',
-    z.looseObject({ n: z.int() }).transform(doubled),
-    { n: 0, total: 5 },
-    { n: 0, total: null },
-  ],
-  [
-    'an object that equals its fallback',
-    z.object({ n: z.int() }).catch({ n: 0 }),
-    { n: 0, old: 1 },
-    { n: 0 },
-  ],
-] as const)
-  test(`migrate stores ${title} as the schema returns it`, async () => {
-    await using rows = await holding(record, { stored: schema });
-    assert.equal(await rows.migrated(), expected);
-  });
-
-test('migrate applies a plain fallback to a value that the schema has renamed', async () => {
-  const tier = z.object({ tier: z.enum(['free', 'pro']).catch('free') });
-  const schema = z.preprocess((old: Row) => ({ tier: old['tier'] ?? old['plan'] }), tier);
-  for (const options of [{ schema }, { schema: tier, stored: schema }]) {
-    await using invalid = await holding({ plan: 'gold' }, options);
-    assert.equal(await invalid.migrated(), { tier: 'free' });
-    for (const plan of ['free', 'pro']) {
-      await using rows = await holding({ plan }, options);
-      assert.equal(await rows.migrated(), { tier: plan });
-    }
-  }
+  await using rows = await holding({ at: NOON.toJSON(), wrong: 'many', role: 'USER', total: 1 }, { stored });
+  await rows.refuses(
+    rows.migrate((row) => ({ ...row, wrong: 0 })),
+    'total: the option stored would replace',
+  );
+  await rows.migrate(({ total: _, ...row }) => ({ ...row, wrong: 0 }));
+  assert.equal(await rows.get(1), { at: NOON, missing: 0, wrong: 0, role: 'user', total: 7 });
 });
 
 test('migrate refuses to erase a caught date that the schema has renamed', async () => {
   const stored = z.preprocess((old: Row) => ({ at: old['at'] ?? old['time'] }), z.object({ at: caught }));
   await using rows = await holding({ time: NOON }, { stored });
-  await rows.refuses(rows.migrated(), 'fallback');
-});
-
-test('migrate converts a valid value whose result equals the fallback', async () => {
-  const stored = z.object({ on: z.union([z.boolean(), z.stringbool()]).catch(false) });
-  for (const on of ['false', 'no', '0']) {
-    await using rows = await holding({ on }, { stored });
-    assert.equal(await rows.migrated(), { on: false });
-  }
-  await using lost = await holding({ on: 'perhaps' }, { stored });
-  await lost.refuses(lost.migrated(), 'fallback');
-});
-
-test('migrate erases a field whose schema ignores its value, and blank text', async () => {
-  const blankToNull = (text: unknown) => (String(text).trim() === '' ? null : text);
-  const cases = [
-    ['secret', z.object({ card: z.unknown().transform(() => null) })],
-    [
-      'secret',
-      v.object({
-        card: v.pipe(
-          v.any(),
-          v.transform(() => null),
-        ),
-      }),
-    ],
-    [' \t', z.object({ card: z.preprocess(blankToNull, z.string().nullable()) })],
-  ] as const;
-  for (const [card, schema] of cases) {
-    await using rows = await holding({ card }, { schema, stored: schema });
-    assert.equal(await rows.migrated(), { card: null });
-  }
+  await rows.refuses(rows.migrated(), 'omit it in the function');
 });
 
 test.run();

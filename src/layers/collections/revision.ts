@@ -1,0 +1,97 @@
+/**
+ * Decides what `update` and `migrate` store when the schema's output differs from the function's result.
+ *
+ * One more run, on the stored record, shows the cause. A total that the schema derives comes out as it is
+ * stored. A value that it converts again or replaces by a fallback does not, nor does an unknown field.
+ *
+ * Invariant: a stored value is lost only if the function drops it, if it follows from the function's change,
+ * or if it is an unknown field in a migration.
+ */
+import { atPlacesOf, matcherOf, type Part, partsWithin, placeOf, withParts } from './record_parts.ts';
+import { type Effects, effectsOf } from './schema_effects.ts';
+import type { Steps } from './schema_steps.ts';
+import type { SchemaIssue, SchemaResult } from './types.ts';
+
+export interface Revision extends Steps {
+  readonly hasStored: boolean;
+  readonly isMigration: boolean;
+  /** Undefined for a new record. */
+  readonly record: unknown;
+  /** The schema's result for `record`. */
+  readonly again: SchemaResult<unknown>;
+  /** The schema's output for the function's result. */
+  readonly output: unknown;
+  readonly effects: Effects;
+}
+
+const REPLACED =
+  'would replace the stored value, as a conversion or a fallback does: let the function return one that it keeps';
+const CONVERTED = 'the schema would convert a number that may be in its stored form already';
+const REARRANGED = 'the schema would rearrange the stored list';
+const RENAMED = 'the schema may have renamed or converted this stored field';
+const REMOVED =
+  'a transform or a fallback of the schema may have stripped this field: to remove it, omit it in the function';
+const UNPLACED = 'is unknown to the schema, which rearranges its list: add it to the schema';
+const EDITED = 'is unknown to the schema, so the function cannot change it: add it to the schema';
+const UNDONE = 'the schema undoes this change, perhaps for a field that it strips: omit that field';
+
+export function revised(revision: Revision): SchemaResult<unknown> {
+  const { hasStored, isMigration, mayTransform, hasFallback, record, again, output, effects } = revision;
+  const stored = partsWithin(record);
+  // A record that the schema rejects shows nothing, so each of its parts is in doubt.
+  const own: Record<keyof Effects, Part[]> = again.issues
+    ? { added: [], stripped: stored, replaced: stored, rearranged: [] }
+    : effectsOf(record, again.value);
+  const unknown = effects.stripped.filter(matcherOf(own.stripped));
+  const isStillThere = matcherOf(effects.stripped);
+  const gone = own.stripped.filter((part) => !isStillThere(part));
+
+  const issues: SchemaIssue[] = [];
+  const refuse = (parts: readonly Part[], message: string): void => {
+    if (issues.length === 0) for (const { path } of parts) issues.push({ path, message });
+  };
+  // The function may have moved a value to another field.
+  const [isReplacedPlace, isMoved] = [atPlacesOf(own.replaced), matcherOf(gone, () => '')];
+  refuse(
+    effects.replaced.filter((part) => isReplacedPlace(part) || isMoved(part)),
+    `${hasStored ? 'the option stored' : 'the schema'} ${REPLACED}`,
+  );
+  if (!hasStored) {
+    // A stored 0 or a missing field hides the conversion of a unit.
+    const isStored = matcherOf(stored, placeOf);
+    const numbers = effects.replaced.filter(({ value, by }) => isNumber(value) && isNumber(by));
+    refuse(
+      numbers.filter((part) => !isStored(part)),
+      CONVERTED,
+    );
+    refuse(effects.rearranged.filter(atPlacesOf(own.rearranged)), REARRANGED);
+    const parentOf = ({ path }: Part): string => placeOf({ path: path.slice(0, -1) });
+    if (mayTransform)
+      refuse(again.issues ? unknown : unknown.filter(matcherOf(own.added, parentOf)), RENAMED);
+  }
+  if (unknown.length > 0 && !again.issues) {
+    const isAsBefore = matcherOf(partsWithin(again.value), ({ path }) => path.join('\0'));
+    const isPassedOn = matcherOf(stored, placeOf);
+    refuse(
+      effects.replaced.filter((part) => !isPassedOn(part) && isAsBefore({ ...part, value: part.by })),
+      UNDONE,
+    );
+  }
+  if (isMigration) {
+    if (hasFallback || (mayTransform && !hasStored)) refuse(unknown, REMOVED);
+    return issues.length > 0 ? { issues } : { value: output };
+  }
+  const [kept, isEditedPlace] = [new Set(unknown), atPlacesOf(gone)];
+  refuse(
+    effects.stripped.filter((part) => !kept.has(part) && isEditedPlace(part)),
+    EDITED,
+  );
+  refuse(
+    unknown.filter(({ isPlaced }) => !isPlaced),
+    UNPLACED,
+  );
+  if (issues.length > 0) return { issues };
+  return { value: unknown.length > 0 ? withParts(output, unknown) : output };
+}
+
+const isNumber = (value: unknown): boolean => typeof value === 'number' || typeof value === 'bigint';
