@@ -1,6 +1,6 @@
 /**
- * The program that callgrind runs: `workload.js LIBRARY DIRECTORY GROUP`. It uses only the public API of
- * 0.2.0, so that it can load any version from then on.
+ * The program that callgrind runs: `workload.js LIBRARY DIRECTORY GROUP`. It uses only the public API, so
+ * that it can load other versions.
  */
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';

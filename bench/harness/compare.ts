@@ -92,7 +92,7 @@ function copyWorkingBuild(): string {
   const built = readdirSync(join(ROOT, 'build')).filter((name) => name !== 'revisions');
   for (const path of ['package.json', 'bench', ...built.map((name) => join('build', name))])
     cpSync(join(ROOT, path), join(directory, path), { recursive: true });
-  // The benchmarks read the earlier releases that the tests keep.
+  // The benchmarks read the data and the program that the tests keep.
   for (const name of ['node_modules', 'test']) symlinkSync(join(ROOT, name), join(directory, name));
   return directory;
 }

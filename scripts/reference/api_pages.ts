@@ -13,7 +13,6 @@ const MEMBER = /^(?:readonly )?(\w+)/;
 const GENERATED = '<!-- `npm run docs` generates this page from the type declarations. -->';
 const TAGS: Readonly<Record<string, string>> = {
   throws: 'Throws',
-  deprecated: 'Deprecated.',
   param: 'Parameter',
 };
 /** The files whose types are shown wherever a declaration names them, although they are not exported. */
@@ -178,7 +177,7 @@ class PageWriter {
   #section(declaration: Declaration, heading: string): string {
     const { comment, code, file } = declaration;
     const [text = '', example] = comment.split(/^@example\n/m);
-    const prose = text.replace(/^@(throws|deprecated|param)/gm, (_, tag: string) => `\n${TAGS[tag]}`).trim();
+    const prose = text.replace(/^@(throws|param)/gm, (_, tag: string) => `\n${TAGS[tag]}`).trim();
     const named = namedIn(code, file).filter((one) => idOf(one) !== idOf(declaration));
     const publicName = (name: string): string => {
       const one = named.find(({ declaredName }) => declaredName === name);

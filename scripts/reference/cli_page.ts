@@ -11,7 +11,7 @@ const INTRODUCTION = `# Command-line reference
 The options of \`kvorum\` itself apply to every command.
 If you repeat an option, the last value counts, with a warning on stderr; with \`--json\`, only a command that has succeeded warns.
 That includes \`--nats\`, so separate its servers with commas.
-The last \`--endpoints\` decides the cluster, and [earlier ones of that cluster](tool_rules.md#repeated-endpoints) serve for failover.
+A second \`--endpoints\` is refused: use commas, and put a default into \`KVORUM_ENDPOINTS\`, which the flag overrides.
 An option that "may be repeated" takes every value, as do \`--action\`, \`--host\` and \`--json-columns\`.
 Several \`--cluster\` lists are joined unless they name a member twice.
 \`--redis-match\` and \`--redis-sessions\` refuse a second value.

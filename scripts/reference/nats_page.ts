@@ -117,7 +117,7 @@ class PageWriter {
     const binaryForms = names.map(binaryFormOf);
     return names.flatMap((name) => {
       const field = properties[name];
-      if (!isSchema(field) || field.deprecated || binaryForms.includes(name)) return [];
+      if (!isSchema(field) || binaryForms.includes(name)) return [];
       const binaryForm = binaryFormOf(name);
       const meaning = [
         meanings[name] ?? field.description,

@@ -13,8 +13,8 @@
  * - Responses of medium size wait only once the whole budget is used, and at first only on connections
  *   that hold others. Thousands of concurrent gets are thus bounded, and a client's only get never waits.
  * - That holds for hundreds of connections with unread output. Among more, only small responses are assured.
- * - One connection at a time may overdraw all limits by one page of a scan. Up to 0.5.0 those pages never
- *   waited, so a slow download must not make them time out.
+ * - One connection at a time may overdraw all limits by one page of a scan. So a slow download
+ *   does not make scans time out.
  *
  * Invariants:
  * - Closing a connection releases all its memory.

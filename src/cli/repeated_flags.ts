@@ -6,8 +6,8 @@
  * alias, a unit file or an npm script.
  *
  * Invariants:
- * - Lists of servers are never joined here, because they may name different clusters. The earlier values of
- *   `--endpoints` are kept apart, and earlier_endpoints.ts asks their nodes.
+ * - Lists of servers are never joined, because they may name different clusters. A second `--endpoints` is
+ *   refused, because a script that names each member by a flag would lose its failover.
  * - The warning about an overridden flag shows no value, because values may be passwords.
  */
 import type { Command, Option } from 'commander';
@@ -33,6 +33,12 @@ const SELECTING_FLAGS: readonly string[] = [
   '--redis-sessions [prefix]',
 ];
 
+/** Returns undefined if the flag may be repeated. */
+function remedyOfRefusal({ long, flags }: Option): string | undefined {
+  if (long === '--endpoints') return 'separate the servers of one cluster with commas';
+  return SELECTING_FLAGS.includes(flags) ? 'run the command once for each' : undefined;
+}
+
 const collects = ({ parseArg }: Option): boolean => parseArg === collect;
 
 function isOneList(option: Option, joined: string): boolean {
@@ -54,15 +60,6 @@ interface GivenFlag {
   warning?: string;
 }
 
-/** The warnings of `warnOfFlag` that wait for the command to succeed. */
-const delayed: string[] = [];
-
-/** Warns of a flag that turns out to be overridden only while the command runs. */
-export function warnOfFlag(warning: string, json: boolean): void {
-  if (json) delayed.push(warning);
-  else note(`kvorum: warning: ${warning}`);
-}
-
 /** Call it once `program` has all its commands. */
 export function handleRepeatedFlags(program: Command): void {
   const given = new Map<string, GivenFlag>();
@@ -73,14 +70,13 @@ export function handleRepeatedFlags(program: Command): void {
     if (flag.option !== option) flag.warning = `${option.long} overrides ${flag.option.long}`;
     else if (flag.values.add(value).size > 1) {
       const list = [...flag.values].join();
-      if (SELECTING_FLAGS.includes(option.flags)) {
+      const remedy = remedyOfRefusal(option);
+      if (remedy !== undefined) {
         // The shell goes on with its next line.
         given.clear();
-        command.error(`error: option '${option.flags}' takes one value: run the command once for each`);
+        command.error(`error: option '${option.flags}' takes one value: ${remedy}`);
       }
-      if (name === 'endpoints')
-        command.setOptionValue('earlierEndpoints', [...flag.values].filter((one) => one !== value).join());
-      else if (isOneList(option, list))
+      if (isOneList(option, list))
         command.setOptionValueWithSource(name, option.parseArg?.(list, undefined) ?? list, 'cli');
       else flag.warning = lastCounts(option);
     }
@@ -103,12 +99,8 @@ export function handleRepeatedFlags(program: Command): void {
     command.commands.forEach(watch);
   };
   watch(program);
-  // An earlier line of the shell may have failed.
-  program.hook('preAction', () => void delayed.splice(0));
   // With --json, the error output of a failed command must be a single document.
   program.hook('postAction', (_program, command) => {
-    if (process.exitCode) return;
-    warn(command);
-    for (const warning of delayed.splice(0)) warnOfFlag(warning, false);
+    if (!process.exitCode) warn(command);
   });
 }

@@ -141,7 +141,7 @@ export abstract class FakeMaintenance {
     const entry = { index: from, term: 2, kind: 0, data: Uint8Array.of(1, 2, 3) } as const;
     return {
       ...{ clusterId: '7', node: 1, members: 3, firstIndex: 2, previousTerm: 1, appliedIndex: from },
-      ...{ revision: 5, timeMs: 1_000, entries: [entry] },
+      ...{ revision: 5, timeMs: 1_000, entries: [entry], lineage: { terms: [] } },
     };
   }
 

@@ -97,7 +97,7 @@ for (const [name, open] of Object.entries(CLIENTS))
       for (const close of closes) close();
       await until(async () => (await openCount()) === 0 && clientHeap.heldBytes <= idleBytes);
       assert.ok(used <= counted, `a watch takes ${used} bytes and counts as ${counted}`);
-      // A limit of 512 MiB gives a heap of 259 MiB, in which earlier releases held 88,000 watches.
+      // A limit of 512 MiB gives a heap of 259 MiB, which must hold 88,000 watches.
       assert.ok(88_000 * counted <= (259 * 2 ** 20 * heapShareBytes('watches')) / memoryLimit().heapBytes);
     });
 

@@ -103,7 +103,7 @@ export class LabSource implements LogSource {
   lab: ClusterLab;
   /** Overrides the cluster ID, which is the same for all test clusters. */
   clusterId: string | undefined;
-  /** Set to answer as release 0.2.0 does. */
+  /** Set to answer without marks, as for the terms of a store from release 0.2.0. */
   hidesLineage = false;
   #turn = 0;
 
@@ -119,7 +119,7 @@ export class LabSource implements LogSource {
     if (signal.aborted) stop();
     try {
       const page = await Promise.race([this.#service().archiveLog({ ...request, reader: 'lab' }), stopped]);
-      const lineage = this.hidesLineage ? undefined : page.lineage;
+      const lineage = this.hidesLineage ? { terms: [] } : page.lineage;
       return { ...page, lineage, clusterId: this.clusterId ?? page.clusterId };
     } finally {
       signal.removeEventListener('abort', stop);

@@ -1,6 +1,6 @@
 /**
- * Tests reading a cluster's log over the client protocol: round-robin over nodes, nodes of an older release,
- * and a different cluster at the same addresses.
+ * Tests reading a cluster's log over the client protocol: round-robin over nodes, and
+ * a different cluster at the same addresses.
  */
 import * as assert from 'uvu/assert';
 import { ClusterLogSource } from '../../src/backup/archiver/log_source.ts';
@@ -33,7 +33,7 @@ test('polls all members in turn so that each retains its log for the backup', ()
     source.close();
   }));
 
-test('reports a node that does not support log reads, and recreates a closed client', () =>
+test('recreates its client when another cluster answers', () =>
   withCluster(1, async ([node]) => {
     const { service, proxy } = node!;
     let made = 0;
@@ -41,14 +41,6 @@ test('reports a node that does not support log reads, and recreates a closed cli
       made++;
       return new ClusterClient({ endpoints: [proxy.address], ports: realPorts() });
     }, 'reader');
-    service.before = () => {
-      throw new KvError('UNSUPPORTED', 'unknown opcode 0x18');
-    };
-    const error = await failureOf(source.page(REQUEST, signal));
-    assert.is(
-      `${error.code}: ${error.message}`,
-      'UNSUPPORTED: a node runs a release without continuous backup: upgrade the cluster',
-    );
     service.before = () => {
       throw new KvError('CLUSTER_MISMATCH', 'another one');
     };

@@ -29,7 +29,7 @@ const noop = (index: number, term: number): Entry => ({ index, term, kind: 1, da
 
 const page = (more: Partial<LogPage> = {}): LogPage => ({
   ...{ clusterId: '7', node: 1, members: 3, firstIndex: 1, previousTerm: 3, appliedIndex: 20 },
-  ...{ revision: 0, timeMs: 0, entries: [] },
+  ...{ revision: 0, timeMs: 0, entries: [], lineage: { terms: [] } },
   ...more,
 });
 

@@ -4,7 +4,6 @@ import * as assert from 'uvu/assert';
 import { addAllCommands } from '../../src/cli/full_program.ts';
 import { commandPath, createProgram } from '../../src/cli/program.ts';
 import { startServer } from '../../src/server/start_server.ts';
-import { freePort } from '../support/free_ports.ts';
 import { killAll, kvorum, temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 
@@ -76,8 +75,6 @@ test('accumulates a list, refuses a second selection, and takes the last value o
       warnings = '',
     } = parsed(path, option, [option.long!, first!, `${option.long}=${second}`]);
     if (error !== undefined) refused.add(option.flags);
-    // Its warning depends on what the nodes answer.
-    else if (option.long === '--endpoints') assert.equal([value, warnings], [second, '']);
     else if (value === second) {
       assert.match(warnings, `only the last ${option.long} `, path);
       assert.not.match(warnings, /7[12]/, 'a value may be a secret');
@@ -90,6 +87,7 @@ test('accumulates a list, refuses a second selection, and takes the last value o
   assert.equal([...refused].sort(), [
     '--collection <name>',
     '--end <key>',
+    '--endpoints <list>',
     '--from <url>',
     '--operation <name>',
     '--prefix <prefix>',
@@ -140,13 +138,13 @@ test('takes the last of a flag and its negation, with a warning', () => {
 });
 
 test('takes the last value of a global flag on either side of the command, and warns once', () => {
-  for (const option of PROGRAM.options.filter(({ required }) => required))
+  for (const option of PROGRAM.options.filter(({ required, long }) => required && long !== '--endpoints'))
     for (const path of ['get', 'local', 'member list'])
       for (const split of [0, 1, 3]) {
         const flags = ['71', '72', '71'].map((value) => `${option.long}=${value}`);
         const { value, warnings = '' } = parsed(path, option, flags.slice(split), flags.slice(0, split));
         assert.is(value, '71', `${path} ${option.long}`);
-        if (option.long !== '--endpoints') assert.match(warnings, /^kvorum: warning: .*\n$/);
+        assert.match(warnings, /^kvorum: warning: .*\n$/);
       }
 });
 
@@ -163,27 +161,23 @@ test('joins several --cluster unless they name a member twice', () => {
   }
 });
 
-test('reaches only the cluster of the last --endpoints, even when that one is down', async () => {
+test('refuses a second --endpoints, and writes to neither cluster', async () => {
   const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' } };
   const start = () => startServer({ path: temporaryDirectory(), config });
   const [earlier, last] = [await start(), await start()];
   try {
-    const alias = ['--endpoints', earlier.clientAddress];
-    const down = ['--endpoints', `127.0.0.1:${await freePort()}`, '--timeout', '500ms'];
-    const failed = await kvorum([...alias, ...down, 'put', 'k', 'v', '--json']);
-    assert.is(failed.status, 1);
-    assert.ok(JSON.parse(failed.stderr).error, 'the error output is one document');
-    const both = [...alias, '--endpoints', last.clientAddress];
+    const [alias, own] = [earlier, last].map(({ clientAddress }) => `--endpoints=${clientAddress}`);
     for (const { status, stderr } of [
-      await kvorum([...both, 'put', 'k1', 'v']),
-      await kvorum(['put', 'k2', 'v', '--json', ...both]),
-      await kvorum([...both, 'shell'], { input: 'put k3 v\n' }),
-      await kvorum([...alias, 'shell'], { input: `put k4 v ${both.join(' ')}\ncount\n` }),
+      await kvorum([alias!, own!, 'put', 'k1', 'v']),
+      await kvorum([alias!, 'put', 'k2', 'v', '--json', own!]),
+      await kvorum([alias!, 'shell'], { input: `put k3 v ${alias} ${own}\n` }),
     ]) {
-      assert.is(status, 0, stderr);
-      assert.match(stderr, /^kvorum: warning: only the last --endpoints .*commas.*\n$/);
+      assert.is.not(status, 0);
+      assert.match(stderr, /--endpoints .* takes one value: .*commas/);
     }
-    assert.equal([await earlier.store.count('k'), await last.store.count('k')], [0, 4]);
+    assert.equal([await earlier.store.count('k'), await last.store.count('k')], [0, 0]);
+    assert.is((await kvorum([alias!, 'shell'], { input: `put k4 v ${own}\n` })).status, 0);
+    assert.equal([await earlier.store.count('k'), await last.store.count('k')], [0, 1]);
   } finally {
     await Promise.all([earlier.stop(), last.stop()]);
   }

@@ -13,7 +13,7 @@ useVirtualTime({ turnMs: 1 });
 
 const PROMPT_MS = 150;
 
-/** The nodes that do not tell of their lag, like those of older releases. */
+/** The nodes that do not tell of their lag. */
 const quiet = new WeakSet<KvService>();
 const { summary } = KvService.prototype;
 test.before(() => {

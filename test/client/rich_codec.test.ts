@@ -48,7 +48,7 @@ test('keeps every byte when the plain JSON of a value is saved unchanged', () =>
     assert.equal([Buffer.from(bytes).toString(), losses], [textOf(one), []]);
   }));
 
-test('writes and reads the form of superjson, which release 0.4.0 uses', () => {
+test('writes and reads the form of superjson', () => {
   const library = new SuperJSON();
   const serialize = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64');
   const deserialize = (text: string): Buffer => Buffer.from(text, 'base64');

@@ -28,6 +28,7 @@ function welcome(version = 1, idleTimeoutMs = 60_000, maxFrameBytes = 4096): (wr
   return (writer) =>
     writeWelcome(writer, {
       version,
+      lineage: { terms: [] },
       nodeId: 1,
       leader: 1,
       clusterId: '1',

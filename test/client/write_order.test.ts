@@ -83,7 +83,7 @@ class ScriptedStream extends StreamEvents implements ByteStream {
       idleTimeoutMs: 60_000,
     };
     const welcome = { version: PROTOCOL_VERSION, nodeId: 1, leader: 1, clusterId: '1', limits };
-    this.#send(OPCODE.WELCOME, 0, (out) => writeWelcome(out, welcome));
+    this.#send(OPCODE.WELCOME, 0, (out) => writeWelcome(out, { ...welcome, lineage: { terms: [] } }));
   }
 
   #send(opcode: number, requestId: number, write: (out: ByteWriter) => void): void {

@@ -3,8 +3,8 @@
  *
  * Cluster id, index and term prove nothing: a cluster that is bootstrapped again or rolled back reuses them.
  * There are two proofs:
- * - The mark of the term (wire/messages/lineage.ts). It outlasts the log, but release 0.2.0 writes none, and
- *   a machine that is rolled back with its memory keeps it.
+ * - The mark of the term (wire/messages/lineage.ts). It outlasts the log, but the terms of release 0.2.0 have
+ *   none, and a machine that is rolled back with its memory keeps it.
  * - The witness, which is the last command entry. Its timestamp makes it unique.
  *
  * Invariant: evidence of a fork overrules either proof.
@@ -117,7 +117,7 @@ export class HistoryAnchor {
     const verdict = await this.#compareWitness(probe);
     if (verdict === 'other' || (verdict === 'same' && needsMark !== true)) return verdict;
     const mark = termAt(lineage, index)?.mark ?? '';
-    return mark !== '' && termAt(page.lineage ?? EMPTY_LINEAGE, index)?.mark === mark ? 'same' : 'unknown';
+    return mark !== '' && termAt(page.lineage, index)?.mark === mark ? 'same' : 'unknown';
   }
 
   async #compareWitness(probe: Probe): Promise<Verdict> {

@@ -143,7 +143,6 @@ async function acquire<T>(
 }
 
 function parseHeldStatus(text: string | undefined, timeoutMs: number | undefined): number {
-  // Scripts for releases up to 0.5.0, which had no --wait 0, expect status 1 after a wait.
   if (text === undefined) return timeoutMs === 0 ? EXIT_HELD : EXIT_FAILED;
   if (timeoutMs === undefined) throw new KvError('INVALID_ARGUMENT', '--held-status needs --wait');
   if (/^\d+$/.test(text) && Number(text) <= MAX_EXIT_STATUS) return Number(text);

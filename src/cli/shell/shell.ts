@@ -146,12 +146,7 @@ class Shell {
     return program.hook('preAction', (_program, command) => {
       setRunningCommand(commandPath(command));
       const own = program.opts<GlobalOptions>();
-      const {
-        data: _data,
-        endpoints: _endpoints,
-        earlierEndpoints: _earlier,
-        ...withoutPlace
-      } = this.#options;
+      const { data: _data, endpoints: _endpoints, ...withoutPlace } = this.#options;
       const inherited = (own.data ?? own.endpoints) === undefined ? this.#options : withoutPlace;
       for (const [name, value] of Object.entries(inherited))
         program.setOptionValue(name, program.getOptionValue(name) ?? value);

@@ -73,7 +73,7 @@ async function* receiveBatches(
       stream.wake();
     };
     signal?.addEventListener('abort', stop, { once: true });
-    // A grant of nothing asks for progress. Earlier releases ignore it, and report progress every 5 s.
+    // A grant of nothing asks for progress.
     const asking =
       progressMs === undefined ? undefined : timers.every(progressMs, () => connection.grant(requestId, 0));
     let ungrantedBytes = 0;

@@ -10,16 +10,13 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { Welcome } from '../../wire/client/client_codec.ts';
-import { EMPTY_LINEAGE, findFork, type Lineage, mergeLineages } from '../../wire/messages/lineage.ts';
+import { findFork, type Lineage, mergeLineages } from '../../wire/messages/lineage.ts';
 
-/** What a node says about its cluster. Releases before 0.3.0 send no lineage. */
+/** What a node says about its cluster. */
 export type ClusterClaim = Pick<Welcome, 'nodeId' | 'clusterId' | 'lineage'>;
 
 function agree(one: ClusterClaim, other: ClusterClaim): boolean {
-  return (
-    one.clusterId === other.clusterId &&
-    findFork(one.lineage ?? EMPTY_LINEAGE, other.lineage ?? EMPTY_LINEAGE) === undefined
-  );
+  return one.clusterId === other.clusterId && findFork(one.lineage, other.lineage) === undefined;
 }
 
 /** Returns a claim with which more than half of `total` nodes agree. */
@@ -32,13 +29,13 @@ export function majorityClaim(claims: readonly ClusterClaim[], total: number): C
 
 /** Returns the error for one of several endpoints that disagree without a majority. */
 export function disputeOf({ clusterId, lineage }: ClusterClaim): KvError {
-  const mark = lineage?.terms.at(-1)?.mark;
+  const mark = lineage.terms.at(-1)?.mark;
   const message = `the node belongs to cluster ${clusterId}${mark ? `, history ${mark}` : ''}, and no majority of the endpoints agrees`;
   return new KvError('CLUSTER_MISMATCH', message);
 }
 
-function newestTerm(lineage: Lineage | undefined): number {
-  return lineage?.terms.at(-1)?.term ?? 0;
+function newestTerm(lineage: Lineage): number {
+  return lineage.terms.at(-1)?.term ?? 0;
 }
 
 export class KnownCluster {
@@ -48,12 +45,12 @@ export class KnownCluster {
 
   constructor({ clusterId, lineage }: ClusterClaim) {
     this.#clusterId = clusterId;
-    this.#lineage = lineage ?? EMPTY_LINEAGE;
+    this.#lineage = lineage;
   }
 
   /** Learns from a node of this cluster. Returns CLUSTER_MISMATCH for a node of another one. */
   learn(claim: ClusterClaim): KvError | undefined {
-    const { nodeId, clusterId, lineage = EMPTY_LINEAGE } = claim;
+    const { nodeId, clusterId, lineage } = claim;
     if (clusterId !== this.#clusterId) {
       const message = `the node belongs to cluster ${clusterId}, but the other nodes belong to ${this.#clusterId}`;
       return new KvError('CLUSTER_MISMATCH', message);
@@ -71,7 +68,7 @@ export class KnownCluster {
   /** Returns UNAVAILABLE for a node that cannot show yet that it belongs to this history. */
   checkCaughtUp({ lineage }: ClusterClaim): KvError | undefined {
     const [reached, known] = [newestTerm(lineage), newestTerm(this.#lineage)];
-    if (lineage === undefined || reached >= known) return undefined;
+    if (reached >= known) return undefined;
     return new KvError(
       'UNAVAILABLE',
       `the node is stale: it has applied term ${reached}, but the cluster has reached term ${known}`,

@@ -9,8 +9,8 @@
  * Invariants:
  * - All writes in flight share one connection, and were sent in the order of their calls.
  * - No write is sent while an earlier one waits.
- * - After a failed attempt, one write at a time is sent until one settles. A node of release 0.7.0 or earlier
- *   could otherwise refuse one write and take the next.
+ * - After a failed attempt, one write at a time is sent until one settles, so a node that refuses writes
+ *   does not get the whole line again.
  */
 
 /** The writes on a former leader get this long to end, before they are sent to the new one. */

@@ -61,7 +61,7 @@ test('picks the node certificate by host and ID when the directory has several',
   assert.is(await chosen(folder, { listen: 'localhost:1' }, { data }), 'node-2.pem');
 });
 
-test('enables only TLS from a 0.2.0 certificate directory, and reports missing or ambiguous files', async () => {
+test('enables only TLS from a certificate directory without keys, and reports missing or ambiguous files', async () => {
   const folder = await newFolder();
   remove(folder, /^(?!ca)/);
   assert.match(

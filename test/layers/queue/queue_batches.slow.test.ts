@@ -1,4 +1,4 @@
-/** Tests that one transaction holds as many jobs as in release 0.4.0, whose jobs had fewer keys. */
+/** Tests how many jobs one transaction holds. */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { type EmbeddedStore, open } from '../../../src/index.ts';

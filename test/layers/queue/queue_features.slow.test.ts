@@ -1,7 +1,6 @@
 /** Tests ids, priorities, schedules, the calls that manage jobs, and acknowledgements in transactions. */
 import * as assert from 'uvu/assert';
 import { internalsOf } from '../../../src/client/internals.ts';
-import { KvError } from '../../../src/foundation/errors.ts';
 import { type Job, queue, type Schedule } from '../../../src/layers/queue.ts';
 import { NO_WRITE_ID } from '../../../src/wire/commands/operation_codec.ts';
 import { nextRunUnder } from '../../../src/wire/queue/schedule_rule.ts';
@@ -10,7 +9,7 @@ import { codeOf, rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
 import { useVirtualTime } from '../../support/virtual_time.ts';
 import { sleep, until } from '../../support/waiting.ts';
-import { claimed, drain, EMPTY, failNext, intercept, now, quiet, scenario } from './queue_lab.ts';
+import { claimed, drain, EMPTY, failNext, now, quiet, scenario } from './queue_lab.ts';
 
 useVirtualTime();
 
@@ -244,27 +243,6 @@ test('fires once a day in its time zone when the clocks change', () => {
   assert.equal(runsFrom('2027-03-27T00:00Z'), ['03-27T01:30', '03-28T01:00', '03-29T00:30']);
   assert.equal(runsFrom('2027-10-30T00:00Z'), ['10-30T00:30', '10-31T00:30', '11-01T01:30']);
   assert.is(after(Date.parse('2027-10-31T01:10Z')), Date.parse('2027-11-01T01:30Z'));
-});
-
-scenario('says once that the node is too old, writes its results and waits', async (store) => {
-  const jobs = queue<number>(store, 'jobs', { backoffMs: 0 });
-  await jobs.enqueueMany([{ payload: 1 }, { payload: 2 }]);
-  const events: unknown[] = [];
-  let upgrade: (() => void) | undefined;
-  const handler = ({ payload }: Job<number>): void => {
-    events.push(payload);
-    upgrade ??= intercept(store, (send, [name]) =>
-      typeof name === 'string' ? Promise.reject(new KvError('UNSUPPORTED', 'unknown opcode')) : send(),
-    );
-  };
-  await using _ = jobs.work(handler, { onError: (error) => events.push((error as KvError).code) });
-  await sleep(5_000);
-  await jobs.enqueue(3, { delayMs: 1 });
-  await rejects(jobs.claim({ waitMs: 1_500 }), 'UNSUPPORTED');
-  assert.equal(await jobs.length(), { ...EMPTY, ready: 2 });
-  upgrade?.();
-  await sleep(2_000);
-  assert.equal(events, [1, 'UNSUPPORTED', 2, 3]);
 });
 
 test("goes on through a follower when the leader crashes, and keeps its jobs' claims", () =>

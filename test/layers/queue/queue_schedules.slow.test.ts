@@ -242,7 +242,7 @@ const putRaw = (store: Awaited<ReturnType<typeof open>>, count: number, record: 
     })),
   );
 
-test('shows the lag of a schedule that no worker has seen since an earlier release wrote it', async () => {
+test('shows the lag of a schedule that no worker has seen since it was imported', async () => {
   await using lab = await storeWithClock();
   await putRaw(lab.store, 2, { everyMs: HOUR, nextRunMs: Date.now() + HOUR });
   assert.is(await lab.jobs.lagMs(), 0);
@@ -261,7 +261,7 @@ test('waits no longer than its interval when a clock that was ahead has chosen t
   assert.equal(await runs(lab.jobs), ['01:30']);
 });
 
-test('fires a schedule that an earlier release writes at the moment of its run', async () => {
+test('fires a schedule that an import writes at the moment of its run', async () => {
   await using lab = await storeWithClock();
   const { store, step, jobs } = lab;
   const [raw, key] = [store.withCodec(jsonCodec()), ['queue', 'jobs', 'schedule', 'bill']];

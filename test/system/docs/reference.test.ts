@@ -25,7 +25,7 @@ const UNEXPORTED = {
     'node/*',
     'storage/*',
   ],
-  simulatorMachinery: ['sim/core/*', 'sim/machines/*'],
+  simulatorMachinery: ['foundation/settings/config#Config', 'sim/core/*', 'sim/machines/*'],
   typeLevelHelpers: [
     '*#TextKeys',
     '*#TupleKeys',
@@ -108,7 +108,7 @@ test('links to a type when a function has the same anchor', () =>
   assert.match(textOf('docs/reference/api/queue.md'), '[`Queue`](#queue-1)'));
 
 test('has an example that uses each member of Store', () => {
-  const members = storeMembers().filter(({ comment }) => !comment.includes('@deprecated'));
+  const members = storeMembers();
   const names = members.map(({ name }) => name);
   assert.ok(['get', 'scan', 'leases', 'close'].every((name) => names.includes(name)));
   const lacking = members.filter(({ name, comment }) => !comment.split('@example')[1]?.includes(`.${name}`));

@@ -1,6 +1,6 @@
 /**
- * An operations drill that replays a year's incidents in minutes, with real processes. Three nodes of an
- * earlier release get a rolling upgrade, TLS and an audit log while clients place orders. Prometheus monitors
+ * An operations drill that replays a year's incidents in minutes, with real processes. Three nodes of the
+ * previous release get a rolling upgrade, TLS and an audit log while clients place orders. Prometheus monitors
  * them, and backups go to an object store. Then a prefix is deleted by mistake, and the cluster loses its
  * quorum.
  *

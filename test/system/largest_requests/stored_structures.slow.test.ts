@@ -65,7 +65,7 @@ async function putMany(store: Store, count: number, keyOf: (at: number) => Tuple
 
 async function repeatedCall(store: Store, queue: string) {
   const request = {
-    ...{ prefix: prefixOfQueue(queue), worker: 'w', sequence: 1, heldFrom: 0, rules: DEFAULT_RULES },
+    ...{ prefix: prefixOfQueue(queue), worker: 'w', sequence: 1, rules: DEFAULT_RULES },
     ...{ isRetry: true, stops: false, takesSuspect: true, limit: 1, waitMs: 0, changes: [] },
   };
   return (await internalsOf(store).core.channel.call!('work', [request], {})).jobs;

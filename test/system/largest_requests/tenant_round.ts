@@ -266,7 +266,7 @@ export class TenantRound {
     request: Partial<WorkRequest>,
   ): Promise<[string, readonly Claim[]]> {
     const whole: WorkRequest = {
-      ...{ prefix: prefixOfQueue(queue), worker: 'w', sequence: 1, heldFrom: 0, rules: DEFAULT_RULES },
+      ...{ prefix: prefixOfQueue(queue), worker: 'w', sequence: 1, rules: DEFAULT_RULES },
       ...{ isRetry: false, stops: false, takesSuspect: true, limit: MAX_CALL_JOBS, waitMs: 0, changes: [] },
       ...request,
     };

@@ -223,8 +223,8 @@ test('kvorum serve rejects malicious config files with a one-line error', () => 
     const main = fileURLToPath(new URL('../../../src/cli/main.js', import.meta.url));
     const deep = `${'['.repeat(100_000)}${']'.repeat(100_000)}`;
     for (const text of [
-      `{"door": ${deep}}`,
-      '{"__proto__": {"door": {}}}',
+      `{"server": ${deep}}`,
+      '{"__proto__": {"server": {}}}',
       '{"node": {"__proto__": 1}}',
       'nope',
       '[]',

@@ -3,7 +3,7 @@
  *
  * - A due run is added, unless the last one still waits. A change keeps it, and only a removal deletes it.
  *   A time that a later run stands for may go back into its gap.
- * - No time runs twice in a schedule's life, which ends with its removal or a write of release 0.4.0.
+ * - No time runs twice in a schedule's life, which ends with its removal.
  * - Once all clocks are right, each run begins at its time, from the schedule's creation on.
  */
 import { type Violation, Violations } from '../events/observations.ts';
@@ -43,7 +43,6 @@ export interface QueueUpdate {
 }
 
 export interface ScheduleWrite {
-  readonly isEarlierRelease: boolean;
   /** The latest time that both clocks of any node had reached at the start or the end of the call. */
   setMs?: number;
   /** The leader's clocks before and after the call, if it succeeded and neither leader nor clock changed. */
@@ -82,7 +81,7 @@ export function checkSchedules(history: ScheduleHistory): readonly Violation[] {
   return replay.found.list;
 }
 
-/** A schedule since its creation, or since release 0.4.0 last wrote it. */
+/** A schedule since its creation. */
 interface Life {
   readonly runs: Set<number>;
   /** When its first pattern was set, by clocks that may have been ahead. */
@@ -98,8 +97,6 @@ class Replay {
   readonly #lives = new Map<string, Life>();
   /** The runs that were added, and not deleted with their schedule. */
   readonly #owed = new Set<string>();
-  /** Release 0.4.0 drops what a pattern remembers of wrong clocks. */
-  readonly #forgetful = new Set<string>();
 
   constructor(history: ScheduleHistory) {
     this.#history = history;
@@ -109,8 +106,7 @@ class Replay {
     if (isState) for (const known of [this.#keys, this.#lives, this.#owed]) known.clear();
     for (const [key, value] of writes) {
       const [section, name = ''] = key.split('/');
-      if (section === 'schedule' && isState) this.#noteWriter(name, scheduleOf(value));
-      else if (section === 'schedule') this.#check(name, scheduleOf(value), writes);
+      if (section === 'schedule' && !isState) this.#check(name, scheduleOf(value), writes);
       else if (section === 'value' && value !== undefined && !isState) {
         this.#owed.add(name);
         if (writes.get(`schedule/${name.split('@')[0]}`) === undefined)
@@ -120,12 +116,6 @@ class Replay {
     for (const [key, value] of writes)
       if (value === undefined) this.#keys.delete(key);
       else this.#keys.set(key, value);
-  }
-
-  #noteWriter(name: string, record: ScheduleRecord | undefined): void {
-    if (!this.#history.writes.get(record?.payload)?.isEarlierRelease) return;
-    this.#lives.delete(name);
-    this.#forgetful.add(name);
   }
 
   /** Returns the key of a run that has never been begun or has been given back. */
@@ -152,10 +142,9 @@ class Replay {
     this.#lives.set(name, life);
     if (next.cron !== undefined) life.lastIntervalMs = undefined;
     if (old === undefined || old.payload !== next.payload) {
-      this.#noteWriter(name, next);
       const write = this.#history.writes.get(next.payload);
       if (next.cron !== undefined) life.sinceMs ??= write?.setMs;
-      const fault = write?.isEarlierRelease === false && faultOfChange(old, next, write);
+      const fault = write && faultOfChange(old, next, write);
       if (fault) report(fault);
       return;
     }
@@ -200,7 +189,6 @@ class Replay {
         const lateMs = Math.round(atMs - Number(id.split('@')[1]));
         if (lateMs < -1 || lateMs > LATE_MS) report(`began ${id} ${lateMs} ms after its time`);
       }
-      if (this.#forgetful.has(name) && shown.some(([, endMs]) => endMs > fromMs)) continue;
       for (let ms = Math.ceil(fromMs / periodMs) * periodMs; ms < toMs - LATE_MS; ms += periodMs) {
         if (ms <= (this.#lives.get(name)?.sinceMs ?? 0)) continue;
         // A late run also stands for the last time before it.

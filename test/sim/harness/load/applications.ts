@@ -67,7 +67,6 @@ export class Applications {
       else if (chance < 0.68) await this.#enqueue(jobs, random);
       else if (chance < 0.76) await workers.enqueueCounted();
       else if (chance < 0.79) await workers.toggle();
-      else if (chance < 0.83) await workers.workAsEarlierRelease();
       else if (chance < 0.93)
         await this.#work(client, workers, await this.#claim(workers, random.pick([0, 0, 100])));
       else look ??= await this.#openMirror(client.name, view);

@@ -1,6 +1,6 @@
 /**
  * The part `schedules`, for schedule_check.ts and attempt_check.ts. Two releases of an application change,
- * remove and restore the same schedules, beside a writer of Kvorum 0.4.0. Workers lose answers, but
+ * remove and restore the same schedules. Workers lose answers, but
  * never die.
  *
  * Invariant: nothing else writes a key under `PREFIX`.
@@ -22,7 +22,6 @@ import { SIM_EPOCH_MS } from '../../../../src/sim/core/sim_process.ts';
 import type { ClientOptions, World } from '../../../../src/sim/world.ts';
 import type { Clocks } from '../../../../src/wire/queue/job_keys.ts';
 import { lapsedClaimsOf } from '../../../../src/wire/queue/job_notes.ts';
-import { nextRunUnder, scheduleOf } from '../../../../src/wire/queue/schedule_rule.ts';
 import type { WorkResponse } from '../../../../src/wire/queue/work_codec.ts';
 import { APPLICATION_PREFIX, type Outcome, type Violation } from '../events/observations.ts';
 import {
@@ -63,8 +62,6 @@ const RULES: Readonly<Record<string, readonly [ScheduleOptions, ScheduleOptions]
   sharedPattern: [{ cron: '*/2 * * * * *' }, { cron: '*/3 * * * * *' }],
 };
 const NAMES = Object.keys(RULES);
-/** Those that Kvorum 0.4.0 writes too. */
-const SHARED = NAMES.filter((name) => name.startsWith('shared'));
 
 interface Client {
   readonly view: Store<unknown, unknown, readonly unknown[]>;
@@ -125,7 +122,6 @@ export class Scheduling {
     const loops = [
       loop('release-a', 400, (client) => this.#change(client, 0)),
       loop('release-b', 400, (client) => this.#change(client, 1)),
-      loop('release-0.4.0', 2_000, (client) => this.#changeAsEarlierRelease(client)),
       loop('scarce-producer', 200, (client) => this.#enqueue(client)),
       loop('named-producer', 150, (client) => this.#request(client)),
     ];
@@ -288,8 +284,8 @@ export class Scheduling {
     return { era: `${raft.term} ${world.clockSettings.length}`, clocks };
   }
 
-  #newWrite(isEarlierRelease: boolean): [payload: string, write: ScheduleWrite] {
-    const [payload, write] = [`w${this.#writes.size}`, { isEarlierRelease }];
+  #newWrite(): [payload: string, write: ScheduleWrite] {
+    const [payload, write] = [`w${this.#writes.size}`, {}];
     this.#writes.set(payload, write);
     return [payload, write];
   }
@@ -297,7 +293,7 @@ export class Scheduling {
   async #change({ timed, random }: Client, release: 0 | 1): Promise<void> {
     const name = random.pick(NAMES);
     if (random.chance(0.12)) return void (await timed.unschedule(name));
-    const [[payload, write], before] = [this.#newWrite(false), this.#leaderClocks()];
+    const [[payload, write], before] = [this.#newWrite(), this.#leaderClocks()];
     const noteClocks = (): void => {
       for (const { clock, node } of this.#world.running()) {
         const storeMs = node?.parts.replication.storeClock.estimateMs() ?? 0;
@@ -308,25 +304,6 @@ export class Scheduling {
     await timed.schedule(name, payload, RULES[name]![release]).finally(noteClocks);
     const after = this.#leaderClocks();
     if (before !== undefined && before.era === after?.era) write.clocks = [before.clocks, after.clocks];
-  }
-
-  /** Writes no `due` key, keeps only `lastRunMs`, and takes the store's time for the date. */
-  async #changeAsEarlierRelease({ view, channel, random }: Client): Promise<void> {
-    const name = random.pick(SHARED);
-    const [key, rule] = [['queue', 'timed', 'schedule', name], random.pick(RULES[name]!)];
-    const storeMs = await channel.call!('storeTime', [], {});
-    const firstMs = nextRunUnder(rule, undefined, { storeMs, wallMs: storeMs });
-    const [payload] = this.#newWrite(true);
-    await view.transaction(async (tx) => {
-      const old = scheduleOf(await tx.get(key));
-      const isSame = old?.everyMs === rule.everyMs && old?.cron === rule.cron;
-      tx.put(key, {
-        ...rule,
-        nextRunMs: (isSame && old?.nextRunMs) || firstMs,
-        payload,
-        lastRunMs: old?.lastRunMs,
-      });
-    });
   }
 
   async #enqueue({ scarce }: Client): Promise<void> {

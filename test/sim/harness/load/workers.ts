@@ -1,18 +1,14 @@
 /**
- * Workers of the applications' queues, for job_check.ts: `work` itself, and one that claims as release 0.3.0
- * does.
+ * Workers of the applications' queues, for job_check.ts.
  *
  * The jobs of the queue `counted` end only in a transaction that counts them, and never die.
  */
 
-import { jsonCodec } from '../../../../src/client/codecs.ts';
-import type { Store, TxnOperation } from '../../../../src/client/types/store_types.ts';
 import { KvError } from '../../../../src/foundation/errors.ts';
 import type { Ports } from '../../../../src/foundation/ports.ts';
 import { sleep } from '../../../../src/foundation/sleep.ts';
 import { type Job, type Queue, type QueueWorker, queue } from '../../../../src/layers/queue.ts';
 import type { SeededRandom } from '../../../../src/sim/core/seeded_random.ts';
-import { timeText } from '../../../../src/wire/queue/job_keys.ts';
 import type { ApplicationRecord } from '../guarantees/application_check.ts';
 import { type ClaimSeen, type CountedEnd, SCHEDULE } from '../guarantees/job_check.ts';
 import { pendingChange, recordOutcome } from './changes.ts';
@@ -141,44 +137,5 @@ export class Workers {
       total: Number((await this.#view.get(TOTAL, { revision })) ?? 0),
       left: left.entries.map(({ key }) => String(key.at(-1))),
     };
-  }
-
-  /** Moves a due job and claims the first, with the writes of release 0.3.0 and this client's clock. */
-  async workAsEarlierRelease(): Promise<void> {
-    const keys: Store<unknown, unknown, readonly unknown[]> = this.#view
-      .withPrefix(['queue', 'jobs'])
-      .withCodec(jsonCodec<unknown>())
-      .withTupleKeys();
-    const first = async (section: string) => {
-      const [entry] = (await keys.range([section], { limit: 1 })).entries;
-      return entry && { ...entry, key: entry.key.map(String) };
-    };
-    const move = (from: { key: string[]; modRevision: number }, ...then: TxnOperation<unknown>[]) =>
-      keys.txn({
-        compare: [{ key: from.key, modRevision: from.modRevision }],
-        then: [...then, { type: 'delete', key: from.key }],
-      });
-    const [calledMs, wallMs] = [this.#nowMs(), this.#ports.clock.wallMs()];
-    const delayed = await first('delayed');
-    if (delayed !== undefined && Number(delayed.key[1]) <= wallMs)
-      await move(delayed, { type: 'put', key: delayed.key.with(0, 'ready'), value: delayed.value });
-    const ready = await first('ready');
-    if (ready === undefined) return;
-    const id = ready.key.at(-1)!;
-    const [active, payload] = [
-      ['active', id],
-      ['value', id],
-    ];
-    const value = { until: timeText(wallMs + QUEUE_OPTIONS.visibilityMs), attempt: Number(ready.value) + 1 };
-    const claim = await move(ready, { type: 'get', key: payload }, { type: 'put', key: active, value });
-    const [read] = claim.results;
-    if (read?.type !== 'get') return;
-    const seen = this.noteClaim({ id, payload: String(read.entry?.value), fence: claim.revision }, calledMs);
-    await this.#dawdle();
-    await this.acknowledge(seen, async () => {
-      const then = [active, payload].map((key) => ({ type: 'delete', key }) as const);
-      const { succeeded } = await keys.txn({ compare: [{ key: active, createRevision: seen.fence }], then });
-      if (!succeeded) throw new KvError('JOB_LOST', 'the job was taken back');
-    });
   }
 }
