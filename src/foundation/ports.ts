@@ -23,8 +23,6 @@ export interface TimerHandle {
  */
 export interface Timers {
   after(delayMs: number, run: () => void): TimerHandle;
-  /** Like `after`, but the fake timers of an application's tests do not stop it. */
-  afterRealTime?(delayMs: number, run: () => void): TimerHandle;
   every(intervalMs: number, run: () => void): TimerHandle;
   /** Runs after the current synchronous work, before I/O is polled again. */
   soon(run: () => void): void;

@@ -1,5 +1,4 @@
 /** A transaction whose function writes through the store, to what it has read, is stopped early. */
-import { AsyncResource } from 'node:async_hooks';
 import * as assert from 'uvu/assert';
 import { open, type Store, startTestCluster, stringCodec, type Transaction } from '../../src/index.ts';
 import { codeOf, rejects } from '../support/outcomes.ts';
@@ -120,18 +119,10 @@ testBoth(
   },
 );
 
-testBoth("stops an update's stray write in the second attempt, but not its only one", async (store) => {
-  let runs = 0;
-  const stray = store.update('stock', async () => String((await store.put('stock', `${++runs}`)).revision));
-  await rejects(stray, 'CONFLICT');
-  assert.is(runs, 2);
-  const putOutside = AsyncResource.bind(() => store.put('stock', 'other', { timeoutMs: 500 }));
-  const once = await store.update('stock', async (old) => {
-    if (old === '2') await putOutside();
-    if (old === 'other') await store.put('stock', 'own');
-    return `${old}!`;
-  });
-  assert.is(once, 'own!');
+testBoth("fails an update's stray write to its own key, and applies it never", async (store) => {
+  const stray = store.update('stock', async () => `${await store.put('stock', '1', { timeoutMs: 20 })}`);
+  assert.match((await rejects(stray, 'TIMEOUT')).message, 'an earlier write to "stock"');
+  assert.is(await store.get('stock'), undefined);
 });
 
 testBoth('commits a function whose own writes change nothing that it has read', async (store) => {

@@ -12,7 +12,7 @@ import type { JsonStore } from './write_order_lab.ts';
 const IDS = ['a', 'b', 'c'];
 export const KEYS = IDS.map((id) => `key/${id}`);
 export const RECORDS = IDS.map((id) => `record/${id}`);
-const SLEEPS_MS = [5, 50, 400, 900, 2_500];
+const SLEEPS_MS = [5, 50, 400, 900, 2_500, 6_000];
 const SCHEMA_SLEEPS_MS = [50, 1_500, 7_000];
 const CALLS = 24;
 
@@ -33,11 +33,9 @@ export interface Call {
   readonly calledAtMs: number;
   /** The call whose function has made it. */
   readonly parent: Call | undefined;
-  /** Calls without an `await` between them have the same number. */
+  /** Calls without an `await` between them have the same number. A function makes only one call. */
   readonly burst: number;
   readonly runs: Run[];
-  /** Its function has made a call. */
-  nests: boolean;
   endedAtMs?: number;
   /** Of a plain write, even if it changed nothing. */
   revision?: number;
@@ -50,8 +48,6 @@ const idOf = (key: string): string => key.slice(-1);
 
 export class DrawnWrites {
   readonly calls: Call[] = [];
-  /** How many functions, or pauses between calls, sleep now. */
-  sleepers = 0;
   readonly #clock: IdleClock;
   readonly #random: SeededRandom;
   readonly #store: JsonStore;
@@ -60,24 +56,23 @@ export class DrawnWrites {
   readonly #sleeps: boolean;
   readonly #nests: boolean;
   readonly #clears: boolean;
-  /** Clears cannot end, so nothing may need their end or a listing, as a range and a new index do. */
-  readonly #isGated: boolean;
+  readonly #transacts: boolean;
   readonly #ended: Promise<unknown>[] = [];
   /** How long the schema sleeps when it first sees a call's value. */
   readonly #schemaSleepsMs = new Map<Call, number>();
   #burst = 0;
-  #isBurstEnding = false;
 
   constructor(clock: IdleClock, seed: number) {
     this.#clock = clock;
-    this.#isGated = clock.listingGate !== undefined;
+    this.#transacts = seed % 4 < 2;
     this.#random = new SeededRandom(seed);
     this.#store = clock.store.withPrefix([seed]);
     this.#keys = this.#store.withPrefix(['key']).withTupleKeys();
     const validate = (value: unknown) => this.#validate(value as Value);
     this.#records = collection(this.#store, 'docs', {
       schema: { '~standard': { version: 1, vendor: 'test', validate } },
-      indexes: this.#isGated ? undefined : { last: { by: (value: Value) => value.at(-1)! } },
+      // The first put of an index lists the records, so it would wait at the gate that only clears should meet.
+      indexes: clock.listingGate ? undefined : { last: { by: (value: Value) => value.at(-1)! } },
     });
     [this.#sleeps, this.#nests, this.#clears] = [seed % 2 === 0, seed % 3 !== 0, seed % 5 < 2];
   }
@@ -88,15 +83,11 @@ export class DrawnWrites {
     for (let left = CALLS; left > 0; left--) {
       void this.#call(0);
       if (random.chance(0.2)) await this.#clock.iteration();
-      else if (this.#sleeps && random.chance(0.15)) await this.#sleep(random.pick(SLEEPS_MS));
+      else if (this.#sleeps && random.chance(0.15)) await this.#clock.sleep(random.pick(SLEEPS_MS));
+      else continue;
+      this.#burst++;
     }
     for (const ended of this.#ended) await ended;
-  }
-
-  async #sleep(ms: number): Promise<void> {
-    this.sleepers++;
-    await this.#clock.sleep(ms);
-    this.sleepers--;
   }
 
   #validate(value: Value): { value: Value } | Promise<{ value: Value }> {
@@ -105,14 +96,7 @@ export class DrawnWrites {
     if (sleepMs === undefined) return { value };
     this.#schemaSleepsMs.delete(call);
     call.runs.push({ startMs: this.#clock.nowMs, endMs: this.#clock.nowMs + sleepMs });
-    return this.#sleep(sleepMs).then(() => ({ value }));
-  }
-
-  #currentBurst(): number {
-    if (!this.#isBurstEnding)
-      queueMicrotask(() => ([this.#burst, this.#isBurstEnding] = [this.#burst + 1, false]));
-    this.#isBurstEnding = true;
-    return this.#burst;
+    return this.#clock.sleep(sleepMs).then(() => ({ value }));
   }
 
   /** Returns a function that calls `finish` at once, or after it has waited or made a call. */
@@ -126,9 +110,8 @@ export class DrawnWrites {
     const nests = this.#nests && depth < 2 && random.chance(0.4);
     const slowly = async (run: number): Promise<void> => {
       for (let left = iterations; left > 0; left--) await this.#clock.iteration();
-      if (sleepMs > 0) await this.#sleep(sleepMs);
+      if (sleepMs > 0) await this.#clock.sleep(sleepMs);
       if (!nests || run !== nestingRun) return;
-      call.nests = true;
       await this.#call(depth + 1, call);
     };
     return <T>(finish: () => T): T | Promise<T> => {
@@ -148,9 +131,6 @@ export class DrawnWrites {
     const other = (at + 1 + random.below(IDS.length - 1)) % IDS.length;
     const [key, key2, record, record2] = [KEYS[at]!, KEYS[other]!, RECORDS[at]!, RECORDS[other]!];
     const [k, k2] = [[idOf(key)], [idOf(key2)]];
-    // A write waits for a fifth pending clear.
-    const hasFour = this.calls.filter(({ name }) => name === 'clear').length === 4;
-    const isNoClear = !this.#clears || depth > 0 || hasFour;
     type Options = { timeoutMs?: number };
     type Row = [name: string, keys: string[], make: (call: Call, options: Options) => Promise<unknown>];
     const put = (key: string[], { number }: Call) => ({ type: 'put', key, value: [number] }) as const;
@@ -163,9 +143,8 @@ export class DrawnWrites {
         [key, key2],
         (call, options) => keys.txn({ compare: [{ key: k2, exists: true }], then: [put(k, call)] }, options),
       ],
+      ['deleteRange', KEYS.slice(at), (_, options) => keys.deleteRange({ start: k, ...options })],
     ];
-    if (!this.#isGated)
-      plain.push(['deleteRange', KEYS.slice(at), (_, options) => keys.deleteRange({ start: k, ...options })]);
     const update = (call: Call) => {
       const change = this.#functionOf(call, depth);
       return (old: unknown) => change(() => appended(old, call));
@@ -185,6 +164,8 @@ export class DrawnWrites {
             options,
           ),
       ],
+    ];
+    const transactions: Row[] = [
       [
         'transaction',
         [key, key2],
@@ -214,7 +195,12 @@ export class DrawnWrites {
       ['clear', KEYS, () => deleteKeys(keys)],
       ['clear', RECORDS, () => records.clear()],
     ];
-    const row = random.pick([...plain, ...others, ...(isNoClear ? [] : clears)]);
+    const row = random.pick([
+      ...plain,
+      ...others,
+      ...(this.#transacts ? transactions : []),
+      ...(this.#clears && depth === 0 ? clears : []),
+    ]);
     const [name, own, make] = row;
     const hasTimeout = !/transaction|clear/.test(name) && random.chance(0.2);
     const timeoutMs = hasTimeout ? random.pick([40, 300, 3_000]) : undefined;
@@ -226,9 +212,8 @@ export class DrawnWrites {
       timeoutMs,
       calledAtMs: this.#clock.nowMs,
       parent,
-      burst: this.#currentBurst(),
+      burst: parent === undefined ? this.#burst : -this.calls.length,
       runs: [],
-      nests: false,
     };
     this.calls.push(call);
     if (this.#sleeps && name.startsWith('record put') && random.chance(0.3))

@@ -64,12 +64,12 @@ const records =
       handle: docs(),
       writes: {
         ...recordWrites(docs),
-        clear: () => docs().clear(),
         drop: () => docs().drop(),
         import: (n) =>
           new Loader(core).load([{ place: collectionKeyOf(key)!, key, value: Buffer.from(`{"n":${n}}`) }]),
       },
       lastOnly: {
+        clear: () => docs().clear(),
         migrate: () => docs().migrate((old: Doc) => ({ n: old.n + 100 })),
         in: (n) => store.transaction((tx) => docs().in(tx).put('a', { n })),
       },
@@ -109,9 +109,7 @@ const jobs =
         enqueueMany: (n) => own().enqueueMany(['b', 'a'].map((id) => ({ payload: n, id, replace: true }))),
         cancel: () => own().cancel('a'),
         runNow: () => own().runNow('a'),
-        clear: () => own().clear(),
         retryDead: () => own().retryDead('a'),
-        retryAllDead: () => own().retryAllDead(),
         deleteDead: () => own().deleteDead('a'),
         pause: () => own().pause(),
         resume: () => own().resume(),
@@ -119,6 +117,7 @@ const jobs =
         schedule: (n) => own().schedule('s', n, { everyMs: 100_000 * HOUR_MS }),
         unschedule: () => own().unschedule('s'),
       },
+      lastOnly: { clear: () => own().clear(), retryAllDead: () => own().retryAllDead() },
       others: `${QUEUE_READS} in claim work`,
       read: () => jobsOf(store),
     });
@@ -196,9 +195,14 @@ const LAYERS: Record<string, Layer> = {
     const writes: Writes = {
       set: (n) => handle.set('a', `${n}`),
       delete: () => handle.delete('a'),
-      clear: () => handle.clear(),
     };
-    return use({ handle, writes, others: 'on get getMany iterator', read: () => handle.get('a') });
+    return use({
+      handle,
+      writes,
+      lastOnly: { clear: () => handle.clear() },
+      others: 'on get getMany iterator',
+      read: () => handle.get('a'),
+    });
   },
   async Level(store, use) {
     const db = new KvorumLevel(store);
@@ -207,11 +211,11 @@ const LAYERS: Record<string, Layer> = {
       _put: (n) => db.put('a', `${n}`),
       _del: () => db.del('a'),
       _batch: (n) => db.batch([{ type: 'put', key: 'a', value: `${n}` }]),
-      _clear: () => db.clear(),
     };
     return use({
       handle: db,
       writes,
+      lastOnly: { _clear: () => db.clear() },
       others: '_open _get _getMany _has _hasMany _iterator',
       read: () => db.get('a'),
     });
@@ -222,10 +226,15 @@ const LAYERS: Record<string, Layer> = {
       setItem: (n) => handle.setItem('a', `${n}`),
       setItemRaw: (n) => handle.setItemRaw('a', Buffer.from(`${n}`)),
       removeItem: () => handle.removeItem('a'),
-      clear: () => handle.clear(),
     };
     const others = 'hasItem getItem getItemRaw getMeta getKeys watch dispose';
-    return use({ handle, writes, others, read: () => handle.getItem('a') });
+    return use({
+      handle,
+      writes,
+      lastOnly: { clear: () => handle.clear() },
+      others,
+      read: () => handle.getItem('a'),
+    });
   },
   async 'a session store'(store, use) {
     const handle = new KvorumSessionStore(store);
@@ -235,12 +244,12 @@ const LAYERS: Record<string, Layer> = {
       compareAndSet: (n) => promisify(handle.compareAndSet).call(handle, 'a', 'a', session(n)),
       touch: (n) => promisify(handle.touch).call(handle, 'a', session(n)),
       destroy: () => promisify(handle.destroy).call(handle, 'a'),
-      clear: () => promisify(handle.clear).call(handle),
     };
     await writes['set']!(9);
     return use({
       handle,
       writes,
+      lastOnly: { clear: () => promisify(handle.clear).call(handle) },
       others: 'get createSession all length',
       read: () => store.get(['session', 'a']),
     });
@@ -252,9 +261,14 @@ const LAYERS: Record<string, Layer> = {
       increment: async () => (await handle.increment('a')).totalHits,
       decrement: () => handle.decrement('a'),
       resetKey: () => handle.resetKey('a'),
-      resetAll: () => handle.resetAll(),
     };
-    return use({ handle, writes, others: 'init get', read: async () => (await handle.get('a'))?.totalHits });
+    return use({
+      handle,
+      writes,
+      lastOnly: { resetAll: () => handle.resetAll() },
+      others: 'init get',
+      read: async () => (await handle.get('a'))?.totalHits,
+    });
   },
 };
 

@@ -1,5 +1,4 @@
 /** Tests what surrounds the order of writes: waits, nested calls, changed arguments and `close`. */
-import { mock } from 'node:test';
 import * as assert from 'uvu/assert';
 import { internalsOf } from '../../src/client/internals.ts';
 import { storedKeyOf } from '../../src/client/requests/key_range.ts';
@@ -10,7 +9,7 @@ import { collectionKeyOf } from '../../src/layers/collections/keys.ts';
 import { Loader } from '../../src/layers/collections/loader.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { codeOf, rejects } from '../support/outcomes.ts';
+import { rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { turns } from '../support/waiting.ts';
 import { everywhere, type JsonStore } from './write_order_lab.ts';
@@ -42,22 +41,9 @@ everywhere(
   },
 );
 
-everywhere('ends when functions write their own and each other’s records', async (store) => {
+everywhere('ends when a migration or a stream writes its own records', async (store) => {
   const docs = docsOf(store);
-  const updateBoth = (id: string, other: string, waits: number) => {
-    let runs = 0;
-    return docs.update(id, async (old) => {
-      if (waits > 0) await turns(waits);
-      if (runs++ === 0) await docs.update(other, plusOne);
-      return plusOne(old);
-    });
-  };
-  for (const waits of [0, 1, 2])
-    await Promise.all([
-      updateBoth('a', 'b', waits),
-      updateBoth('b', 'a', waits),
-      updateBoth('c', 'c', waits),
-    ]);
+  await docs.put('a', { n: 1 });
   let runs = 0;
   await docs.migrate(async (old: { n: number }) => {
     if (runs++ === 0) await store.transaction(() => docs.update('a', plusOne));
@@ -68,25 +54,7 @@ everywhere('ends when functions write their own and each other’s records', asy
     yield { id: 'd', value: plusOne(await docs.put('d', { n: 2 })) };
   }
   await docs.putMany(writing());
-  assert.equal(await docs.getMany(['a', 'b', 'c', 'd']), [{ n: 7 }, { n: 6 }, { n: 6 }, { n: 3 }]);
-});
-
-test('ends a function that waits for a later write when the timers are stopped', async () => {
-  const store = await open({ memory: true });
-  const stopped = mock.method(globalThis, 'setTimeout', () => ({ unref() {} }));
-  try {
-    const docs = collection<{ n: number }>(store, 'docs');
-    const update = docs.update('a', (old) =>
-      turns(1)
-        .then(() => put)
-        .then(() => plusOne(old)),
-    );
-    const put = docs.put('a', { n: 5 });
-    assert.equal(await update, { n: 6 });
-  } finally {
-    stopped.mock.restore();
-    await store.close();
-  }
+  assert.equal(await docs.getMany(['a', 'd']), [{ n: 2 }, { n: 3 }]);
 });
 
 everywhere('writes the arguments as they were at the call', async (store) => {
@@ -99,13 +67,12 @@ everywhere('writes the arguments as they were at the call', async (store) => {
   const list = [{ id: ['a', 2] as [string, number], value }];
   const [early, late] = [kvorumDriver(Promise.resolve(store)), kvorumDriver(store, { base: 'late' })];
   const calls = [
-    docs.clear(),
+    docs.delete(id),
     docs.put(id, value, options),
     docs.putMany(list, options),
     store.put(id, 1),
     store.update(id, (old) => Number(old) + 1),
     early.setItemRaw('a', bytes),
-    late.clear(),
     late.setItemRaw('a', bytes),
   ];
   [id[1], list.pop()!.id[1], options.ttlMs, value.list[0], value.bytes[0]] = [7, 7, 60_000, 7, 7];
@@ -125,14 +92,15 @@ everywhere('writes the arguments as they were at the call', async (store) => {
 
 everywhere('finishes pending writes and refuses new ones when it closes', async (store, reopen) => {
   const [docs, jobs, items] = [docsOf(store), queue(store, 'jobs'), kvorumDriver(store)];
-  await docs.ready();
+  const old = collection(store, 'old');
+  await Promise.all([docs.ready(), old.put('a', 1)]);
   const calls = [1, 2, 3].flatMap((n) => [
-    docs.clear(),
+    old.clear(),
+    docs.delete('a'),
     docs.putMany([{ id: 'a', value: { n } }]),
     docs.update('a', plusOne),
-    jobs.clear(),
+    jobs.cancel('a'),
     jobs.enqueue(n, { id: 'a', replace: true, delayMs: 60_000 }),
-    items.clear(),
     items.setItem('a', `${n}`),
   ]);
   const closing = store.close();
@@ -147,11 +115,8 @@ everywhere('finishes pending writes and refuses new ones when it closes', async 
   const again = await reopen();
   assert.equal(await docsOf(again).get('a'), { n: 4 });
   assert.is((await queue(again, 'jobs').get('a'))?.payload, 3);
+  assert.is(await collection(again, 'old').count(), 0);
   assert.is(await kvorumDriver(again).getItem('a'), '3');
-});
-
-everywhere('closes from within an update', async (store) => {
-  assert.is(await codeOf(store.update('a', () => store.close().then(() => 1))), 'CLOSED');
 });
 
 test('gives up pending writes when it closes without a cluster', async () => {

@@ -1,4 +1,4 @@
-/** Runs a test of overlapping calls on a store with a disk, and over TCP. */
+/** Runs a test of overlapping calls on a store with a disk, over TCP, or on a guest of a shared store. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -32,6 +32,19 @@ export function everywhere(title: string, body: Body): void {
       await body(await connect(), connect);
     } finally {
       await cluster.close();
+    }
+  });
+}
+
+export function onGuest(title: string, body: (store: JsonStore) => Promise<void>): void {
+  test(`${title}, on a guest`, async () => {
+    const path = mkdtempSync(join(tmpdir(), 'kvorum-order-'));
+    try {
+      await using _owner = await open({ path, shared: true });
+      await using guest = await open({ path, shared: true, codec: jsonCodec<unknown>() });
+      await body(guest);
+    } finally {
+      rmSync(path, { recursive: true });
     }
   });
 }

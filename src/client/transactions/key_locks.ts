@@ -59,13 +59,9 @@ export class KeyLocks {
     return this.#holders.size === 0;
   }
 
-  /**
-   * Returns a promise that resolves when all current locks on these keys have ended, or undefined if there
-   * are none. A transaction awaits it before it commits writes to the keys, so that it does not make the
-   * locks' holders conflict.
-   */
-  conflictsWith(writes: readonly Uint8Array[]): Promise<unknown> | undefined {
-    return allOf(this.#conflicting(writes));
+  /** Whether a commit of these keys would make the holder of a lock conflict. */
+  conflictsWith(writes: readonly Uint8Array[]): boolean {
+    return this.#conflicting(writes).size > 0;
   }
 
   /** Whether another transaction has a write lock on a key or range that an attempt has read. */
@@ -83,7 +79,8 @@ export class KeyLocks {
       if (this.#ranges.has(name)) isWritten.set(name, contains(range, writes));
     }
     for (const name of isWritten.keys()) earlier.add(this.#holders.get(name)?.writer);
-    const ready = allOf(earlier);
+    earlier.delete(undefined);
+    const ready = earlier.size === 0 ? undefined : Promise.all(earlier);
     let end = (): void => undefined;
     // A holder may end its lock while still waiting for it. The lock then stays in the queue until the locks
     // ahead of it have ended too. Otherwise the next lock in the queue would be granted while those are still
@@ -125,9 +122,4 @@ export class KeyLocks {
 export function readAmong(written: readonly Uint8Array[], { reads, ranges }: Footprint): Uint8Array[] {
   const names = new Set(reads);
   return written.filter((key) => names.has(nameOf(key)) || ranges.some((range) => contains(range, [key])));
-}
-
-function allOf(locks: Set<Promise<unknown> | undefined>): Promise<unknown> | undefined {
-  locks.delete(undefined);
-  return locks.size === 0 ? undefined : Promise.all(locks);
 }

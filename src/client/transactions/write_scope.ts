@@ -24,21 +24,6 @@ export interface Scope {
    * group has started, not until it has ended.
    */
   readonly group?: string | object | undefined;
-  /**
-   * Marks a call that needs special treatment in the order of the store's writes:
-   * - `retried`: a plain write that may need several commands, so all later calls wait for its end.
-   * - `new`: the call's keys were just generated and cannot exist yet. A running `clear` therefore need not
-   *   delete them before the call writes them.
-   * - `inner`: a step within a call that has already started. It waits only for earlier calls on its own
-   *   keys, and not, like other calls, for all queued plain writes.
-   */
-  readonly kind?: 'retried' | 'new' | 'inner' | undefined;
-  /**
-   * Marks a call that may await code of the application, so that later calls may pass it. It has no ranges.
-   * - `function`: an update. A later call may also pass it while it is queued behind a slow call.
-   * - `schema`: a put of records. A later call may pass it only while it awaits its own schema.
-   */
-  readonly awaits?: 'function' | 'schema' | undefined;
 }
 
 /**
@@ -54,21 +39,10 @@ export const PLAIN = 'plain';
 export const NO_KEY = '\u0100';
 
 export const contains = ({ start, end }: NameRange, key: string): boolean => start <= key && key < end;
-export const covers = (a: NameRange, b: NameRange): boolean => a.start <= b.start && b.end <= a.end;
-export const overlap = (a: NameRange, b: NameRange): boolean => a.start < b.end && b.start < a.end;
 export const namesOf = ({ start, end }: StoredRange): NameRange => ({
   start: nameOf(start),
   end: nameOf(end),
 });
-
-/** Whether the scopes have a key in common. */
-export function intersect({ keys = [], ranges = [] }: Scope, other: Scope): boolean {
-  const own = new Set(keys);
-  const hasKey = (key: string): boolean => own.has(key) || ranges.some((range) => contains(range, key));
-  const meets = (range: NameRange): boolean =>
-    keys.some((key) => contains(range, key)) || ranges.some((one) => overlap(one, range));
-  return other.keys?.some(hasKey) === true || other.ranges?.some(meets) === true;
-}
 
 /** Returns the keys and ranges that the operations may compare, read or write, in any branch. */
 export function scopeOf(operations: readonly Operation[], group?: string): Scope {

@@ -4,11 +4,8 @@
  * Invariant: each step starts behind the previous one, so keys that others write again cannot prolong it.
  */
 import { internalsOf } from '../../client/internals.ts';
-import { rangeOf, storedKeyOf } from '../../client/requests/key_range.ts';
-import { decodeTuple } from '../../client/requests/tuples.ts';
+import { rangeOf } from '../../client/requests/key_range.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
-import { Clearing } from '../../client/transactions/clearing.ts';
-import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { type NameRange, namesOf } from '../../client/transactions/write_scope.ts';
 import type { KeyBounds, Store, Tuple } from '../../client/types/store_types.ts';
 
@@ -23,47 +20,23 @@ interface Listed {
 
 /**
  * Deletes the keys that are within the bounds at the call, not atomically. Later writes do not wait for that.
- * @param filterOf Returns which of those keys to delete. It is called once, after the earlier plain writes.
+ * @param filterOf Returns which of those keys to delete. It is called once, after the earlier writes.
  */
 export async function deleteKeys(
   view: View,
   allBounds: readonly KeyBounds[] = [{}],
   filterOf = async () => (_key: Tuple) => true,
 ): Promise<void> {
-  const { core, limits } = internalsOf(view);
-  let filter: ReturnType<typeof filterOf> | undefined;
-  const deleteOld = async (entries: readonly Listed[], isSweep: boolean): Promise<void> => {
-    filter ??= filterOf();
-    const selects = await filter;
-    const isOwn = (key: Tuple): boolean => isSweep || !clearing.isSwept(nameOf(storedKeyOf(key, limits)));
-    // No await may follow this check, or the delete could follow a later write of its key.
-    const old = entries.filter(({ key, createRevision }) => !clearing.isNew(createRevision) && isOwn(key));
-    await deleteEach(
-      view,
-      old.filter(({ key }) => selects(key)),
-    );
-  };
-  const clearing: Clearing = new Clearing(rangesOf(view, allBounds), {
-    async sweep(names) {
-      const skipped = limits.below?.start.length ?? 1;
-      const keys = names.flatMap((name) => {
-        const key = decodeTuple(Buffer.from(name, 'latin1').subarray(skipped));
-        return key === undefined ? [] : [key];
+  await internalsOf(view).core.order.clear(rangesOf(view, allBounds), NO_OPTIONS, async () => {
+    const selects = await filterOf();
+    let upTo = Number.POSITIVE_INFINITY;
+    for (const bounds of allBounds)
+      await walkKeys(view, bounds, {}, (entries, revision) => {
+        upTo = Math.min(upTo, revision);
+        const old = entries.filter(({ key, createRevision }) => createRevision <= upTo && selects(key));
+        return deleteEach(view, old);
       });
-      const found = keys.map(
-        async (key) => (await view.range({ gte: key, lte: key, keysOnly: true })).entries,
-      );
-      await deleteOld((await Promise.all(found)).flat(), true);
-    },
-    async batches() {
-      for (const bounds of allBounds)
-        await walkKeys(view, bounds, {}, (entries, revision) => {
-          clearing.beginAt(revision);
-          return deleteOld(entries, false);
-        });
-    },
   });
-  await core.order.clear(clearing, NO_OPTIONS);
 }
 
 /** Deletes the first `limit` keys. Which those are depends on all keys, so later writes wait for the end. */

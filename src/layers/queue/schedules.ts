@@ -39,7 +39,7 @@ function change<T>(
   name: string,
   work: (tx: Transaction<unknown, unknown, string>) => Promise<T>,
 ): Promise<T> {
-  return queue.inOrder(name, (ticket) => queue.transaction(ticket, work), 'schedule');
+  return queue.inOrder(name, () => queue.transaction(work), 'schedule');
 }
 
 /** Lets an entry of `schedules` serve as options. */

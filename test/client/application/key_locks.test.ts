@@ -101,12 +101,15 @@ test('names the contested key or range when writes outside transactions win ever
 
 test('ends a lock whose function waits for another transaction on its key', async () => {
   await using store = await numbers();
-  const nested = store.update('n', () => add(store, 'n').then(() => -1), { maxAttempts: 2 });
+  const addOutside = AsyncResource.bind(() => add(store, 'n'));
+  const nested = store.transaction((tx) => tx.update('n', () => addOutside().then(() => -1)), {
+    maxAttempts: 2,
+  });
   await rejects(nested, 'CONFLICT');
   assert.is(await store.get('n'), 2);
 });
 
-test('stops waiting for a lock at its signal, and goes ahead before its timeout', async () => {
+test('stops waiting for a lock at its signal or its timeout', async () => {
   await using store = await numbers();
   let release: (() => void) | undefined;
   let attempts = 0;
@@ -121,9 +124,13 @@ test('stops waiting for a lock at its signal, and goes ahead before its timeout'
   const caller = new AbortController();
   const abort = () => setImmediate(() => caller.abort()) && 0;
   await rejects(store.update('n', abort, { signal: caller.signal }), 'CANCELLED');
-  await store.update('n', () => 10, { timeoutMs: 400 });
+  const late = await rejects(
+    store.update('n', () => 10, { timeoutMs: 20 }),
+    'TIMEOUT',
+  );
+  assert.match(late.message, 'waiting for a transaction that retries');
   release!();
-  assert.is(await holder, 11);
+  assert.is(await holder, 6);
 });
 
 test.run();
