@@ -30,6 +30,7 @@ export const SAMPLE_HASH: KeyHash = {
 export const SAMPLE_CHUNKS = [100_000, 1, 70_000].map((size, at) => new Uint8Array(size).fill(at + 1));
 export const SAMPLE_ALARM: Alarm = { type: 'nospace', member: 2, byNode: true };
 
+const NOW_MS = 1_700_000_000_000;
 const LIMITS = { maxBytes: 1_000, maxKeys: 0, maxRequestsPerSecond: 5 };
 export const SAMPLE_QUOTAS: QuotaUsage[] = [
   { prefix: Uint8Array.of(1), ...LIMITS, counted: false, bytes: 0, keys: 0 },
@@ -79,7 +80,7 @@ export abstract class FakeMaintenance {
 
   async work({ changes }: WorkRequest): Promise<WorkResponse> {
     await this.recordCall('work');
-    return { nowMs: this.storeTime(), applied: changes.map(() => false), jobs: [] };
+    return { nowMs: NOW_MS, applied: changes.map(() => false), jobs: [] };
   }
 
   async queueActivity(): Promise<undefined> {
@@ -88,11 +89,7 @@ export abstract class FakeMaintenance {
   }
 
   async clocks(): Promise<{ storeMs: number; wallMs: number }> {
-    return { storeMs: this.storeTime(), wallMs: this.storeTime() };
-  }
-
-  storeTime(): number {
-    return 1_700_000_000_000;
+    return { storeMs: NOW_MS, wallMs: NOW_MS };
   }
 
   /** Records a call. */

@@ -28,7 +28,7 @@ const progressSchema = z.object({
   clusterIndex: nonNegativeInt,
   /** The archive contains all writes up to this time on the store's clock. */
   confirmedMs: nonNegativeInt,
-  /** The index of the newest snapshot, and the number of gaps. Release 0.2.0 writes neither. */
+  /** The index of the newest snapshot, and the number of gaps. An archive of release 0.2.0 has neither. */
   snapshotIndex: nonNegativeInt.optional(),
   gaps: nonNegativeInt.optional(),
   /** Bytes of log that are fetched but not yet archived. */

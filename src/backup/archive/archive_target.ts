@@ -67,7 +67,7 @@ const digestOf = (value: object): string => createHash('sha256').update(JSON.str
 
 /**
  * Encodes JSON with a checksum, for the parts of an archive that are read without its key. The property
- * `sha256` covers the JSON text of all others. Release 0.2.0 neither writes nor reads it.
+ * `sha256` covers the JSON text of all others. An archive of release 0.2.0 lacks it.
  */
 export const encodeChecked = (value: object): Uint8Array =>
   Buffer.from(`${JSON.stringify({ ...value, sha256: digestOf(value) })}\n`);

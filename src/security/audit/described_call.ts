@@ -36,7 +36,6 @@ const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
     'auth.identify': 'refusal',
     'auth.admit': 'refusal',
     status: 'refusal',
-    storeTime: 'refusal',
     clocks: 'refusal',
     'leases.keepAlive': 'counted',
     get: 'read',
