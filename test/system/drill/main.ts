@@ -1,8 +1,8 @@
 /**
  * An operations drill that replays a year's incidents in minutes, with real processes. Three nodes of the
- * previous release get a rolling upgrade, TLS and an audit log while clients place orders. Prometheus monitors
- * them, and backups go to an object store. Then a prefix is deleted by mistake, and the cluster loses its
- * quorum.
+ * previous release get a rolling upgrade, TLS and an audit log while clients place orders. Prometheus
+ * watches them, and backups go to an object store. Then a prefix is deleted by mistake, and the cluster
+ * loses its quorum.
  *
  * Invariant: every acknowledged order exists at the end.
  */
