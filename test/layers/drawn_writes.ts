@@ -71,7 +71,7 @@ export class DrawnWrites {
     const validate = (value: unknown) => this.#validate(value as Value);
     this.#records = collection(this.#store, 'docs', {
       schema: { '~standard': { version: 1, vendor: 'test', validate } },
-      // The first put of an index lists the records, so it would wait at the gate that only clears should meet.
+      // A new index lists the records, so a put would wait at the gate that is meant for clears.
       indexes: clock.listingGate ? undefined : { last: { by: (value: Value) => value.at(-1)! } },
     });
     [this.#sleeps, this.#nests, this.#clears] = [seed % 2 === 0, seed % 3 !== 0, seed % 5 < 2];

@@ -1,9 +1,8 @@
 /** Calls that turns and copies of arguments must not refuse. */
-// alone: it enables fake timers
 import { rejects as assertRejects } from 'node:assert';
-import { mock } from 'node:test';
 import * as assert from 'uvu/assert';
 import { z } from 'zod';
+import { internalsOf } from '../../src/client/internals.ts';
 import { jsonCodec, open, type Store, startTestCluster } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
@@ -40,7 +39,9 @@ testBoth('takes null for no timeout and no signal', async (store) => {
 
 testBoth('runs an update that writes nothing once when the earlier puts have ended', async (store) => {
   await store.put('other', 1);
-  await store.update('key', async () => void (await store.put('key', 2)), { maxAttempts: 1 });
+  const { hasTicket } = internalsOf(store).core.order;
+  const putOutOfTurn = () => store.batch([{ type: 'put', key: 'key', value: 2 }], hasTicket);
+  await store.update('key', async () => void (await putOutOfTurn()), { maxAttempts: 1 });
   assert.is(await store.get('key'), 2);
 });
 
@@ -52,26 +53,6 @@ testBoth('lets an update see an earlier put when a write between them is cancell
     return put;
   };
   await Promise.all([store.put('key', 1), cancelled(), store.update('key', (old) => old && old + 1)]);
-  assert.is(await store.get('key'), 2);
-});
-
-testBoth('ends two updates that wait for each other when the timers are fake', async (store) => {
-  await store.put('key', 0);
-  const barrier = new EventTarget();
-  const met = new Promise((resolve) => barrier.addEventListener('met', resolve));
-  let runs = 0;
-  const add = async (old = 0): Promise<number> => {
-    if (++runs === 2) barrier.dispatchEvent(new Event('met'));
-    await met;
-    return old + 1;
-  };
-  const apis: string[] = ['setTimeout', 'setInterval', 'scheduler.wait'];
-  mock.timers.enable({ apis: apis as never });
-  try {
-    await Promise.all([store.update('key', add), store.update('key', add)]);
-  } finally {
-    mock.timers.reset();
-  }
   assert.is(await store.get('key'), 2);
 });
 

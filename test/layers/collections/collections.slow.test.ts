@@ -90,7 +90,14 @@ testBoth('loses no update and no constraint when calls run in parallel in a tran
   const nested = store.transaction((tx) =>
     users.in(tx).update(1, (user) => users.in(tx).put(1, { ...user!, visits: user!.visits + 1 })),
   );
-  assert.match((await rejects(nested, 'INVALID_ARGUMENT')).message, 'within change');
+  assert.match((await rejects(nested, 'TIMEOUT')).message, 'waiting for an earlier write');
+  const raw = store.transaction((tx) =>
+    users.in(tx).update(1, (user) => {
+      tx.delete([...USERS, 'record', 1], { raw: true });
+      return user!;
+    }),
+  );
+  assert.match((await rejects(raw, 'INVALID_ARGUMENT')).message, 'await the update first');
   let forgotten: Promise<string> | undefined;
   const early = store.transaction((tx) => {
     forgotten = codeOf(users.in(tx).delete(1));
