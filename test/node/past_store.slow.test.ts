@@ -179,7 +179,7 @@ test('forms one cluster from members restored to the same point in time', async 
     assert.equal(content, contents.get(revision));
     assert.is((await store.put('new', '1')).revision, revision + 1_001);
     assert.equal((await node.service.clusterHash()).differing, []);
-    assert.is(await codeOf(store.put('new', '2', { keepTtl: true })), 'fine', 'needs no upgrade');
+    assert.is(await codeOf(store.put('new', '2', { keepTtl: true })), 'fine');
   } finally {
     await lab.stop();
   }

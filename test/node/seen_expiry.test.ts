@@ -49,7 +49,6 @@ const CALLS: Record<string, (store: Store, key: string, revision: number) => Pro
 
 async function callsThatSee(store: Store): Promise<string[]> {
   const names: string[] = [];
-  await store.increment('feature level');
   for (const [name, sees] of Object.entries(CALLS)) {
     const { revision } = await store.put(`${name}/`, '1', { ttlMs: TTL_MS });
     blockFor(TTL_MS + 5);
