@@ -61,7 +61,7 @@ test('the CLI shows the upgrade status and finalizes the upgrade', async () => {
   const before = await run(0, 'upgrade', 'status');
   assert.match(before.stdout, /^node +peers +release +knows *\n1 +\S+ +\d+\.\d+\.\d+ +5/);
   assert.match(before.stdout, 'active feature level: 5');
-  assert.is(before.stderr, 'nothing to wait for\n', 'a new cluster finishes by itself');
+  assert.is(before.stderr, 'nothing to wait for\n');
   const finished = JSON.parse((await run(0, 'upgrade', 'finish', '--json')).stdout);
   assert.equal([finished.level, finished.waitingFor, finished.members.length], [finished.knownLevel, '', 3]);
   assert.match((await run(0, 'upgrade', 'status')).stdout, `active feature level: ${finished.knownLevel}`);

@@ -10,8 +10,8 @@ async function settingsOf(main?: string): Promise<string[]> {
   const { status, stdout, stderr } = await kvorum(['config', 'docs'], main === undefined ? {} : { main });
   assert.is(status, 0, stderr);
   return stdout.split(/^#+ /m).flatMap((section) => {
-    const names = [...section.matchAll(/^\| `(\w+)`/gm)].map(([, name]) => name);
-    return names.map((name) => `${/\w+/.exec(section)![0]}.${name}`);
+    const names = [...section.matchAll(/^\| `([\w.]+)`/gm)].map(([, name]) => name!);
+    return names.map((name) => (name.includes('.') ? name : `${/\w+/.exec(section)![0]}.${name}`));
   });
 }
 

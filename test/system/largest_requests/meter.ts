@@ -26,7 +26,7 @@ export interface Work {
   newDeadKeys: number;
   applyVisits: number;
   applyCopiedBytes: number;
-  /** The node's own writes, such as that of the feature level on its first use. Each takes a revision. */
+  /** The node's own writes, such as that of the feature level. Each takes a revision. */
   systemWrites: number;
 }
 

@@ -1,6 +1,6 @@
 /**
  * One use of every kind of call, for the outage that ends a run (faults/outage.ts). The workload never makes
- * some of them, so their first use also raises the cluster's feature level.
+ * some of them.
  *
  * Invariant: each use can be repeated after any outcome, with a new `name`.
  */
