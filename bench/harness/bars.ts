@@ -90,17 +90,22 @@ const GUARDS: readonly Bar[] = [
 /** A goal of the two main cases of `steady` counts as reached at this share of it. */
 const REACHED = 0.9;
 /** The release that reads are compared with. */
-export const EARLIER_RELEASE = '0.4.0';
+export const EARLIER_RELEASE = '0.8.0';
 
-function readsBesideRelease(size: string, keysOnlyRatio: number): Bar[] {
+function readsBesideRelease(size: string): Bar[] {
   const named = (name: string): string => `aged ${name}, ${size}`;
+  const reads = [
+    'count',
+    'count of a list',
+    'keys only',
+    'hot gets',
+    'later gets',
+    'range of 10',
+    'range of 100',
+    'scan',
+  ];
   return [
-    ...['count', 'count of a list', 'keys only'].map((name) =>
-      over(named(name), EARLIER_RELEASE, keysOnlyRatio),
-    ),
-    ...['hot gets', 'later gets', 'range of 10', 'range of 100', 'scan'].map((name) =>
-      over(named(name), EARLIER_RELEASE, 0.9),
-    ),
+    ...reads.map((name) => over(named(name), EARLIER_RELEASE, 0.95)),
     { ...noMoreThan(named('scan'), EARLIER_RELEASE, 'rssMb'), required: 1.1 },
   ];
 }
@@ -116,7 +121,7 @@ const STEADY: readonly Bar[] = [
   atMost('steady overwrite-large', 'diskRatio', 1.5),
   over('steady grow100', 'level-rocksdb', 1.1),
   atMost('steady grow100', 'bytesPerByte', 4),
-  over('steady grow100', EARLIER_RELEASE, 0.9),
+  over('steady grow100', EARLIER_RELEASE, 0.95),
   speedupOverEtcd('steady three-nodes', 5),
   noMoreThan('steady fixed-rate', 'etcd', 'p99Us'),
   over('steady overwrite-10m', 'level-rocksdb', 1.5),
@@ -133,8 +138,8 @@ const AGED: readonly Bar[] = [
   over('aged adapted range of 10, 1024 B', 'lmdb', 1.2),
   over('aged adapted range of 100, 1024 B', 'lmdb', 1.5),
   over('aged range of 10, 1024 B', 'lmdb', 1.2),
-  ...readsBesideRelease('1024 B', 3),
-  ...readsBesideRelease('100 B', 0.9),
+  ...readsBesideRelease('1024 B'),
+  ...readsBesideRelease('100 B'),
 ];
 
 export const BARS: readonly Bar[] = [

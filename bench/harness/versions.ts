@@ -7,7 +7,7 @@ import { EARLIER_RELEASE } from './bars.ts';
 import { buildRevision } from './compare.ts';
 
 /** The commit of `EARLIER_RELEASE`. */
-const EARLIER_COMMIT = '35626b95';
+const EARLIER_COMMIT = '63a148ee';
 
 /** @param root A built checkout. Default: this one. */
 function builtProgram(root = fileURLToPath(new URL('../../..', import.meta.url))): UnpackedProgram {

@@ -8,7 +8,7 @@ export interface Registered {
   /** True for a function, false for the field that the index is named after, and absent with `fields`. */
   readonly computed?: boolean | undefined;
   readonly fields?: readonly string[] | undefined;
-  /** The programs that have the function heed marks, which those of release 0.3.0 do not. */
+  /** The programs that have the function heed marks. An index that release 0.3.0 has stored lacks this. */
   readonly marks?: true | undefined;
   /** Of the source texts of functions that fit the entries (index_functions.ts). */
   readonly digests?: readonly string[] | undefined;

@@ -6,7 +6,6 @@
  * Invariants:
  * - Every write of a record commits only with the registry that it has followed.
  * - A dropped index stays listed, so that the writes of a program that still declares it do not revive it.
- * - Release 0.3.0 reads the list, and refuses to write beside an index whose `computed` it does not expect.
  */
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
