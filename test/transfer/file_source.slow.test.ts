@@ -218,7 +218,7 @@ const REFUSED: readonly (readonly [Content, RegExp, FileOptions?])[] = [
   [Buffer.from('key,value\na,€').subarray(0, -1), /the text is not UTF-8/],
   [utf16('\ufeffkey,value\na,\ud800b'), /the text is not UTF-16LE/],
   [utf16(CLEAN), /without a byte order mark.*--encoding utf-16le/],
-  [utf16(CLEAN).swap16(), /without a byte order mark/],
+  [utf16(CLEAN).swap16(), /without a byte order mark.*--encoding utf-16be/],
   ['PK\x03\x04', /a workbook/],
   [gzipSync(CLEAN).subarray(0, -3), /gzip data is cut short/],
   [CLEAN, /no header with the column "key".*"id", "full name", "city".*--key-column/],

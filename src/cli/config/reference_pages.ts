@@ -18,6 +18,7 @@ Options of \`kvorum serve\` override environment variables, which override the f
 - **The environment**: \`server.clientListen\` is \`KVORUM_SERVER_CLIENT_LISTEN\`.
   An empty variable counts as unset, and a misspelt setting is an error.
 - **Options**: \`kvorum serve --help\` lists them.
+  \`--certs-dir\` fills in the settings of [TLS](../security/tls.md) from a folder of \`kvorum certs\`.
   \`--data\`, \`--id\`, \`--cluster\`, \`--join\` and \`--join-file\` can be given as \`KVORUM_DATA\`, \`KVORUM_ID\`, \`KVORUM_CLUSTER\`, \`KVORUM_JOIN\` and \`KVORUM_JOIN_FILE\`, too.
 - **In a program**: \`open({ path, config: { node: { historyHours: 24 }, storage: { memoryBytes: '512MB' } } })\`.
 

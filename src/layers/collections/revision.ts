@@ -25,13 +25,14 @@ export interface Revision extends Steps {
 }
 
 const REPLACED =
-  'would replace the stored value, as a conversion or a fallback does: let the function return one that it keeps';
+  'would replace the stored value: if the schema derives this field, omit it in the function, and otherwise return a value that the schema keeps';
 const CONVERTED = 'the schema would convert a number that may be in its stored form already';
 const REARRANGED = 'the schema would rearrange the stored list';
 const RENAMED = 'the schema may have renamed or converted this stored field';
 const REMOVED =
   'a transform or a fallback of the schema may have stripped this field: to remove it, omit it in the function';
-const UNPLACED = 'is unknown to the schema, which rearranges its list: add it to the schema';
+const UNPLACED =
+  'is unknown to the schema, which rearranges its list or changes several items: add it to the schema, or change one item at a time';
 const EDITED = 'is unknown to the schema, so the function cannot change it: add it to the schema';
 const UNDONE = 'the schema undoes this change, perhaps for a field that it strips: omit that field';
 

@@ -77,7 +77,9 @@ export async function* textOf(input: Chunks, encoding?: string): AsyncIterable<s
   if (other !== undefined) throw invalidArgument(`the file is ${other[1]}`);
   const name = getBOMEncoding(Buffer.from(magic, 'hex')) ?? encoding;
   if (name === undefined && /^(..)?00/.test(magic))
-    throw invalidArgument(`the file ${NOT_UTF8}, or add --encoding utf-16le`);
+    throw invalidArgument(
+      `the file ${NOT_UTF8}, or add --encoding utf-16${magic.startsWith('00') ? 'be' : 'le'}`,
+    );
   const decoder = new TextDecoder(name, { fatal: true });
   const decode = (chunk?: Uint8Array): string => {
     try {
