@@ -19,7 +19,7 @@ const DIRECTORY_WARNING = 'other users of this machine can read the data directo
 const MAX_FAILED_LOGINS = 3;
 const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: '127.0.0.1:0' };
 const config = {
-  door,
+  server: door,
   storage: { durability: 'os' as const },
   rates: { failedLoginsPerMinute: MAX_FAILED_LOGINS },
 };

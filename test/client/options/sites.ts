@@ -1,5 +1,6 @@
 /** Every place where a store's calls take an object, and a sample value for every option. */
 
+import { internalsOf } from '../../../src/client/internals.ts';
 import type { Store, Transaction } from '../../../src/client/types/store_types.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { itemsOf, LEASE } from './world.ts';
@@ -150,7 +151,8 @@ const WATCH_ENDS = { end: pair({}, { end: 'b' }), lt: pair({}, { lt: 'b' }), lte
 function conflictingOnce(store: Store): () => Promise<string> {
   let runs = 0;
   return async () => {
-    if (runs++ === 0) await store.put('a', 'overtaken');
+    // The mark lets the put pass the update, as another store's would.
+    if (runs++ === 0) await store.put('a', 'overtaken', internalsOf(store).core.order.hasTicket);
     return 'w';
   };
 }
