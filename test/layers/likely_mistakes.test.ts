@@ -8,6 +8,7 @@ import { rateLimit } from '../../src/layers/limiter.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { failureOf, rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
+import { eventually } from '../support/waiting.ts';
 import { claimed } from './queue/queue_lab.ts';
 
 const DAY_MS = 86_400_000;
@@ -120,6 +121,69 @@ test('names the cause when it refuses an invalid date, null, or an option of ano
   ];
   for (const [call, text] of refused)
     assert.match(await Promise.resolve().then(call).then(String, String), text);
+});
+
+test('refuses a function whose return is not the end of its work', async () => {
+  await using store = await open({ memory: true });
+  const [jobs, records] = [queue(store, 'q'), collection(store, 'c')];
+  await store.put('k', 'kept');
+  const calls: ((work: never) => unknown)[] = [
+    (work) => jobs.work(work).close(),
+    (work) => store.transaction(work),
+    (work) => store.update('k', work),
+    (work) => store.transaction((tx) => tx.update('k', work)),
+    (work) => records.update(1, work),
+    (work) => store.transaction((tx) => records.in(tx).update(1, work)),
+  ];
+  const migrate = (work: never) => records.migrate(work);
+  for (const call of calls)
+    await refuses(() => call(((_: unknown, _done: unknown) => {}) as never), /callback/);
+  await refuses(() => migrate(((_: unknown, _id: unknown, _done: unknown) => {}) as never), /callback/);
+  for (const generator of [function* () {}, async function* () {}, function* () {}.bind(null)])
+    for (const call of [...calls, migrate]) await refuses(() => call(generator as never), /generator/);
+  assert.is(String(await store.get('k')), 'kept');
+  await records.migrate((old, _id) => old);
+});
+
+test('fails a job when its handler returns a generator, which has not run', async () => {
+  await using store = await open({ memory: true });
+  const jobs = queue(store, 'q', { maxAttempts: 1 });
+  await jobs.enqueue(1);
+  async function* steps() {}
+  const errors: unknown[] = [];
+  const worker = jobs.work(async () => steps(), { onError: (error) => errors.push(error) });
+  await eventually('the end of the job', async () => {
+    const { ready, active } = await jobs.length();
+    return ready + active === 0 || undefined;
+  });
+  await worker.close();
+  assert.is((await jobs.length()).dead, 1);
+  assert.match(String(errors), /generator/);
+});
+
+test('refuses a cron pattern that means other times in the dialect of its "?"', async () => {
+  await using store = await open({ memory: true });
+  const jobs = queue(store, 'q');
+  for (const cron of ['0 12 * * ? *', ' 0  12 ? * 2 * ', '0/5 8 1 * ? 2030', '? 3 * * *', '? ? * * * *'])
+    await refuses(() => jobs.schedule('s', 1, { cron }), /EventBridge.*year/);
+  for (const cron of [
+    '0 0 12 ? * 2',
+    '0 0 12 ? * 2-6 *',
+    '0 0 12 ? * 6L',
+    '0 0 12 ? * MON,6#3',
+    '0 12 ? * 2',
+  ])
+    await refuses(() => jobs.schedule('s', 1, { cron }), /Quartz.*MON/);
+  assert.equal(await jobs.schedules(), []);
+  for (const cron of [
+    '0 0 12 * * ?',
+    '0 0 12 ? * MON#2',
+    '0 0 12 ? * */2 *',
+    '0 12 1 * ?',
+    '0 12 * * 2',
+    '@daily',
+  ])
+    await jobs.schedule('s', 1, { cron });
 });
 
 test.run();
