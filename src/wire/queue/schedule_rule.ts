@@ -136,6 +136,25 @@ function patternOf({ everyMs, cron, timeZone = 'UTC' }: ScheduleRule): Pattern {
   };
 }
 
+/**
+ * Rejects a pattern whose `?` marks a dialect in which it means other times. The library reads `?` as `*`.
+ * @throws KvError INVALID_ARGUMENT
+ */
+function checkDialect(cron: string): void {
+  if (!cron.includes('?')) return;
+  const fields = cron.trim().split(/\s+/);
+  const [second, minute, hour, , month, weekday = '', year] = fields.length > 5 ? fields : ['0', ...fields];
+  const subject = `cron ${JSON.stringify(cron)}`;
+  if ([second, minute, hour, month, year].join().includes('?'))
+    throw invalidArgument(
+      `${subject} has "?" outside the day and the weekday; six fields begin with seconds, so for a pattern of Amazon EventBridge, remove the year`,
+    );
+  if (/(^|[,+-])\d/.test(weekday))
+    throw invalidArgument(
+      `${subject} has the "?" of Quartz and EventBridge, where the weekday 1 is Sunday, but here it is Monday: write names, such as MON-FRI`,
+    );
+}
+
 const intervalOf = ({ everyMs, cron }: ScheduleRule): number | undefined =>
   cron === undefined ? everyMs : undefined;
 /** A schedule that release 0.4.0 has stored has only `lastRunMs`. */
@@ -307,6 +326,7 @@ export function positionUnder(
  * @throws KvError INVALID_ARGUMENT
  */
 export function nextRunUnder(rule: ScheduleRule, old: ScheduleRecord | undefined, now: Clocks): number {
+  if (rule.cron !== undefined) checkDialect(rule.cron);
   const everyMs = intervalOf(rule);
   const nowMs = now[clockOf(rule)];
   const position = positionUnder(rule, old, now);

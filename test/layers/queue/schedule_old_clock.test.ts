@@ -109,4 +109,13 @@ for (const isEarlier of [true, false])
     assert.equal(runs, ['11T03:00', '12T03:00', '13T03:00', '16T03:00']);
   });
 
+test('keeps firing a stored pattern that a new schedule may not have', async () => {
+  await using lab = await openLab();
+  const rule = { cron: '0 0 3 ? * 5' };
+  const record = { ...rule, nextRunMs: msOf('11T03:00'), payload: '' };
+  await lab.store.put(['queue', 'jobs', 'schedule', 'bill'], record);
+  await lab.jobs.schedule('bill', '', rule);
+  assert.equal(await lab.runsAt('11T03:00', '17T03:00', '18T03:00'), ['11T03:00', '18T03:00']);
+});
+
 test.run();
