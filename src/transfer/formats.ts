@@ -2,8 +2,8 @@
 
 export const FORMATS = ['jsonl', 'json', 'csv', 'tsv'] as const;
 export type Format = (typeof FORMATS)[number];
-/** `postgres` is the text of PostgreSQL's COPY. */
-export const IMPORT_FORMATS = [...FORMATS, 'postgres'] as const;
+/** `postgres` is the text of PostgreSQL's COPY, and `object` one JSON object whose fields are the keys. */
+export const IMPORT_FORMATS = [...FORMATS, 'postgres', 'object'] as const;
 export type ImportFormat = (typeof IMPORT_FORMATS)[number];
 
 /** Returns the format that a file's extension names, also before `.gz`. */

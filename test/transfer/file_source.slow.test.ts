@@ -393,4 +393,37 @@ test('finds every cell of a table, whatever its delimiter and wherever the piece
   );
 });
 
+test('reads an object field by field with the format object, which the error names', async () => {
+  const object = { format: 'object' } as const;
+  const refused = [
+    { save: 'Gem', key: 'Nøgle', value: 'Værdi' },
+    { key: 'Nøgle', value: 'Værdi', expiration: 'Udløb' },
+    { key: 'Nøgle', value: 'Værdi', expiresAtMs: 'Udløb' },
+    { key: { one: 'Nøgle' }, value: { one: 'Værdi' } },
+    { kvorum: 'export', format: 'csv' },
+  ];
+  for (const fields of refused) {
+    const file = JSON.stringify(fields, undefined, 2);
+    assert.match(
+      (await rejects(() => pairsOf(sourceOf(file)), 'INVALID_ARGUMENT')).message,
+      '--format object',
+    );
+  }
+  for (const fields of [...refused, { key: 'a', value: 'b' }, { header: { revision: 1 }, kvs: [] }]) {
+    const pairs = Object.entries(fields).map(([name, one]) => [
+      name,
+      typeof one === 'string' ? one : JSON.stringify(one),
+    ]);
+    assert.equal(await pairsOf(sourceOf(JSON.stringify(fields), object, 3)), pairs);
+  }
+  for (const file of ['[{"id":1}]', '{"id":1}\n{"id":2}']) {
+    assert.not.match(
+      (await rejects(() => pairsOf(sourceOf(file)), 'INVALID_ARGUMENT')).message,
+      '--format object',
+    );
+  }
+  await rejects(() => pairsOf(sourceOf('[{"id":1}]', object)), 'INVALID_ARGUMENT');
+  assert.match(failureOfSync(() => sourceOf('', { ...object, ...BY_ID })).message, 'omit --key-column');
+});
+
 test.run();

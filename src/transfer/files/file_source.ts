@@ -61,7 +61,16 @@ export function fileSource(
   };
 }
 
-function checkOptions({ keyColumn, valueColumn, jsonColumns, collection, encoding }: FileOptions): void {
+function checkOptions({
+  keyColumn,
+  valueColumn,
+  jsonColumns,
+  collection,
+  encoding,
+  format,
+}: FileOptions): void {
+  if (format === 'object' && keyColumn !== undefined)
+    throw invalidArgument('--format object takes the names of the fields as keys: omit --key-column');
   if (collection === '') throw invalidArgument('the name of the collection is empty');
   const whole = collection !== undefined ? '--collection' : jsonColumns && '--json-columns';
   if (whole && valueColumn !== undefined)
@@ -82,7 +91,7 @@ function parserFor(name: string, head: string, options: FileOptions): RecordPars
   // A program that fails at the other end of a pipe leaves this.
   if (head.length < HEAD_LENGTH && head.trim() === '') throw invalidArgument('there is nothing to read');
   const { format = formatOfName(name) ?? (/^\s*[[{]/.test(head) ? 'json' : 'csv') } = options;
-  if (format !== 'json' && format !== 'jsonl') return new TableParser(head, options);
+  if (format !== 'json' && format !== 'jsonl' && format !== 'object') return new TableParser(head, options);
   if (options.jsonColumns !== undefined)
     throw invalidArgument('--json-columns is for tables, and this is JSON');
   return new JsonParser(head, options, format === 'jsonl');

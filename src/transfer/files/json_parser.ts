@@ -13,7 +13,7 @@
  * - The start of an export must be followed by its end, with that many records between them.
  */
 
-import { messageOf } from '../../foundation/errors.ts';
+import { invalidArgument, messageOf } from '../../foundation/errors.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { MAX_VALUE_BYTES } from '../../kv/model/limits.ts';
 import { fieldsOf, itemsIn, skipSpace, sourceOf, valueEnd } from '../../wire/bytes/json_scanner.ts';
@@ -105,8 +105,9 @@ export class JsonParser implements RecordParser {
       keyColumn === undefined ||
       (plainName(this.keyColumns.join()) === 'key' && plainName(valueColumn) === 'value');
     this.knowsTools = isPlain && (format === undefined || keyColumn === undefined);
-    this.isEtcdctl = ETCDCTL_START.test(head) && this.knowsTools;
-    this.isMap = this.isEtcdctl || (isLines || keyColumn !== undefined ? false : undefined);
+    this.isEtcdctl = ETCDCTL_START.test(head) && this.knowsTools && format !== 'object';
+    this.isMap =
+      this.isEtcdctl || format === 'object' || (isLines || keyColumn !== undefined ? false : undefined);
     if (this.isEtcdctl) [this.tool, this.findings.readAs] = [ETCDCTL, ETCDCTL.name];
   }
 
@@ -180,8 +181,14 @@ export class JsonParser implements RecordParser {
         throw this.bad('etcdctl has left keys out of this file: make it again without --limit');
     } else {
       const object = this.parsed(source) as Fields;
-      const record = this.isFrame(object) ? undefined : this.record(object, source);
-      if (record !== undefined) records.push(record);
+      const isAlone = this.isFirst && this.closer === undefined && skipSpace(text, end) === text.length;
+      try {
+        const record = this.isFrame(object) ? undefined : this.record(object, source);
+        if (record !== undefined) records.push(record);
+      } catch (error) {
+        if (!isAlone || this.columns.keyColumn !== undefined) throw error;
+        throw invalidArgument(`${messageOf(error)}; to import each field as a key, add --format object`);
+      }
     }
     this.needsComma = this.closer !== undefined;
     return end;
