@@ -1,12 +1,13 @@
 /** Builds the `kvorum` program with its global options, runs it, and reports its errors. */
 
-import { Command } from 'commander';
+import { Command, type ParseOptionsResult } from 'commander';
 import { HIDDEN, withoutCredentials } from '../foundation/settings/hidden_credentials.ts';
 import { spellAsFlags } from '../foundation/spelling.ts';
 import { VERSION } from '../foundation/version.ts';
 import { hideSecrets } from './hidden_arguments.ts';
 import { handleRepeatedFlags } from './repeated_flags.ts';
 import { exitOnBrokenPipe, fail, note, setRunningCommand } from './terminal/output.ts';
+import { checkUserWords } from './user_words.ts';
 
 /** Commands that run until they are stopped. `start` is `backup start`. */
 export const SERVICE_COMMANDS: readonly string[] = ['serve', 'local', 'console', 'start'];
@@ -22,8 +23,15 @@ export type AddCommands = (program: Command) => void;
 export const commandPath = (command: Command): string =>
   command.parent?.parent ? `${commandPath(command.parent)} ${command.name()}` : command.name();
 
+class Program extends Command {
+  override parseOptions(words: string[]): ParseOptionsResult {
+    checkUserWords(this, words);
+    return super.parseOptions(words);
+  }
+}
+
 export function createProgram(addCommands: AddCommands): Command {
-  const program = new Command('kvorum')
+  const program = new Program('kvorum')
     .description('A replicated, ordered, transactional key-value store.')
     .version(VERSION)
     .option(
