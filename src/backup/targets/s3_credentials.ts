@@ -19,6 +19,7 @@ import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import { OF_TARGET } from '../archive/archive_target.ts';
+import { stsUrl } from './aws_endpoints.ts';
 import {
   elementText,
   type HttpRequest,
@@ -27,9 +28,7 @@ import {
   signRequest,
 } from './aws_http.ts';
 import {
-  awsHost,
   type Environment,
-  endpointOf,
   envValue,
   profileOf,
   profileSettings,
@@ -126,7 +125,7 @@ async function fromWebIdentity(context: CredentialContext): Promise<S3Credential
   const [tokenFile, arn] = [envValue(env, 'AWS_WEB_IDENTITY_TOKEN_FILE'), envValue(env, 'AWS_ROLE_ARN')];
   if (tokenFile === undefined || arn === undefined) return undefined;
   // Released versions send this token to AWS even if AWS_ENDPOINT_URL names an object store.
-  const endpoint = envValue(env, 'AWS_ENDPOINT_URL_STS') === undefined ? undefined : endpointOf(env, 'STS');
+  const endpoint = stsUrl(env, false);
   return assumeRole(
     context,
     { arn, endpoint, sessionName: envValue(env, 'AWS_ROLE_SESSION_NAME') },
@@ -155,7 +154,7 @@ async function fromProfile(
   if (arn === undefined) return undefined;
   const role = {
     arn,
-    endpoint: endpointOf(context.env, 'STS'),
+    endpoint: stsUrl(context.env, true),
     sessionName: settings.get('role_session_name'),
     durationSeconds: settings.get('duration_seconds'),
     externalId: settings.get('external_id'),
@@ -207,7 +206,7 @@ interface CredentialContext {
 interface Role {
   readonly arn: string;
   /** The address of STS, or undefined to use AWS. */
-  readonly endpoint: URL | undefined;
+  readonly endpoint: URL;
   readonly sessionName: string | undefined;
   readonly durationSeconds?: string | undefined;
   readonly externalId?: string | undefined;
@@ -266,7 +265,7 @@ function assumeRole(
     const region = regionOf(context.env);
     const request = {
       method: 'POST',
-      url: role.endpoint ?? new URL(`https://${awsHost('sts', region)}/`),
+      url: role.endpoint,
       headers: { 'content-type': 'application/x-www-form-urlencoded' },
       body: Buffer.from(form.toString()),
       timeoutMs: TIMEOUT_MS,
