@@ -422,7 +422,8 @@ test('reads an object field by field with the format object, which the error nam
       '--format object',
     );
   }
-  await rejects(() => pairsOf(sourceOf('[{"id":1}]', object)), 'INVALID_ARGUMENT');
+  const ofArray = await rejects(() => pairsOf(sourceOf('[{"id":1}]', object)), 'INVALID_ARGUMENT');
+  assert.match(ofArray.message, 'expected a JSON object');
   assert.match(failureOfSync(() => sourceOf('', { ...object, ...BY_ID })).message, 'omit --key-column');
 });
 

@@ -157,7 +157,12 @@ export class JsonParser implements RecordParser {
   }
 
   private item(text: string, at: number, records: TransferRecord[]): number {
-    if (this.isMap && this.closer === undefined) throw this.unexpected(text, at, 'the end of the file');
+    if (this.isMap && this.closer === undefined)
+      throw this.unexpected(
+        text,
+        at,
+        this.columns.format === 'object' ? 'a JSON object' : 'the end of the file',
+      );
     if (text[at] !== (this.isMap ? '"' : '{'))
       throw this.unexpected(text, at, this.isMap ? 'a key in double quotes' : 'a JSON object');
     let end = valueEnd(text, at);
