@@ -4,12 +4,15 @@
  */
 // needs: helm, kube-apiserver
 import { execFile } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { silentLogger, startServer } from '../../../src/index.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 import { type ApiServer, startApiServer } from '../../transfer/etcd/api_server.ts';
+import { ROOT } from '../docs/blocks.ts';
 import { CHART } from './chart.ts';
 
 const PODS = '/api/v1/namespaces/default/pods';
@@ -17,13 +20,16 @@ const SET = '/apis/apps/v1/namespaces/default/statefulsets/kvorum';
 const binaries = requireBinaries(['helm', 'kube-apiserver']);
 
 /** Resolves to Helm's error, or to an empty text. */
-function upgrade({ kubeconfig }: ApiServer, values: string): Promise<string> {
-  const env = { HOME: temporaryDirectory(), KUBECONFIG: kubeconfig };
-  const args = ['upgrade', '--install', 'kvorum', CHART, '--set', `insecure=true,${values}`];
+function run({ kubeconfig }: ApiServer, program: string, args: readonly string[]): Promise<string> {
+  const cwd = temporaryDirectory();
+  const env = { HOME: cwd, KUBECONFIG: kubeconfig, PATH: dirname(binaries!.helm) };
   return new Promise((resolve) =>
-    execFile(binaries!.helm, args, { env }, (error, _, stderr) => resolve(error === null ? '' : stderr)),
+    execFile(program, args, { env, cwd }, (error, _, stderr) => resolve(error === null ? '' : stderr)),
   );
 }
+
+const upgrade = (api: ApiServer, values: string): Promise<string> =>
+  run(api, binaries!.helm, ['upgrade', '--install', 'kvorum', CHART, '--set', `insecure=true,${values}`]);
 
 async function setStatus(api: ApiServer, path: string, status: object): Promise<void> {
   await api.call('PUT', `${path}/status`, { ...JSON.parse(await api.call('GET', path)), status });
@@ -76,6 +82,25 @@ if (binaries !== undefined) {
         else assert.match(error, `while kvorum-${down} is not ready`);
         assert.is(await upgrade(api, `${size},image.tag=next,allowOutage=true`), '');
       }
+    }));
+
+  test("checks the majority when the manual's steps return to an earlier revision", () =>
+    withApi(async (api) => {
+      const page = readFileSync(join(ROOT, 'docs/operations/kubernetes.md'), 'utf8');
+      const steps = /^helm get values[^`]+/m.exec(page)?.[0].replace('deploy/helm/kvorum', CHART);
+      assert.ok(steps, 'the manual has the steps');
+      const goBack = () => run(api, '/bin/sh', ['-ec', steps]);
+      const spec = { containers: [{ name: 'node', image: 'none' }] };
+      for (let at = 0; at < 3; at++)
+        await api.call('POST', PODS, { metadata: { name: `kvorum-${at}` }, spec });
+      assert.is(await upgrade(api, 'image.tag=earlier,allowOutage=true'), '');
+      assert.is(await upgrade(api, 'image.tag=later,allowOutage=true'), '');
+      await report(api, '-rr');
+      if (Number(JSON.parse(await api.call('GET', '/version')).minor) < 37)
+        assert.match(await goBack(), 'while kvorum-0 is not ready');
+      await report(api, 'rr-');
+      assert.is(await goBack(), '');
+      assert.match(await api.call('GET', SET), ':earlier"');
     }));
 
   test('takes a larger volume once the StatefulSet is deleted, as the manual says', () =>

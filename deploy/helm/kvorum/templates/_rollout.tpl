@@ -2,6 +2,8 @@
 Refuses an upgrade whose rollout would end a working majority. Kubernetes replaces the pods from the last one down,
 and before 1.37 it waits only for those above the next one. So a pod that is down below a ready one stays down
 while that one is stopped. Renders nothing.
+A rollback renders no template, and no hook can guard it: Helm runs the hooks of the revision that it returns to, and
+one that fails leaves the release pending, which blocks every upgrade.
 */}}
 {{- define "kvorum.checkRollout" }}
 {{- $root := .root }}
