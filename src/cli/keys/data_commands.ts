@@ -56,17 +56,17 @@ export function addDataCommands(program: Command): void {
       withStore(
         globals(),
         async (store) => {
-          if (flags.tuple && flags.appendRevision)
-            throw new KvError(
-              'INVALID_ARGUMENT',
-              '--append-revision appends text, so it cannot be combined with --tuple',
-            );
           const ttlMs = flags.ttl === undefined ? undefined : parseDurationMs('--ttl', flags.ttl);
           const lease = flags.lease === undefined ? undefined : parseLeaseId(flags.lease);
           const given = value === '-' ? await standardInput() : value;
           const { keepTtl, appendRevision, raw } = flags;
           const options = { ttlMs, lease, keepTtl, appendRevision, raw };
-          const name = await keyIn(store, key, appendRevision ? { tuple: false } : flags, 'creates');
+          const name = await keyIn(
+            store,
+            key,
+            appendRevision ? { tuple: false, ...flags } : flags,
+            'creates',
+          );
           const data = raw || appendRevision ? given : await withKeptTypes(store, name, given);
           const record = appendRevision
             ? undefined

@@ -2,6 +2,7 @@
 import * as assert from 'uvu/assert';
 import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import { collection } from '../../../src/layers/collections.ts';
+import { rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
@@ -66,6 +67,27 @@ test('bypasses the indexes when the request says that it is raw', async () => {
   await rest.post('txn', { then: put('d'), raw: true });
   for (const id of 'abcd') assert.equal(await users.get(id), { email: 'ann' });
   assert.equal(await rest.post('increment', { key: keyOf('raw', 'record', 'n'), raw: true }), { value: 1 });
+});
+
+test('refuses to append a revision to a tuple, in the store and over REST', async () => {
+  const { store } = testServer.server;
+  const put = { type: 'put', key: ['events', 'acme'], value: 'v', appendRevision: true } as const;
+  const options = { appendRevision: true };
+  for (const write of [
+    () => store.put(put.key, 'v', options),
+    () => store.put(encodeTuple(put.key), 'v', options),
+    () => store.withPrefix('app/').put([true], 'v', options),
+    () => store.batch([put]),
+    () => store.txn({ then: [{ type: 'txn', then: [put] }] }),
+    () => store.transaction((tx) => tx.put(put.key, 'v', options)),
+  ])
+    assert.match((await rejects(write, 'INVALID_ARGUMENT')).message, 'tuple');
+  const key = Buffer.from(encodeTuple(put.key)).toString();
+  await rest.json(`kv?key=${encodeURIComponent(key)}&appendRevision`, putOf('new'), 400);
+  await rest.post('batch', { operations: [{ ...put, key }] }, 400);
+  assert.is(await store.count(['events']), 0);
+  // These bytes are also the tuple of one number.
+  await store.put('!mailbox/', 'v', options);
 });
 
 test.run();

@@ -7,6 +7,7 @@ import * as z from 'zod';
 import { internalsOf } from '../../../client/internals.ts';
 import { edited } from '../../../client/plain_view.ts';
 import { refuseCollectionKey } from '../../../client/requests/collection_keys.ts';
+import { withAppendedRevision } from '../../../client/requests/operations.ts';
 import { MARK } from '../../../client/stored_value.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../../foundation/errors.ts';
@@ -376,10 +377,10 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
         if (record) return record;
         if (followsRules) refuseCollectionKey(key);
         if (followsRules) refuseTupleText(key);
-        const operation = {
-          ...plainPut(key, value, ttlMs, lease),
-          ...(appendRevision ? { appendRevision } : keepTtl && { keepTtl }),
-        } as const;
+        const put = plainPut(key, value, ttlMs, lease);
+        const operation = appendRevision
+          ? withAppendedRevision(put, userKey(key))
+          : { ...put, ...(keepTtl && { keepTtl }) };
         const { revision } = await (condition === undefined && lease === undefined
           ? write(api.service, { type: 'write', id, operation }, 'put', options)
           : writeIf(call, condition, operation));
