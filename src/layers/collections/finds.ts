@@ -9,7 +9,7 @@
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { ScanHold } from '../../client/scan_holds.ts';
 import { NO_OPTIONS, TRANSIENT } from '../../client/store_core.ts';
-import { PageItems } from '../../client/store_streams.ts';
+import { PAGE_RECORDS, PageItems } from '../../client/store_streams.ts';
 import { LATEST, Snapshot } from '../../client/transactions/snapshot.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions, Page } from '../../client/types/store_types.ts';
@@ -35,6 +35,8 @@ const DEFAULT_PAGE_RECORDS = 100;
 const FIRST_SCAN_RECORDS = 16;
 /** With more marks than this, a find waits for their repair instead of reading them all. */
 const MAX_OVERLAID_MARKS = 200;
+/** Beyond this many ids, a count reads the records, which is slower but remembers none. */
+const MAX_COUNTED_IDS = 500_000;
 const NOT_READY = Symbol('not ready');
 
 const foundOf = ({ id, value }: Match): Found => ({ id: id.id, value });
@@ -192,22 +194,38 @@ export class Finds {
     return { count, at };
   }
 
-  /** Lets the node count, if every key stands for one record. */
+  /** Counts without reading records. The node's count holds if every entry stands for another record. */
   async #countEntries(
     index: Computable,
-    { ranges, shorter, isOnce }: Selection,
+    selection: Selection,
     options: CallOptions,
   ): Promise<number | undefined> {
     const { core, keys, registry } = this.#context;
+    const { ranges, whole, shorter, isValue } = selection;
     // A writer without the function leaves entries behind when it deletes in a full store.
-    if (isOnce || shorter !== undefined || index.fields === undefined) return undefined;
+    if (shorter !== undefined || index.fields === undefined) return undefined;
     const { count, at } = await this.#countKeys(undefined, ranges, options);
     const snapshot = new Snapshot(core, () => options, at);
     const read = async (key: string): Promise<StoredRecord | undefined> =>
       (await snapshot.get(bytesOf(key))).record;
-    const [stored, flag] = await Promise.all([read(keys.registry), read(keys.key('pending', index.name))]);
+    const matches = new Matches(readerOf(this.#context, snapshot, 0), keys, selection, false);
+    const [stored, flag, first] = await Promise.all([
+      read(keys.registry),
+      read(keys.key('pending', index.name)),
+      count > 1 && !(isValue && index.fields.length > 1) ? matches.scan(FIRST_SCAN_RECORDS) : undefined,
+    ]);
     const live = registry.indexesOf(stored).live.find(({ name }) => name === index.name);
-    return live?.isDeclared && live.isReady && flag === undefined ? count : undefined;
+    if (!live?.isDeclared || !live.isReady || flag !== undefined) return undefined;
+    // No declaration shows that a field holds nested arrays, but its entries are longer then.
+    const isExact = (entry: StoredRecord): boolean =>
+      [whole.start, whole.start + ownerOf(entry)?.inEntry].includes(nameOf(entry.key));
+    if (first === undefined || (isValue && first.entries.every(isExact))) return count;
+    const ids = new Set<string | undefined>();
+    for (let page = first; ids.size <= MAX_COUNTED_IDS; page = await matches.scan(PAGE_RECORDS)) {
+      for (const entry of page.entries) ids.add(ownerOf(entry)?.encoded);
+      if (!matches.hasMore) return ids.size;
+    }
+    return undefined;
   }
 
   /** Runs a read once its index is ready. */

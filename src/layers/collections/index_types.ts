@@ -99,7 +99,7 @@ export interface PartBounds<Bound> {
   readonly lte?: Bound | undefined;
   /** The part is text that begins with this. */
   readonly startsWith?: string | undefined;
-  /** The part is one of up to 1,000 values. A record that has several of them appears once. */
+  /** The part is one of up to 1,000 values. */
   readonly anyOf?: readonly Bound[] | undefined;
 }
 /** A range of index values, as `findRange`, `scan` and `count` take it. */

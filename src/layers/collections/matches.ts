@@ -1,7 +1,9 @@
 /**
  * Reads the records of a selection in order, batch by batch.
  *
- * Invariant: a record is returned only if it implies the entry that led to it, so stale entries do no harm.
+ * Invariants:
+ * - A record is returned only if it implies the entry that led to it, so stale entries do no harm.
+ * - A record is returned only at the lowest of its selected entries, so it appears once across all pages.
  */
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, TRANSIENT } from '../../client/store_core.ts';
@@ -11,7 +13,7 @@ import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { copyRecord, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import type { ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
 import { type CollectionContext, scanOf, type Tx } from './context.ts';
-import { storedEntriesOf } from './indexes.ts';
+import { itemsOf, storedEntriesOf } from './indexes.ts';
 import { bytesOf, type CollectionKeys, idAfter, type KeyRange, RecordId } from './keys.ts';
 import { ownerOf } from './rules.ts';
 import { type Selection, selects } from './selection.ts';
@@ -153,7 +155,7 @@ export class Matches {
   /** Returns the matches among the keys that `scan` has read. */
   async resolve({ entries, covered }: Awaited<ReturnType<Matches['scan']>>): Promise<Match[]> {
     const selection = this.#selection;
-    const { index, shorter, isOnce } = selection;
+    const { index, shorter, isValue } = selection;
     const keys = this.#keys;
     if (index === undefined) {
       this.fittingRecords = MAX_READS_IN_FLIGHT;
@@ -200,12 +202,18 @@ export class Matches {
       if (this.#reverse) matches.reverse();
     }
     if (shorter !== undefined) matches = matches.filter(({ key, id }) => key !== shorter + id.inEntry);
-    if (!isOnce) return matches;
-    return matches.filter(({ key, id, value }) =>
-      [...storedEntriesOf(index, id, value).keys()].every(
-        (other) => other >= key || !selects(selection, other, id),
-      ),
-    );
+    if (isValue && (index.fields?.length ?? 1) > 1) return matches;
+    const lowest = new Map<string, string | undefined>();
+    return matches.filter((match) => {
+      const { id, value } = match;
+      if (!lowest.has(id.encoded)) {
+        const values = itemsOf(index.by(value));
+        if (values.length === 1 || (isValue && !values.some(Array.isArray))) return true;
+        const own = [...storedEntriesOf(index, id, value).keys()];
+        lowest.set(id.encoded, own.filter((key) => selects(selection, key, id)).sort()[0]);
+      }
+      return lowest.get(id.encoded) === match.key;
+    });
   }
 
   async next(size: number): Promise<Match[]> {

@@ -270,4 +270,24 @@ testBoth('fails in its second attempt when a transaction writes without in(tx)',
   assert.equal(await users.get(2), { n: 30 });
 });
 
+testBoth('takes a record once when a selection covers several of its entries', async (store) => {
+  const indexes = { tagged: { fields: ['customer', 'tags'] }, tags: {} } as const;
+  const orders = collection<{ customer: string; tags: string[] }>(store, 'orders', { indexes });
+  const tags = [['gift', 'express', 'paid'], ['paid'], []];
+  await orders.putMany(
+    numbered(300).map(({ id }) => ({ id, value: { customer: 'ann', tags: tags[id % 3]! } })),
+  );
+  for (const reverse of [false, true]) {
+    const ids = (await all(orders.scan('tagged', 'ann', { reverse }))).map(({ id }) => id);
+    assert.equal([ids.length, new Set(ids).size], [300, 300]);
+  }
+  const counts = [
+    orders.count('tagged', 'ann'),
+    orders.count('tagged', ['ann', 'paid']),
+    orders.count('tags', { gte: 'a' }),
+    orders.count('tags', 'gift'),
+  ];
+  assert.equal(await Promise.all(counts), [300, 200, 200, 100]);
+});
+
 test.run();

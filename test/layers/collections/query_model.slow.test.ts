@@ -74,7 +74,7 @@ function filtered(model: Map<string, Row>, name: Name | undefined, bounds: Bound
       .map((value) => [...value, ...last]);
     return keys
       .sort(order)
-      .slice(0, bounds.anyOf ? 1 : undefined)
+      .slice(0, 1)
       .map((key) => ({ id, key }));
   });
   return entries.sort((a, b) => order(a.key, b.key)).map(({ id }) => id);
