@@ -288,4 +288,32 @@ test('closing the store ends the locks and elections that use its leases', async
   });
 });
 
+test('a lock or campaign without a timeout waits through an outage that outlasts its lease', async () => {
+  await withLab(async (lab) => {
+    const leader = await lab.leader();
+    const { store } = leader;
+    using lease = await store.leases.keepAlive(await store.leases.grant({ ttlMs: 600_000 }));
+    await store.lock('locks/held', { ttlMs: 2_000 });
+    const waiter = store.lock('locks/held', { ttlMs: 2_000 });
+    await until(async () => (await store.count('locks/held/')) === 2);
+    const others = [1, 2, 3].filter((id) => lab.node(id) !== leader);
+    for (const id of others) lab.crash(id);
+    const stop = new AbortController();
+    const outcomes = [
+      waiter,
+      store.lock('locks/a'),
+      store.lock('locks/b', { lease }),
+      store.election('locks/c').campaign('me'),
+      store.lock('locks/d', { signal: stop.signal }),
+      store.lock('locks/e', { timeoutMs: 1_000 }),
+    ].map(codeOf);
+    await sleep(20_000);
+    stop.abort();
+    assert.is(await outcomes[4], 'CANCELLED');
+    assert.is.not(await outcomes[5], 'fine');
+    for (const id of others) await lab.startNode(id);
+    assert.equal(await Promise.all(outcomes.slice(0, 4)), ['fine', 'fine', 'fine', 'fine']);
+  }, 3);
+});
+
 test.run();

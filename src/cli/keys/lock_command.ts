@@ -54,9 +54,9 @@ export function addLockCommands(program: Command): void {
 The command receives KVORUM_LOCK_KEY, KVORUM_LOCK_FENCE and KVORUM_LOCK_LEASE in its environment. It is terminated with its subprocesses if the lock is lost.
 
 Examples:
-  kvorum lock jobs/nightly -- ./nightly.sh
-  kvorum lock jobs/nightly --wait 0 -- ./nightly.sh
-  kvorum lock jobs/nightly --wait 5s -- sh -c 'echo "fence $KVORUM_LOCK_FENCE"'`,
+  kvorum lock locks/nightly -- ./nightly.sh
+  kvorum lock locks/nightly --wait 0 -- ./nightly.sh
+  kvorum lock locks/nightly --wait 5s -- sh -c 'echo "fence $KVORUM_LOCK_FENCE"'`,
     )
     .action((name: string, command: string[], flags: AcquireFlags) =>
       withStore(globals(), async (store) => {
@@ -85,7 +85,7 @@ Examples:
     .option('--held-status <number>', HELD_STATUS_HELP)
     .addHelpText(
       'after',
-      '\nExamples:\n  kvorum elect scheduler 10.0.0.7:9000\n  kvorum elect scheduler --listen',
+      '\nExamples:\n  kvorum elect locks/scheduler 10.0.0.7:9000\n  kvorum elect locks/scheduler --listen',
     )
     .action((name: string, value: string | undefined, flags: AcquireFlags & { listen?: boolean }) => {
       if (flags.listen === true && value !== undefined)

@@ -134,7 +134,10 @@ export class LeaseKeeper implements KeptLease {
 
   #expiredError(): KvError {
     const message = `lease ${this.id} was not renewed in time and may have expired`;
-    return new KvError('LEASE_EXPIRED', message, { cause: this.#lastError });
+    return new KvError('LEASE_EXPIRED', message, {
+      cause: this.#lastError,
+      details: { reason: 'notRenewed' },
+    });
   }
 
   #markLost(error: KvError): void {

@@ -18,10 +18,12 @@ import { storedKey, userKey } from '../../kv/model/keyspace.ts';
 import { plainPut } from '../../kv/model/steps.ts';
 import { PLAIN_SELECTION } from '../../wire/commands/selection_codec.ts';
 import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
+import { keyText } from '../requests/key_range.ts';
 
 const SLASH = 0x2f;
 const NO_BYTES = new Uint8Array(0);
 const PAGE_KEYS = 1_000;
+const OWN_PREFIX = 'give locks a prefix of their own, such as "locks/"';
 
 /** A contender's key. */
 export interface QueueEntry {
@@ -77,6 +79,34 @@ function namesLease(suffix: Uint8Array, lease: bigint): boolean {
   if (lease === 0n) return false;
   const name = Buffer.from(suffix).toString('latin1').toLowerCase().replace(/^0+/, '');
   return [lease, BigInt.asUintN(64, lease)].some((id) => name === id.toString(16) || name === id.toString());
+}
+
+/**
+ * Refuses a name that is a key, because the queue's entries would appear in every list of its neighbours.
+ * @throws KvError INVALID_ARGUMENT, or any store error
+ */
+export async function refuseKeyAsName(store: RecipeStore, { start }: LockQueue): Promise<void> {
+  const name = start.subarray(0, -1);
+  try {
+    if ((await store.range({ ...rangeRequest(name, undefined), keysOnly: true })).records.length === 0)
+      return;
+  } catch (error) {
+    // A lock needs rights only below its name.
+    if (hasCode(error, 'PERMISSION_DENIED')) return;
+    throw error;
+  }
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `${keyText(name)} is a key, and cannot name a lock or election: ${OWN_PREFIX}`,
+  );
+}
+
+/** Adds the cause to the error of a record that cannot be decoded, if it is an entry of a queue. */
+export function withLockName(error: unknown, { key, lease }: StoredRecord): unknown {
+  if (!(error instanceof KvError && isContenderKey(key, lease))) return error;
+  const name = keyText(key.subarray(0, key.lastIndexOf(SLASH)));
+  const message = `${error.message}; this key belongs to the lock or election ${name}: ${OWN_PREFIX}`;
+  return new KvError(error.code, message, { cause: error, details: error.details });
 }
 
 /**
@@ -377,7 +407,7 @@ export class AcquireAttempt {
   }
 
   /**
-   * Joins the queue and waits until the entry is first.
+   * Joins the queue and waits until the entry is first. It may be called again after a failure.
    * @returns the queue entry, and a revision at which it existed
    * @throws KvError LEASE_NOT_FOUND, LEASE_EXPIRED, the signal's abort reason, or any store error
    */
@@ -404,6 +434,7 @@ export class AcquireAttempt {
   }
 
   async #enqueue(store: RecipeStore, value: Uint8Array): Promise<Enqueued> {
+    const mayHaveBeenQueued = this.#mayBeQueued;
     this.#mayBeQueued = true;
     try {
       const join = store.deadline?.aborted ? enqueueIfFree : enqueue;
@@ -411,7 +442,7 @@ export class AcquireAttempt {
       if (enqueued === undefined) throw store.deadline?.reason;
       return enqueued;
     } catch (error) {
-      this.#mayBeQueued = !(error instanceof KvError) || error.maybeApplied;
+      this.#mayBeQueued = mayHaveBeenQueued || !(error instanceof KvError) || error.maybeApplied;
       throw error;
     }
   }

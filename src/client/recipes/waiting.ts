@@ -1,6 +1,6 @@
 /** Timeouts and retry backoff for recipes that wait. */
 
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { MAX_TIMER_MS } from '../../foundation/ports.ts';
 import { sleep } from '../../foundation/sleep.ts';
@@ -18,6 +18,10 @@ export function backoffOrThrow(error: unknown, signal: AbortSignal, ports: Ports
   if (!(error instanceof KvError && error.retryable)) return Promise.reject(error);
   return sleep(ports, MIN_BACKOFF_MS + (MAX_BACKOFF_MS - MIN_BACKOFF_MS) * ports.random.next(), signal);
 }
+
+/** Returns whether the store was unreachable, had no leader or did not answer. */
+export const isOutage = (error: unknown): boolean =>
+  hasCode(error, 'UNAVAILABLE', 'NO_LEADER', 'NOT_LEADER', 'TIMEOUT') && !isLockHeldError(error);
 
 /** Combines a caller's abort signal with its timeout. */
 export class WaitDeadline {

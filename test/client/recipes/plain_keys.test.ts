@@ -1,6 +1,6 @@
 /** Tests that only queue entries hold a lock or lead an election, whatever else is stored below its name. */
 import * as assert from 'uvu/assert';
-import { type Store, stringCodec } from '../../../src/index.ts';
+import { jsonCodec, type Store, stringCodec } from '../../../src/index.ts';
 import { startTestServer, type TestServer } from '../../api/conformance/one_server.ts';
 import { RestClient } from '../../api/rest/rest_client.ts';
 import { base64 } from '../../support/bytes.ts';
@@ -114,6 +114,37 @@ test('rejects a lock or election name that far exceeds the key size limit', asyn
   const name = base64('n'.repeat(500_000));
   for (const path of ['lock/lock', 'election/leader'])
     assert.match((await etcd(path, { name })).message ?? '', /too large|bytes/, path);
+});
+
+test('refuses a name that is a key, except over the API of etcd', async () => {
+  await store.put('user/1', 'Ada');
+  await store.put(['user', 1], 'Ada');
+  using lease = await store.leases.keepAlive(await store.leases.grant({ ttlMs: 60_000 }));
+  for (const take of [
+    () => store.lock('user/1'),
+    () => store.lock('user/1', { lease, timeoutMs: 0 }),
+    () => store.lock(['user', 1]),
+    () => store.withPrefix('user/').lock('1'),
+    () => store.election('user/1').campaign('me'),
+  ])
+    assert.match((await rejects(take, 'INVALID_ARGUMENT')).message, 'locks/');
+  for (const path of ['locks', 'elections']) await rest.json(`${path}/user%2F1`, { method: 'POST' }, 400);
+  assert.is(await store.count('user/'), 1);
+  assert.is((await etcd('lock/lock', { name: base64('user/1') })).message, undefined);
+});
+
+test('names the lock when its key cannot be decoded', async () => {
+  const [json, tuples] = [store.withCodec(jsonCodec()), store.withTupleKeys()];
+  const changes = json.watch({ prefix: 'order/' })[Symbol.asyncIterator]().next();
+  const watched = rejects(changes, 'INVALID_ARGUMENT');
+  await using _ = await store.lock('order/1');
+  await using __ = await store.lock(['order', 1]);
+  for (const { message } of [await watched, await rejects(json.range('order/'), 'INVALID_ARGUMENT')])
+    assert.match(message, 'lock or election "order/1"');
+  for (const keysOnly of [false, true]) {
+    const { message } = await rejects(tuples.range(['order'], { keysOnly }), 'UNSUPPORTED');
+    assert.match(message, 'lock or election ["order", 1]');
+  }
 });
 
 test.run();

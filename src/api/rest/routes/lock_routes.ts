@@ -10,6 +10,7 @@ import {
   isContenderKey,
   queueOf,
   readQueueHead,
+  refuseKeyAsName,
   setEntryValue,
 } from '../../../client/recipes/lock_queue.ts';
 import { WaitDeadline, withWaitDeadline } from '../../../client/recipes/waiting.ts';
@@ -57,7 +58,7 @@ type Request = Omit<RoutedRequest, 'path'>;
 
 /**
  * Joins the queue of `name` and waits to reach the front. Leaves the queue on failure.
- * @throws KvError TIMEOUT, LEASE_EXPIRED, LEASE_NOT_FOUND
+ * @throws KvError INVALID_ARGUMENT, TIMEOUT, LEASE_EXPIRED, LEASE_NOT_FOUND
  */
 async function acquire(
   call: Request,
@@ -74,6 +75,7 @@ async function acquire(
   const waitLimit = new WaitDeadline(call.api.ports, wait, undefined);
   try {
     const store = withWaitDeadline(contender.store, waitLimit.signal);
+    await refuseKeyAsName(store, queueOf(name));
     const entry = await contender.acquire(name, lease ?? 0n, value, { ttlMs: ttl, store });
     return { lease: textOf(entry.lease), ...keyJson(userKey(entry.key)), revision: entry.createRevision };
   } finally {
