@@ -8,8 +8,14 @@
  */
 
 import { invalidArgument, KvError } from '../foundation/errors.ts';
-import { isObject } from '../foundation/is_object.ts';
-import { roundedNumberError, roundedNumberIn } from '../foundation/json_numbers.ts';
+import { isObject, propertyOf } from '../foundation/is_object.ts';
+import {
+  parseExact,
+  roundedNumberError,
+  roundedNumberIn,
+  roundedNumbersIn,
+  stringifyExact,
+} from '../foundation/json_numbers.ts';
 import { isPlain, isWrapped, MARK, pathText, revived, richTypeOf, split, wrapped } from './stored_value.ts';
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -56,7 +62,9 @@ export function plainView(stored: Uint8Array): PlainView {
   const { value, damage } = unwrapped(stored);
   if (value === undefined) return damage === undefined ? { bytes: stored } : { bytes: stored, damage };
   try {
-    return { bytes: bytesOf(textOf(value)), value };
+    const text = utf8.decode(stored);
+    if (roundedNumbersIn(text).length === 0) return { bytes: bytesOf(textOf(value)), value };
+    return { bytes: bytesOf(stringifyExact(propertyOf(parseExact(text), 'json'))), value };
   } catch (error) {
     return { bytes: stored, damage: damageOf(error) };
   }

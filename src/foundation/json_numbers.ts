@@ -6,6 +6,7 @@
  * 0.1000000000000000055 are rounded, and 0.1, 1.10 and 1e3 are not. It also runs in the web console.
  */
 import { invalidArgument, type KvError, shortened } from './errors.ts';
+import { isObject } from './is_object.ts';
 
 const NUMBER = /^-?(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?\d+))?$/;
 /** A double keeps 15 digits, unless a long exponent takes it out of its range. */
@@ -87,4 +88,49 @@ export function quoteNumbers(json: string, matches: (number: string) => boolean)
     from = at + number.length;
   }
   return parts.join('') + json.slice(from);
+}
+
+const LONG_NUMBER = /[\d.]{16}|\de[+-]?\d{3}/i;
+
+/** Returns the sources of all numbers that are rounded as doubles. Text without a long number costs little. */
+export function roundedNumbersIn(json: string): string[] {
+  const all: string[] = [];
+  let found = LONG_NUMBER.test(json) ? findNumber(json, 0, isRoundedAsDouble) : undefined;
+  for (; found; found = findNumber(json, found[0] + found[1].length, isRoundedAsDouble)) all.push(found[1]);
+  return all;
+}
+
+/** A value that is kept as it is written, because parsing it would round a number. It must be JSON. */
+export class JsonSource {
+  readonly text: string;
+
+  constructor(text: string) {
+    this.text = text;
+  }
+}
+
+/** Like `JSON.parse`, but a number that would be rounded becomes a `JsonSource`. */
+export function parseExact(json: string): unknown {
+  const exact = (value: unknown, quoted: unknown): unknown => {
+    if (typeof value === 'number' && typeof quoted === 'string') return new JsonSource(quoted);
+    if (typeof value === 'object' && value !== null)
+      for (const [name, part] of Object.entries(value))
+        Reflect.set(value, name, exact(part, Reflect.get(quoted as object, name)));
+    return value;
+  };
+  const value: unknown = JSON.parse(json);
+  if (roundedNumbersIn(json).length === 0) return value;
+  return exact(value, JSON.parse(quoteNumbers(json, isRoundedAsDouble)));
+}
+
+/** Like `JSON.stringify`, but writes a `JsonSource` as its text. */
+export function stringifyExact(value: unknown): string {
+  if (value instanceof JsonSource) return value.text;
+  if (Array.isArray(value)) return `[${Array.from(value, (item) => stringifyExact(item) ?? 'null').join()}]`;
+  if (!isObject(value) || typeof value['toJSON'] === 'function') return JSON.stringify(value);
+  const fields = Object.entries(value).flatMap(([name, field]) => {
+    const text: string | undefined = stringifyExact(field);
+    return text === undefined ? [] : `${JSON.stringify(name)}:${text}`;
+  });
+  return `{${fields.join()}}`;
 }

@@ -4,9 +4,9 @@
 export const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
 
 /** Returns undefined for bytes that are no JSON. */
-export function tryParseJson(bytes: Uint8Array): unknown {
+export function tryParseJson(bytes: Uint8Array, parse: (json: string) => unknown = JSON.parse): unknown {
   try {
-    return JSON.parse(utf8Slice.call(bytes, 0, bytes.length));
+    return parse(utf8Slice.call(bytes, 0, bytes.length));
   } catch {
     // The caller uses defaults, or reports the value as damaged.
     return undefined;

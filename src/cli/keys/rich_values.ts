@@ -7,6 +7,7 @@
 import { edited, plainBytes, plainView } from '../../client/plain_view.ts';
 import type { AnyKey, Store } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError, messageOf } from '../../foundation/errors.ts';
+import { parseExact } from '../../foundation/json_numbers.ts';
 import { displayBytes, note, print } from '../terminal/output.ts';
 import { shell } from '../terminal/shell_line.ts';
 
@@ -24,7 +25,7 @@ export function valueText(stored: Uint8Array, name: string): string {
 export function valueJson(stored: Uint8Array | undefined): Record<string, unknown> {
   if (stored === undefined) return {};
   const { bytes, value, damage } = plainView(stored);
-  const plain: unknown = value === undefined ? undefined : JSON.parse(displayBytes(bytes));
+  const plain: unknown = value === undefined ? undefined : parseExact(displayBytes(bytes));
   return { value: displayBytes(stored), plain, damage: damage?.message };
 }
 

@@ -9,8 +9,10 @@
  * - The exit status is 0 for success, 1 for failure, and 2 for a missing key (get) or a failed condition
  *   (txn).
  */
+
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { isError, KvError } from '../../foundation/errors.ts';
+import { stringifyExact } from '../../foundation/json_numbers.ts';
 import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { withoutCredentials } from '../../foundation/settings/hidden_credentials.ts';
@@ -82,7 +84,7 @@ export function exitOnBrokenPipe(keepRunning: boolean): void {
 }
 
 export function printJson(value: unknown): void {
-  print(escapeJson(JSON.stringify(value)));
+  print(escapeJson(stringifyExact(value)));
 }
 
 /** Formats rows with each column padded to its widest cell. The first row is the header. */
