@@ -20,7 +20,7 @@
  */
 
 import { internalsOf } from '../client/internals.ts';
-import { isContenderKey } from '../client/recipes/lock_queue.ts';
+import { isContenderKey } from '../client/requests/contender_keys.ts';
 import { storedPrefixOf } from '../client/requests/key_range.ts';
 import type { AnyKey, KeyEntry, Store, TxnOperation } from '../client/types/store_types.ts';
 import { KvError } from '../foundation/errors.ts';

@@ -92,7 +92,7 @@ export function quoteNumbers(json: string, matches: (number: string) => boolean)
 
 const LONG_NUMBER = /[\d.]{16}|\de[+-]?\d{3}/i;
 
-/** Returns the sources of all numbers that are rounded as doubles. Text without a long number costs little. */
+/** Returns the sources of all numbers that are rounded as doubles. It is fast if none is long. */
 export function roundedNumbersIn(json: string): string[] {
   const all: string[] = [];
   let found = LONG_NUMBER.test(json) ? findNumber(json, 0, isRoundedAsDouble) : undefined;

@@ -18,12 +18,11 @@ import { storedKey, userKey } from '../../kv/model/keyspace.ts';
 import { plainPut } from '../../kv/model/steps.ts';
 import { PLAIN_SELECTION } from '../../wire/commands/selection_codec.ts';
 import type { RangeRequest, RangeResponse, WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
+import { namesLease, OWN_PREFIX, SLASH } from '../requests/contender_keys.ts';
 import { keyText } from '../requests/key_range.ts';
 
-const SLASH = 0x2f;
 const NO_BYTES = new Uint8Array(0);
 const PAGE_KEYS = 1_000;
-const OWN_PREFIX = 'give locks a prefix of their own, such as "locks/"';
 
 /** A contender's key. */
 export interface QueueEntry {
@@ -69,18 +68,6 @@ function isQueueEntry({ start }: LockQueue, { key, lease }: StoredRecord): boole
   return namesLease(key.subarray(start.length), lease);
 }
 
-/** Returns whether the key is an entry of any queue. */
-export function isContenderKey(key: Uint8Array, lease = 0n): boolean {
-  const slash = lease === 0n ? -1 : key.lastIndexOf(SLASH);
-  return slash >= 0 && namesLease(key.subarray(slash + 1), lease);
-}
-
-function namesLease(suffix: Uint8Array, lease: bigint): boolean {
-  if (lease === 0n) return false;
-  const name = Buffer.from(suffix).toString('latin1').toLowerCase().replace(/^0+/, '');
-  return [lease, BigInt.asUintN(64, lease)].some((id) => name === id.toString(16) || name === id.toString());
-}
-
 /**
  * Refuses a name that is a key, because the queue's entries would appear in every list of its neighbours.
  * @throws KvError INVALID_ARGUMENT, or any store error
@@ -99,14 +86,6 @@ export async function refuseKeyAsName(store: RecipeStore, { start }: LockQueue):
     'INVALID_ARGUMENT',
     `${keyText(name)} is a key, and cannot name a lock or election: ${OWN_PREFIX}`,
   );
-}
-
-/** Adds the cause to the error of a record that cannot be decoded, if it is an entry of a queue. */
-export function withLockName(error: unknown, { key, lease }: StoredRecord): unknown {
-  if (!(error instanceof KvError && isContenderKey(key, lease))) return error;
-  const name = keyText(key.subarray(0, key.lastIndexOf(SLASH)));
-  const message = `${error.message}; this key belongs to the lock or election ${name}: ${OWN_PREFIX}`;
-  return new KvError(error.code, message, { cause: error, details: error.details });
 }
 
 /**

@@ -1,5 +1,5 @@
 /**
- * Keeps a transaction from writing back a number that `JSON.parse` has rounded, such as an imported 64-bit id.
+ * Keeps a transaction from writing back a number that `JSON.parse` has rounded, such as a 64-bit id.
  *
  * The application gets only the double, and may move it to any field or key, or turn it into a string. So
  * every JSON value that the transaction writes is searched for the digits of that double.

@@ -314,7 +314,9 @@ export class Finds {
       count += records.length;
       if (count > maxMarks) return undefined;
       const ids = records.flatMap(({ key }) => idAfter(pending, key) ?? []);
-      for (const [at, value] of (await readRecords(reader, keys, ids)).map(storedValueOf).entries())
+      for (const [at, value] of (await readRecords(reader, keys, ids))
+        .map((one) => storedValueOf(one))
+        .entries())
         for (const key of storedEntriesOf(index, ids[at]!, value).keys())
           matches.push(new Match(key, ids[at]!, value));
       if (!more) return matches;

@@ -222,7 +222,7 @@ export interface CollectionCalls<
     value: ValueArgument<Parts, Name, Given>,
     options?: ListOptions & Call,
   ): Promise<Page<CollectionRecord<Out, RecordId>>>;
-  /** Reads a page of records in the order of an index. A record appears once, at its lowest value in range. */
+  /** Reads a page of records in the order of an index. A record appears once, at its lowest match. */
   findRange<Name extends Index, Given = never>(
     index: Name,
     options?: BoundsArgument<Parts, Name, Given, ListOptions & Call>,

@@ -7,13 +7,13 @@
 import * as z from 'zod';
 import {
   dequeueLease,
-  isContenderKey,
   queueOf,
   readQueueHead,
   refuseKeyAsName,
   setEntryValue,
 } from '../../../client/recipes/lock_queue.ts';
 import { WaitDeadline, withWaitDeadline } from '../../../client/recipes/waiting.ts';
+import { isContenderKey } from '../../../client/requests/contender_keys.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import { withRestarts } from '../../../foundation/restarted_read.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
