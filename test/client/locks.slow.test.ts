@@ -291,7 +291,7 @@ test('closing the store ends the locks and elections that use its leases', async
 test('a lock or campaign without a timeout waits through an outage that outlasts its lease', async () => {
   await withLab(async (lab) => {
     const leader = await lab.leader();
-    const { store } = leader;
+    await using store = leader.store;
     using lease = await store.leases.keepAlive(await store.leases.grant({ ttlMs: 600_000 }));
     await store.lock('locks/held', { ttlMs: 2_000 });
     const waiter = store.lock('locks/held', { ttlMs: 2_000 });
