@@ -316,7 +316,12 @@ export class Housekeeping {
       if (log.sizeBytes() < maxLogBytes) index = needed;
     }
     if (!lowOnSpace) index = Math.min(index, this.#options.archivedUpTo?.() ?? index);
-    if (index < log.firstIndex()) return;
+    if (index >= log.firstIndex()) await this.cut(index);
+  }
+
+  /** Truncates the log through `index`, whoever needs those entries. REQUIRES: they are flushed. */
+  async cut(index: number): Promise<void> {
+    const { engine, log } = this.#options;
     const applied = engine.durable;
     if (applied !== undefined) await this.#options.beforeCut?.(index, applied);
     await log.cut(index);

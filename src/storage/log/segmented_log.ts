@@ -353,6 +353,16 @@ export class SegmentedLog implements RaftLog {
     return this.#writer.segments.length;
   }
 
+  /** Whether other programs can reach the log's files. */
+  get hasRealFiles(): boolean {
+    return this.#writer.segments[0]!.file.actualSizeBytes !== undefined;
+  }
+
+  /** Returns the path of a segment that another program has truncated, if any. */
+  findTruncated(): string | undefined {
+    return this.#writer.segments.find((segment) => segment.wasTruncated())?.file.path;
+  }
+
   /** Bytes of the records from the log's first segment to its end. */
   sizeBytes(): number {
     return this.#writer.endPosition - this.#writer.segments[0]!.position;

@@ -9,7 +9,7 @@
  */
 import { isError, KvError, messageOf } from '../../../foundation/errors.ts';
 import { DiskError, type DiskFile } from '../../disk/disk.ts';
-import { HEADER_BYTES, type SegmentName } from './format.ts';
+import { decodeHeader, HEADER_BYTES, type SegmentName } from './format.ts';
 
 const PAGE_BYTES = 4096;
 /** Appends below a page add this many zeros at a time, because a write of several buffers costs more. */
@@ -29,6 +29,8 @@ export class Segment {
   zerosSync: Promise<void> | undefined;
   /** In a recycled file, the end of the pages that appends have overwritten whole. */
   #overwrittenEnd = 0;
+  /** The value of `end` when the header was last found intact. */
+  #checkedEnd = 0;
 
   constructor(name: SegmentName, file: DiskFile, position = 0, end = HEADER_BYTES, allocatedEnd = 0) {
     this.name = name.name;
@@ -47,6 +49,19 @@ export class Segment {
   /** Bytes that can be appended without new disk space. */
   get availableBytes(): number {
     return Math.max(0, this.allocatedEnd - this.end);
+  }
+
+  /** Whether another program has truncated the file. A later append may restore its size, but not its header. */
+  wasTruncated(): boolean {
+    const sizeBytes = this.file.actualSizeBytes?.();
+    if (sizeBytes === undefined) return false;
+    if (sizeBytes < Math.max(this.end, this.allocatedEnd)) return true;
+    if (this.end === this.#checkedEnd) return false;
+    const header = new Uint8Array(HEADER_BYTES);
+    this.file.readSync(header, 0);
+    if (typeof decodeHeader(header, this.seed) !== 'object') return true;
+    this.#checkedEnd = this.end;
+    return false;
   }
 
   /**
