@@ -2,11 +2,12 @@
  * Tests that a leader learns of its followers' full disks. condition/scenarios/space.txt has the rules, and
  * slow_node.slow.test.ts a full leader.
  */
+import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
-import { useVirtualTime } from '../support/virtual_time.ts';
+import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
 import { until } from '../support/waiting.ts';
 import { ClusterLab, putWithRetry } from './cluster_lab.ts';
 
@@ -40,6 +41,29 @@ test('accepts only deletes while a majority of disks is full, even when the lead
     await until(async () => (await codeOf(leader.store.delete('key-1'))) === 'fine', 'a delete to be taken');
     for (const disk of others) disk.capacityBytes = Number.POSITIVE_INFINITY;
     await until(async () => (await codeOf(leader.store.put('more', VALUE))) === 'fine', 'puts to be taken');
+  } finally {
+    await lab.stop();
+  }
+});
+
+test('catches up about as fast on a small disk as on a large one', async () => {
+  const lab = await ClusterLab.start(3, {}, new Map(), 1);
+  try {
+    const leader = await lab.leader();
+    const { id } = lab.follower(leader);
+    const catchUpMs = async (capacityBytes: number): Promise<number> => {
+      await lab.stopNode(id);
+      for (let i = 0; i < 250; i++) await leader.store.put(`key-${i}`, VALUE);
+      lab.disks.get(id)!.capacityBytes = capacityBytes;
+      const { log } = (await lab.startNode(id)).node.parts.replication;
+      const before = log.lastIndex();
+      await until(() => log.lastIndex() > before, 'the first append');
+      const startMs = testPorts.clock.monotonicMs();
+      await until(() => log.lastIndex() >= before + 250, 'the follower to catch up', 60_000);
+      return testPorts.clock.monotonicMs() - startMs;
+    };
+    const [smallMs, largeMs] = [await catchUpMs(64 * MIB), await catchUpMs(Number.POSITIVE_INFINITY)];
+    assert.ok(smallMs < largeMs + 500, `${smallMs} virtual ms, and ${largeMs} on the large disk`);
   } finally {
     await lab.stop();
   }
