@@ -1,7 +1,7 @@
 /** Tests `open({ readOnly: true })`, and `kvorum --data` on a directory that cannot be changed. */
 import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { open, stringCodec } from '../../src/index.ts';
@@ -147,6 +147,69 @@ test('reads with the command on a read-only mount, and names the remedy to a pro
   const index = new URL('../../src/index.js', import.meta.url);
   const opening = `(await import('${index}')).open({ path: ${JSON.stringify(path)} })`;
   assert.match(run('--input-type=module', '-e', opening).stderr, '`readOnly: true`');
+});
+
+test('keeps out a writer of the same process when the reader is in another copy of the package', async () => {
+  if (process.platform === 'win32') return skip('Windows does not keep a later writer out');
+  const path = await filled();
+  const copy = await import(new URL('../../src/storage/disk/directory_lock.js?copy', import.meta.url).href);
+  const lock = await copy.lockForReading(path);
+  await rejects(openText(path), 'LOCKED').finally(() => lock.release());
+});
+
+test('ignores a dangling link, unless it stands for the log or the tree', async () => {
+  const path = await filled();
+  symlinkSync(`${path}/nowhere`, `${path}/latest`);
+  symlinkSync(`${path}/loop`, `${path}/loop`);
+  {
+    await using store = await reader(path);
+    assert.is(await store.get('hello'), 'bonjour');
+  }
+  for (const name of ['log', 'tree']) {
+    rmSync(`${path}/${name}`, { recursive: true });
+    symlinkSync(`${path}/nowhere`, `${path}/${name}`);
+  }
+  await rejects(reader(path), 'STORAGE_FAILED');
+});
+
+const INDEX = new URL('../../src/index.js', import.meta.url);
+const runProgram = (source: string, flags: string[] = []) =>
+  spawnSync(
+    process.execPath,
+    [...flags, '--input-type=module', '-e', `import { open } from '${INDEX}'; ${source}`],
+    {
+      encoding: 'utf8',
+    },
+  );
+
+/** Returns a store whose LOCK names a dead process. */
+async function killed(): Promise<string> {
+  const path = await filled();
+  runProgram(`await open({ path: ${JSON.stringify(path)} }); process.kill(process.pid, 'SIGKILL');`);
+  assert.ok(existsSync(`${path}/LOCK`));
+  return path;
+}
+
+test('names no dead process when a reader keeps a writer out', async () => {
+  if (process.platform === 'win32') return skip('Windows does not keep a later writer out');
+  const path = await killed();
+  await using _ = await reader(path);
+  assert.match((await rejects(openText(path), 'LOCKED')).message, 'open with `readOnly`');
+});
+
+test("reads under Node's permission model, but not beside a writer", async () => {
+  const path = await killed();
+  const isStable = process.allowedNodeEnvironmentFlags.has('--permission');
+  const source = `await open({ path: ${JSON.stringify(path)}, readOnly: true })
+    .then((store) => store.get('hello')).then(String, (error) => error.code).then(console.log);`;
+  const outcomes = (): string[] =>
+    [['*'], [path, fileURLToPath(new URL('../../..', import.meta.url))]].map((allowed) => {
+      const flags = allowed.map((one) => `--allow-fs-read=${one}`);
+      return runProgram(source, [isStable ? '--permission' : '--experimental-permission', ...flags]).stdout;
+    });
+  assert.equal(outcomes(), ['bonjour\n', 'bonjour\n']);
+  await using _ = await openText(path);
+  assert.equal(outcomes(), ['LOCKED\n', 'LOCKED\n']);
 });
 
 test.run();

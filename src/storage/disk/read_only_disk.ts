@@ -4,12 +4,24 @@
  *
  * Invariant: the real directory is only listed, locked and read.
  */
+import type { Stats } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
 import { SYSTEM_ENTRY } from './data_directory.ts';
-import { lockForReading } from './directory_lock.ts';
+import { errnoOf, lockForReading } from './directory_lock.ts';
 import type { DiskFile } from './disk.ts';
 import { MemoryDisk } from './memory_disk.ts';
 import { NodeDisk, toDiskError } from './node_disk.ts';
+
+/** Returns undefined for a dangling link. Throws for that of the log or the tree, or the store might seem empty. */
+async function targetOf(link: string, name: string): Promise<Stats | undefined> {
+  try {
+    return await stat(link);
+  } catch (error) {
+    if (['log', 'tree'].includes(name) || !['ENOENT', 'ENOTDIR', 'ELOOP'].includes(errnoOf(error)))
+      throw error;
+    return undefined;
+  }
+}
 
 export class ReadOnlyDisk extends MemoryDisk {
   readonly isReadOnly = true;
@@ -36,7 +48,8 @@ export class ReadOnlyDisk extends MemoryDisk {
       const path = `${directory}/${entry.name}`;
       if (SYSTEM_ENTRY.test(entry.name)) continue;
       // Packagers link files and directories.
-      const target = entry.isSymbolicLink() ? await stat(path) : entry;
+      const target = entry.isSymbolicLink() ? await targetOf(path, entry.name) : entry;
+      if (target === undefined) continue;
       if (target.isDirectory()) await this.#takeIn(path);
       if (!target.isFile()) continue;
       await (await super.open(path, 'create')).close();
