@@ -39,7 +39,7 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   const channel = new EmbeddedChannel(node.service, stop, realPorts().timers);
   const store = storeView(settings, {
     channel,
-    isBusy: () => node.pending || channel.busy || node.expiryBacklog !== undefined,
+    isBusy: () => node.pending || node.expiryBacklog !== undefined,
     ...(disk instanceof NodeDisk && atExit(() => ({ node, disk }), backup)),
     forReaders: publisher && { publisher, service: node.service },
     clock: time?.clock,

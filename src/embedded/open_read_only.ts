@@ -24,7 +24,7 @@ export async function openReadOnly(settings: OpenSettings): Promise<AnyStore> {
     if (settings.options[name]) throw invalidArgument(`\`readOnly\` cannot be combined with \`${name}\``);
   const { service, stop } = await startReadOnly(settings);
   const channel = new EmbeddedChannel(service, stop, realPorts().timers);
-  return storeView(settings, { channel, isBusy: () => channel.busy });
+  return storeView(settings, { channel });
 }
 
 /**

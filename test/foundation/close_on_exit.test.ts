@@ -18,4 +18,18 @@ test('settles stores on exit only when no copy of the package has a pending call
   assert.is(printed, 'answered\nsettled\n');
 });
 
+test('settles a store that is always in use twice, and again whenever the program goes on', () => {
+  const roundsWith = (continuations: number): number => {
+    const program = `const { settleOnExit } = await import('${MODULE}');
+      let [rounds, left] = [0, ${continuations}];
+      settleOnExit({ settle: () => (rounds++, new Promise(setImmediate)) });
+      process.on('beforeExit', () => left-- > 0 && setTimeout(() => {}));
+      process.on('exit', () => console.log(rounds));`;
+    return Number(
+      execFileSync(process.execPath, ['--input-type=module', '--eval', program], { timeout: 20_000 }),
+    );
+  };
+  assert.equal([0, 1, 2, 5].map(roundsWith), [2, 3, 4, 7]);
+});
+
 test.run();

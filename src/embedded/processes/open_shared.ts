@@ -84,8 +84,7 @@ async function participate(settings: OpenSettings, backup: EmbeddedBackup | unde
       };
     }
   }
-  const isBusy = (): boolean =>
-    channel.busy || direct?.busy === true || participant.owner?.node.expiryBacklog !== undefined;
+  const isBusy = (): boolean => participant.owner?.node.expiryBacklog !== undefined;
   const { settle: settleOwner, leave } = atExit(() => participant.owner, backup);
   const settle = async (isFirst: boolean): Promise<void> => {
     if (isFirst) await guest?.channel.endSession?.();

@@ -184,6 +184,44 @@ test('lets the process open a directory whose store a worker thread has never cl
   assert.is(await run(program, temporaryDirectory()), '2\n');
 });
 
+test('emits no beforeExit while a call or a watch is pending, however the store was opened', async () => {
+  const root = temporaryDirectory();
+  const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' } };
+  await using server = await startServer({ path: `${root}/node`, config });
+  await server.whenLed();
+  const work = `
+    process.once('beforeExit', () => console.log('beforeExit'));
+    const { revision } = await store.put('brief', 'x', { ttlMs: 200 });
+    await store.get('brief', { level: 'linearizable' });
+    for await (const event of store.watch({ key: 'brief', fromRevision: revision + 1 })) break;
+    await store.leases.list();
+    for await (const chunk of (await store.snapshot()).chunks);
+    await (await store.lock('job')).release();
+    console.log('done');`;
+  for (const options of [
+    'memory: true',
+    'path',
+    'path, shared: true',
+    `memory: true, join: '${server.clientAddress}'`,
+  ])
+    assert.is(
+      await run(`const store = await open({ ${options} }); ${work}`, `${root}/store`),
+      'done\nbeforeExit\n',
+      options,
+    );
+});
+
+test('ends a program with a backup while an unreferenced timer keeps writing', async () => {
+  const program = `
+    const store = await open({ path, backup: { to: path + '.b' } });
+    setInterval(() => store.increment('beats'), 20).unref();
+    await store.put('work', 'done');`;
+  const path = `${temporaryDirectory()}/store`;
+  await run(program, path);
+  assert.is((await kvorum(['restore', '--from', `${path}.b`, '--data', `${path}.r`])).status, 0);
+  assert.is((await kvorum(['--data', `${path}.r`, 'get', 'work'])).stdout, 'done');
+});
+
 test.after(killAll);
 
 test.run();
