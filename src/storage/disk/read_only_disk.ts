@@ -12,7 +12,7 @@ import type { DiskFile } from './disk.ts';
 import { MemoryDisk } from './memory_disk.ts';
 import { NodeDisk, toDiskError } from './node_disk.ts';
 
-/** Returns undefined for a dangling link. Throws for that of the log or the tree, or the store might seem empty. */
+/** Returns undefined for a dangling link, but throws for the log or the tree: the store might seem empty. */
 async function targetOf(link: string, name: string): Promise<Stats | undefined> {
   try {
     return await stat(link);

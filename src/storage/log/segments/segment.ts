@@ -51,7 +51,7 @@ export class Segment {
     return Math.max(0, this.allocatedEnd - this.end);
   }
 
-  /** Whether another program has truncated the file. A later append may restore its size, but not its header. */
+  /** Whether another program has truncated the file. An append may restore its size, but not its header. */
   wasTruncated(): boolean {
     const sizeBytes = this.file.actualSizeBytes?.();
     if (sizeBytes === undefined) return false;
