@@ -39,6 +39,10 @@ export class FakeAuth implements AuthService {
     return this.#issueToken(identity.user);
   }
 
+  async logOut(): Promise<void> {
+    this.generation++;
+  }
+
   identify(token: string): Identity | undefined {
     if (!this.enabled) return undefined;
     const [user = '', generation, expiresAtMs = 0] = token.split('.');

@@ -64,6 +64,7 @@ const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
 /** Audit log names for the operations that the service names differently. */
 const AUDIT_NAMES: Readonly<Record<string, string>> = {
   'auth.authenticate': 'login',
+  'auth.logOut': 'logout',
   'auth.identify': 'token',
   'auth.admit': 'largeRequest',
   'auth.renew': 'tokenRenew',

@@ -218,6 +218,14 @@ export const AUTH_ROUTES: readonly Route[] = [
     answer: component('AuthStatus', z.object({ enabled: z.boolean(), authRevision: count })),
     handle: (call) => authOf(call).status(),
   }),
+  jsonRoute({
+    operationId: 'logout',
+    method: 'POST',
+    path: '/v1/logout',
+    summary: "Ends all tokens of the caller's user.",
+    answer: Changed,
+    handle: ({ api, options }) => api.service.auth.logOut(options).then(() => ({ ok: true as const })),
+  }),
   change(
     'enableAuth',
     'POST /v1/auth/enable',
