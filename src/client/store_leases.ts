@@ -2,6 +2,7 @@
 
 import { KvError } from '../foundation/errors.ts';
 import { type Moment, momentOf } from '../foundation/moment.ts';
+import { leaseText } from '../foundation/record.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
@@ -55,7 +56,7 @@ export class LeaseClient implements StoreLeases {
     const id = leaseIdOf(lease);
     const sentAt = momentOf(this.#core.ports.clock);
     const { ttlMs } = await this.#call('leases.keepAlive', [id], options);
-    if (ttlMs === 0) throw new KvError('LEASE_NOT_FOUND', `there is no lease ${id}`);
+    if (ttlMs === 0) throw new KvError('LEASE_NOT_FOUND', `there is no lease ${leaseText(id)}`);
     return this.#keeper({ id, ttlMs }, sentAt);
   }
 

@@ -9,7 +9,7 @@
  * - All checks precede the first write of a step.
  * - A step may write many revisions, and a large revision may take several steps.
  */
-import { copyWithLength, liveRecord } from '../foundation/record.ts';
+import { copyWithLength, leaseText, liveRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { changesKeys } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
@@ -206,7 +206,7 @@ export class Imports {
       if (version === 0 || lease === 0n) continue;
       if (countKey(lease, 1) > limits.maxLeaseKeys || key.length > maxAttachedKeyBytes(limits.maxLeaseKeys))
         return refusal(
-          `at revision ${revision}, lease ${lease} has more or longer keys than limits.maxLeaseKeys (${limits.maxLeaseKeys}) allows`,
+          `at revision ${revision}, lease ${leaseText(lease)} has more or longer keys than limits.maxLeaseKeys (${limits.maxLeaseKeys}) allows`,
         );
       if (leaseCount > limits.maxLeases) return tooManyLeases(limits);
     }

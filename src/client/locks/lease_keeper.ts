@@ -8,9 +8,11 @@
  * - An unanswered renewal is retried while time remains.
  * - Nothing runs after the keeper is closed or the lease is lost.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import { elapsedMs, type Moment, momentOf } from '../../foundation/moment.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import { leaseText } from '../../foundation/record.ts';
 import type { LeaseKeepAliveResponse } from '../../wire/messages/messages.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { KeptLease } from '../types/lease_types.ts';
@@ -119,7 +121,9 @@ export class LeaseKeeper implements KeptLease {
       ({ ttlMs }) => {
         if (this.#stopped) return;
         if (ttlMs === 0)
-          this.#markLost(new KvError('LEASE_EXPIRED', `lease ${this.id} has expired or was revoked`));
+          this.#markLost(
+            new KvError('LEASE_EXPIRED', `lease ${leaseText(this.id)} has expired or was revoked`),
+          );
         else this.#onRenewed(sentAt);
       },
       (error: unknown) => {
@@ -133,7 +137,7 @@ export class LeaseKeeper implements KeptLease {
   }
 
   #expiredError(): KvError {
-    const message = `lease ${this.id} was not renewed in time and may have expired`;
+    const message = `lease ${leaseText(this.id)} was not renewed in time and may have expired`;
     return new KvError('LEASE_EXPIRED', message, {
       cause: this.#lastError,
       details: { reason: 'notRenewed' },

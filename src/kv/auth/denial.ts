@@ -5,10 +5,11 @@
  * - A denial names no key that the request did not hold. For the keys of a lease, it names the lease.
  * - Its message and details are short and free of control characters, because logs and headers carry them.
  */
+
 import { bufferOf, tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { shortened } from '../../foundation/errors.ts';
 import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
-import { keyAfter } from '../../foundation/record.ts';
+import { keyAfter, leaseText } from '../../foundation/record.ts';
 import { decodeTuple, partText, tupleText } from '../../foundation/tuple_format.ts';
 import { bytesBelow, STRING_TAG } from '../../foundation/tuple_layout.ts';
 import type { Refusal } from '../model/command.ts';
@@ -30,7 +31,7 @@ export const rootDenial = (user: string, operation: string): Refusal =>
   denial(user, `the root role to ${operation}`, { role: 'root' });
 
 export function leaseDenial(user: string, permission: KeyPermission, id: bigint): Refusal {
-  const lease = BigInt.asUintN(64, id).toString(16);
+  const lease = leaseText(id);
   return denial(user, `${permission} permission on all keys of the lease ${lease}`, { permission, lease });
 }
 
