@@ -7,7 +7,8 @@
  * - `parseKey(showKey(key))` is `key`, so whatever is shown can be typed.
  */
 import { isTupleText, parseTuple } from '../client/requests/tuple_syntax.ts';
-import { borrowEncodedTuple, decodeTuple, partText } from '../client/requests/tuples.ts';
+import { borrowEncodedTuple, partText } from '../client/requests/tuples.ts';
+import { tupleUnlessText } from '../foundation/tuple_format.ts';
 
 export type Key = string;
 
@@ -97,11 +98,8 @@ const visible = (char: string): string =>
 /** Returns undefined if the key is no tuple. */
 export function tupleParts(key: Key): TuplePart[] | undefined {
   if (!/[^ -~]/.test(key)) return undefined;
-  const bytes = bytesOfKey(key);
-  // Numbers begin with `!`, and booleans are `&` and `'`, so text can look like them.
-  if (/^[!&']/.test(key) && !key.includes('\0') && textOf(bytes) !== undefined) return undefined;
   let end = 0;
-  return decodeTuple(bytes)?.map((part) => {
+  return tupleUnlessText(bytesOfKey(key))?.map((part) => {
     end += borrowEncodedTuple([part]).length;
     return { text: partText(part).replace(/[^ -~]/gu, visible), end };
   });

@@ -62,6 +62,13 @@ export function decodeTuple(encoded: Uint8Array): KeyPart[] | undefined {
   return decodeTupleFrom(encoded, 0);
 }
 
+/** Like `decodeTuple`, for bytes that may be text. Text such as `&&` is a valid tuple, but is not meant so. */
+export function tupleUnlessText(key: Uint8Array): KeyPart[] | undefined {
+  const isText =
+    !key.includes(0) && key[0]! > LONG_POSITIVE && !utf8Slice(key, 0, key.length).includes('\ufffd');
+  return isText || key.length === 0 ? undefined : decodeTuple(key);
+}
+
 export function decodeTupleFrom(bytes: Uint8Array, start: number): KeyPart[] | undefined {
   const parts: KeyPart[] = [];
   for (let at = start; at < bytes.length; ) {

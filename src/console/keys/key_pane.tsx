@@ -68,6 +68,7 @@ function Facts({ entry }: { readonly entry: Entry }) {
 interface Versions {
   readonly versions: readonly {
     revision: number;
+    readRevision?: number;
     timeMs?: number;
     type: string;
     sizeBytes: number;
@@ -98,7 +99,8 @@ function History({ name, modRevision, onRestore }: HistoryProps) {
     [query.revision],
   );
   useLayoutEffect(() => void (data && reload()), [modRevision]);
-  const old = useLoad(async (signal) => (opened ? readValue(name, opened, signal) : undefined), [opened]);
+  const readAt = data?.versions.find(({ revision }) => revision === opened)?.readRevision ?? opened;
+  const old = useLoad(async (signal) => (readAt ? readValue(name, readAt, signal) : undefined), [opened]);
   const { data: value } = old;
   return (
     <>

@@ -150,7 +150,17 @@ export function Folder({
 }: ListProps & { readonly children?: ComponentChildren }) {
   const { startBase64, paged } = usePages();
   const query = { prefixBase64: btoa(prefix), delimiter, startBase64, limit: PAGE_ITEMS };
-  const { data, error } = useLive((signal) => rest<Listing>('GET', 'tree', { query, signal }), [startBase64]);
+  const { data, error } = useLive(
+    async (signal) => {
+      const listing = await rest<Listing>('GET', 'tree', { query, signal });
+      if (depth > 0 || startBase64 !== undefined || !tupleParts(prefix)) return listing;
+      // A tuple is not in its own folder, but a search for it must find it.
+      const first = { startBase64: btoa(prefix), delimiter: '', limit: 1 };
+      const { items } = await rest<Listing>('GET', 'tree', { query: first, signal });
+      return { ...listing, items: [...items.filter((item) => keyOf(item) === prefix), ...listing.items] };
+    },
+    [startBase64],
+  );
   const hasFolders = data?.items.some(({ isFolder }) => isFolder);
   const counts = useCounted(
     async (signal) => {
@@ -183,8 +193,10 @@ export function Folder({
     <>
       {(depth === 0 || data === undefined) && <ErrorLine error={error} />}
       {paged(data?.nextBase64, rows)}
-      {rows?.length === 0 && <p class="hint">{prefix ? 'No keys begin with this.' : nothing}</p>}
-      {rows?.length === 0 && prefix && children}
+      {rows?.length === 0 && (
+        <p class="hint">{startBase64 ? 'No more keys.' : prefix ? 'No keys begin with this.' : nothing}</p>
+      )}
+      {rows?.length === 0 && prefix && !startBase64 && children}
     </>
   );
 }
@@ -216,7 +228,7 @@ export function Search({
   );
   const { items = [], examined = 0 } = data ?? (progress?.from === startBase64 ? progress : undefined) ?? {};
   const rows = items.map((item) => <KeyNode key={keyOf(item)} item={item} parent="" selected={selected} />);
-  const outcome = `${items.length || 'No'} ${items.length === 1 ? 'match' : 'matches'}`;
+  const outcome = `${items.length || (startBase64 ? 'No more' : 'No')} ${items.length === 1 ? 'match' : 'matches'}`;
   return (
     <>
       <ErrorLine error={error} />

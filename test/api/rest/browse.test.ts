@@ -140,6 +140,24 @@ test(
 );
 
 test(
+  'selects what the clients select when a prefix is a tuple, and bytes when it is text that decodes as one',
+  withNode(async (rest, store) => {
+    const prefix = `prefixBase64=${Buffer.from(encodeTuple(['a'])).toString('base64url')}`;
+    for (const key of [['a'], ['a', 1], ['a\0b', 1], '!größe/', '!größe/x']) await store.put(key, 'v');
+    assert.equal(await rest.json(`count?${prefix}`), { count: 1 });
+    for (const path of ['tree?', 'search?contains=v&inValues&'])
+      assert.is((await listed(rest, path + prefix)).length, 1);
+    const { items } = await rest.json('tree?counted=1');
+    assert.equal(
+      items.map(({ keys }: { keys?: number }) => keys),
+      [undefined, 1, 1, 2],
+    );
+    assert.is((await rest.json(`tree?${prefix}`, { method: 'DELETE' })).deleted, 1);
+    assert.is((await rest.json('tree?prefix=!größe/', { method: 'DELETE' })).deleted, 2);
+  }),
+);
+
+test(
   'reveals only readable keys when a user has rights on some',
   withNode(async (rest, store, node) => {
     const { auth } = store;
