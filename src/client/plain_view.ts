@@ -147,8 +147,11 @@ export function edited(stored: Uint8Array | undefined, written: Uint8Array): Edi
   }
   if (!isWrapped(result)) return { bytes: written, losses };
   const rounded = roundedNumberIn(utf8.decode(written));
-  if (rounded !== undefined) throw roundedNumberError(rounded, 'write it in quotes');
-  return { bytes: bytesOf(JSON.stringify(result)), losses };
+  if (rounded === undefined) return { bytes: bytesOf(JSON.stringify(result)), losses };
+  if (roundedNumberIn(utf8.decode(stored)) === undefined)
+    throw roundedNumberError(rounded, 'write it in quotes');
+  // Another language has stored such numbers. Parsing the text exactly keeps their digits.
+  return { bytes: bytesOf(stringifyExact({ ...result, json: parseExact(utf8.decode(written)) })), losses };
 }
 
 /** Gives JSON the types of `models`, which are the old values that it may stem from. */
