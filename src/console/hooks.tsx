@@ -1,5 +1,5 @@
 /** Hooks that load from and write to the store, and the hash routes. */
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { session } from './rest.tsx';
 
 export interface Loaded<T> {
@@ -77,6 +77,16 @@ export function useAction(): Action {
     isRunning.current = false;
   };
   return { isBusy: state.isBusy, error: state.error, run };
+}
+
+/** Like `useState`, and kept in the browser's history, so that Back returns to it. */
+export function useKept<T>(name: string, initial: T): [T, (value: T) => void] {
+  const [value, setValue] = useState<T>(history.state?.[name] ?? initial);
+  useLayoutEffect(
+    () => history.replaceState({ ...history.state, [name]: value }, ''),
+    [value, location.hash],
+  );
+  return [value, setValue];
 }
 
 /** A view gets the parameters of its route, `#/PATH?NAME=VALUE`. */

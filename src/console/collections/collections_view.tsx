@@ -20,7 +20,7 @@ import {
   utf8,
 } from '../bytes.ts';
 import { counted, formatCount, formatRelative } from '../format.ts';
-import { href, type ViewProps } from '../hooks.tsx';
+import { href, useKept, type ViewProps } from '../hooks.tsx';
 import { KeyPane } from '../keys/key_pane.tsx';
 import { countOf, useCounted } from '../keys/store.tsx';
 import type { Listing } from '../keys/tree.tsx';
@@ -145,7 +145,11 @@ function CollectionList({ view }: Pick<Place, 'view'>) {
         columns={columns}
         rows={error ? undefined : data?.found}
         id={({ part }) => part}
-        empty={`No collections${whose}${view ? ' below this prefix' : ''}. Programs make them with kvorum/collections.`}
+        empty={
+          cursor
+            ? 'No more collections.'
+            : `No collections${whose}${view ? ' below this prefix' : ''}. Programs make them with kvorum/collections.`
+        }
       />
       {pager(data?.next)}
     </>
@@ -238,9 +242,8 @@ async function readRecords(search: Search, cursor: Cursor | undefined, signal: A
 
 const fieldTitle = (name: string): string => nameText(name.slice(0, 40)) || '""';
 
-function Records(search: Search) {
+function Records({ cursor, pager, ...search }: Search & ReturnType<typeof usePages<Cursor>>) {
   const { place, sought } = search;
-  const { cursor, pager } = usePages<Cursor>('records');
   const { data, error } = useCurrent(
     (signal) => readRecords(search, cursor, signal),
     [JSON.stringify(cursor)],
@@ -301,9 +304,11 @@ function Records(search: Search) {
         rows={data?.rows}
         id={keyOf}
         empty={
-          sought.typed || sought.from || sought.to
-            ? `No record matches${data?.next ? ' on this page' : ''}.`
-            : 'No records.'
+          cursor && !data?.next
+            ? 'No more records.'
+            : sought.typed || sought.from || sought.to
+              ? `No record matches${data?.next ? ' on this page' : ''}.`
+              : 'No records.'
         }
       />
       {pager(data?.next)}
@@ -349,9 +354,9 @@ function FindForm({ indexes, sought, onFind }: FindProps) {
   );
   const select = (name: 'index' | 'order', label: string, options: readonly (readonly string[])[]) => (
     <Field label={label}>
-      <select name={name} aria-label={label} defaultValue={sought[name]}>
+      <select name={name} aria-label={label}>
         {options.map(([value, title]) => (
-          <option key={value} value={value}>
+          <option key={value} value={value} selected={value === sought[name]}>
             {title}
           </option>
         ))}
@@ -390,7 +395,14 @@ function FindForm({ indexes, sought, onFind }: FindProps) {
 function OneCollection({ place, record }: { readonly place: Place; readonly record: Key }) {
   const { data: indexes, error } = useCurrent((signal) => readIndexes(place, signal), [record], POLL_MS);
   const { data: count } = useCounted((signal) => countOf(sectionOf(place, 'record'), signal), []);
-  const [sought, setSought] = useState<Sought>({ index: '', typed: '', from: '', to: '', order: 'dates' });
+  const [sought, setSought] = useKept<Sought>('sought', {
+    index: '',
+    typed: '',
+    from: '',
+    to: '',
+    order: 'dates',
+  });
+  const pages = usePages<Cursor>('records');
   const used = indexes?.find(({ name }) => name === sought.index);
   return (
     <>
@@ -408,7 +420,14 @@ function OneCollection({ place, record }: { readonly place: Place; readonly reco
       ) : (
         indexes && (
           <>
-            <FindForm indexes={indexes} sought={sought} onFind={setSought} />
+            <FindForm
+              indexes={indexes}
+              sought={sought}
+              onFind={(next) => {
+                setSought(next);
+                pages.reset();
+              }}
+            />
             {used && (used.state !== 'ready' || used.hasMarks) && (
               <p class="notice warn">
                 This index is not up to date, so records may be missing here, or have another value.
@@ -416,6 +435,7 @@ function OneCollection({ place, record }: { readonly place: Place; readonly reco
             )}
             <Records
               key={JSON.stringify(sought)}
+              {...pages}
               place={place}
               sought={sought}
               isUnique={used?.unique === true}

@@ -43,6 +43,19 @@ export function readingsOf(typed: string): Key[] {
   }
 }
 
+/** Adds the readings in which whole numbers are bigints, which a record shows as digits in quotes. */
+function allReadingsOf(typed: string): Key[] {
+  const asBigints = (digits: RegExp): string =>
+    typed.replace(JSON_TOKEN, (token) => token.replace(digits, '$1n'));
+  const others = [/^"(-?\d+)"$/, /^"?(-?\d+)"?$/].flatMap((digits) =>
+    readingsOf(asBigints(digits)).slice(0, -1),
+  );
+  return [...new Set([...readingsOf(typed), ...others])];
+}
+
+/** A record shows a date in quotes. */
+const typedDate = (typed: string): Date | undefined => dateOf(typed.replace(/^"(.*)"$/, '$1'));
+
 const DAY_MS = 86_400_000;
 /** Smaller numbers are not taken for milliseconds since 1970. This is in 1973. */
 const MIN_TIME_MS = 1e11;
@@ -78,7 +91,7 @@ function typeBounds(part: Key): Bounds {
 
 /** An index may hold a time as a date, as ISO text or as milliseconds. A day is a whole day in UTC. */
 function timeBounds(from: string, to: string): Bounds[] {
-  const [first, last] = [from, to].map((text) => dateOf(text)?.getTime());
+  const [first, last] = [from, to].map((text) => typedDate(text)?.getTime());
   if ((from !== '' && first === undefined) || (to !== '' && last === undefined)) return [];
   const after = last === undefined ? undefined : last + (to.includes('T') ? 1 : DAY_MS);
   // Text may end after the day, so midnight is sought without its time.
@@ -98,7 +111,7 @@ function timeBounds(from: string, to: string): Bounds[] {
 function boundsOf(from: string, to: string): Bounds[] {
   const times = timeBounds(from, to);
   if (times.length > 0) return times;
-  const [lows, highs] = [readingsOf(from), readingsOf(to)];
+  const [lows, highs] = [allReadingsOf(from), allReadingsOf(to)];
   return lows.flatMap((low) =>
     highs.flatMap((high) => {
       const type = typeBounds(low || high);
@@ -126,8 +139,8 @@ export function spansOf({ typed, from, to }: Question): Span[] {
     shared: prefix.length,
     isDated,
   });
-  const date = dateOf(typed);
-  const prefixes = [...(date ? [datePart(Number(date))] : []), ...readingsOf(typed)];
+  const date = typedDate(typed);
+  const prefixes = [...(date ? [datePart(Number(date))] : []), ...allReadingsOf(typed)];
   if (isBounded) return prefixes.flatMap((prefix) => boundsOf(from, to).map((one) => within(prefix, one, 1)));
   const days = date ? timeBounds(typed, typed).map((one) => within('', one, 1)) : [];
   const exact = prefixes.map((prefix) => within(prefix, { start: '', end: AFTER_PARTS }, 0));

@@ -6,7 +6,7 @@
 import type { ComponentChildren, ComponentProps } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import { escapeKey, keyOfText } from '../bytes.ts';
-import { href, type Loaded, useLoad } from '../hooks.tsx';
+import { href, type Loaded, useKept, useLoad } from '../hooks.tsx';
 import { hasCode } from '../rest.tsx';
 import { Button, ErrorLine } from '../ui/controls.tsx';
 import { Dialog } from '../ui/dialog.tsx';
@@ -143,9 +143,11 @@ export function Finder({
   );
 }
 
-/** Remembers the cursors that led to the current page. */
-export function usePages<Cursor>(label: string) {
-  const [cursors, setCursors] = useState<readonly Cursor[]>([]);
+/** Remembers the cursors that led to the current page. Another `question` begins at the first page. */
+export function usePages<Cursor>(label: string, question = '') {
+  const [kept, keep] = useKept(`pages of ${label}`, { question, cursors: [] as readonly Cursor[] });
+  const cursors = kept.question === question ? kept.cursors : [];
+  const setCursors = (cursors: readonly Cursor[]): void => keep({ question, cursors });
   // A disabled button would lose the focus.
   const turn = (text: string, to: readonly Cursor[] | undefined) => (
     <Button aria-disabled={to === undefined} onClick={() => to && setCursors(to)}>

@@ -1,7 +1,7 @@
 /** The view of the job queues: their counts and rates, and the rules, schedules and jobs of one. */
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { counted, formatCount, formatRelative, formatSpan, formatTime } from '../format.ts';
-import { href, type ViewProps } from '../hooks.tsx';
+import { href, useKept, type ViewProps } from '../hooks.tsx';
 import { rest, session } from '../rest.tsx';
 import { Badge, Button, type Column, ErrorLine, Heading, Table } from '../ui/controls.tsx';
 import { formatJson } from '../value_formats.ts';
@@ -216,7 +216,7 @@ interface JobsProps {
 }
 
 function Jobs({ name, state, changes, ask }: JobsProps) {
-  const { cursor, pager } = usePages<string>('jobs');
+  const { cursor, pager } = usePages<string>('jobs', state);
   const [opened, setOpened] = useState<string>();
   const query = { state, limit: PAGE_ROWS, cursor };
   const { data, error, reload } = useCurrent(
@@ -411,7 +411,7 @@ function OneQueue({ name }: { readonly name: string }) {
   // The list does not change under the reader when the counts do.
   const first = useRef<State>(undefined);
   first.current ??= data && (['dead', 'ready', 'active', 'delayed'] as const).find((one) => data[one] > 0);
-  const [state = first.current ?? 'ready', setState] = useState<State>();
+  const [state = first.current ?? 'ready', setState] = useKept<State | undefined>('state', undefined);
   const button = (label: string, verb: string, title: string, effect: string) => (
     <Button
       writes
