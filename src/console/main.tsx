@@ -8,9 +8,18 @@
 import { render } from 'preact';
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { keyOfText } from './bytes.ts';
-import { drafts, href, useLoad } from './hooks.tsx';
+import { drafts, href, pause, useAction, useLoad } from './hooks.tsx';
 import { ClusterWarning } from './panels/cluster_view.tsx';
-import { hasToken, identify, isReadOnly, logIn, logOut, renewIfDue, session } from './rest.tsx';
+import {
+  hasToken,
+  identify,
+  isReadOnly,
+  logIn,
+  logOut,
+  renewIfDue,
+  session,
+  skipLoginIfDisabled,
+} from './rest.tsx';
 import { Badge, Button, ErrorLine, Field, Heading } from './ui/controls.tsx';
 import { Dialog } from './ui/dialog.tsx';
 import { VIEWS } from './views.tsx';
@@ -19,6 +28,13 @@ const IDENTIFY_MS = 2_000;
 
 function Login() {
   const user = session.caller?.user;
+  useEffect(() => {
+    const abort = new AbortController();
+    // The frame reports a node that does not respond, and the next poll tries again.
+    const poll = (): void => void pause(IDENTIFY_MS, abort.signal).then(skipLoginIfDisabled).then(poll, poll);
+    poll();
+    return () => abort.abort();
+  }, []);
   const submit = (fields: FormData) =>
     logIn(`Basic ${btoa(keyOfText(`${fields.get('user')}:${fields.get('password')}`))}`);
   return (
@@ -47,7 +63,8 @@ function useHash(): string {
 function Frame() {
   const [, setChanges] = useState(0);
   session.onChange = () => setChanges((count) => count + 1);
-  const { caller, needsLogin } = session;
+  const { caller, needsLogin, isUnreachable } = session;
+  const logout = useAction();
   const { error } = useLoad(identify, [], IDENTIFY_MS);
   const [, path, query] = /^#?\/?([^?]*)\??(.*)$/.exec(useHash()) ?? [];
   const view = path ? VIEWS.find((one) => one.path === path) : VIEWS[0];
@@ -79,10 +96,16 @@ function Frame() {
             </span>
           )}
           <span class="muted">{caller?.user || location.host}</span>
-          {caller?.user && hasToken() && <Button onClick={logOut}>Log out</Button>}
+          {caller?.user && hasToken() && <Button onClick={() => logout.run(logOut)}>Log out</Button>}
         </div>
       </header>
       <main ref={main} tabIndex={-1} class="stack">
+        <ErrorLine error={logout.error} />
+        {caller && isUnreachable && (
+          <p class="notice verdict bad" role="status">
+            <strong>No connection</strong> What you see may be out of date.
+          </p>
+        )}
         {(caller || error !== undefined) && view?.path !== 'cluster' && <ClusterWarning />}
         {caller && view ? (
           <view.Component key={caller.user} params={new URLSearchParams(query)} />

@@ -4,6 +4,7 @@
  * Invariants:
  * - Paths are relative to the page, so no request leaves its origin or a proxy's path prefix.
  * - A read-only console sends no write.
+ * - A request may take any time while the node answers probes, and fails once it does not.
  */
 
 export interface KeyRange {
@@ -25,6 +26,8 @@ export interface Caller {
 export const session = {
   caller: undefined as Caller | undefined,
   needsLogin: false,
+  /** The last probe got no response from the node. */
+  isUnreachable: false,
   /** Counts logins and changes of the caller's rights, so that views load again after one. */
   epoch: 0,
   onChange: (): void => undefined,
@@ -62,13 +65,20 @@ export interface RequestOptions {
 const TOKEN = `kvorum token ${location.pathname}`;
 let renewAtMs = Number.POSITIVE_INFINITY;
 let isChangingLogin = false;
+/** Longer than a node waits for a leader. */
+const PROBE_MS = 7_000;
+/** Aborts all pending requests when a probe times out. */
+let silence = new AbortController();
+const DOUBT = '; the change may have been applied';
+const noResponse = (doubt = ''): RestError =>
+  new RestError(0, 'UNAVAILABLE', `the node does not respond${doubt}`);
 
 /**
  * @param path without `/v1/`
  * @throws RestError unless the status is 2xx
  */
 export async function send(method: string, path: string, options: RequestOptions = {}): Promise<Response> {
-  const isWrite = method !== 'GET' && path !== 'login';
+  const isWrite = method !== 'GET' && path !== 'login' && path !== 'logout';
   if (isWrite && isReadOnly()) throw new RestError(403, 'PERMISSION_DENIED', 'this console is read-only');
   const query = new URLSearchParams();
   for (const [name, value] of Object.entries(options.query ?? {}))
@@ -85,20 +95,20 @@ export async function send(method: string, path: string, options: RequestOptions
       ...options.headers,
     },
     body: options.json === undefined ? (bytes ?? null) : JSON.stringify(options.json),
-    signal: options.signal ?? null,
+    signal: AbortSignal.any(options.signal ? [options.signal, silence.signal] : [silence.signal]),
   }).catch(() => {
-    const doubt = isWrite ? '; the change may have been applied' : '';
-    throw new RestError(0, 'UNAVAILABLE', `the node does not respond${doubt}`);
+    throw noResponse(isWrite ? DOUBT : '');
   });
   if (response.ok) return response;
   // A proxy answers in its own format.
   const problem: Record<string, unknown> = await response.json().catch(() => ({}));
+  if (response.status >= 502 && problem['code'] === undefined) throw noResponse(isWrite ? DOUBT : '');
   if (response.status === 401 && !isChangingLogin && token === sessionStorage.getItem(TOKEN)) {
     session.needsLogin = true;
     session.onChange();
   }
   const detail = problem['detail'] ?? problem['message'] ?? `the response has status ${response.status}`;
-  const doubt = problem['maybeApplied'] === true ? '; the change may have been applied' : '';
+  const doubt = problem['maybeApplied'] === true ? DOUBT : '';
   throw new RestError(response.status, String(problem['code']), `${detail}${doubt}`);
 }
 
@@ -107,12 +117,32 @@ export async function rest<T>(method: string, path: string, options?: RequestOpt
   return (await send(method, path, options)).json();
 }
 
+/** A cheap read that tells whether the node responds. A suspended node accepts requests, and answers none. */
+async function probe<T>(path: string, headers = {}): Promise<T> {
+  const signal = AbortSignal.timeout(PROBE_MS);
+  let isUnreachable = false;
+  try {
+    return await rest<T>('GET', path, { headers, signal });
+  } catch (error) {
+    isUnreachable = error instanceof RestError && error.status === 0;
+    throw error;
+  } finally {
+    if (signal.aborted && isUnreachable) {
+      silence.abort(noResponse());
+      silence = new AbortController();
+    }
+    const hasChanged = session.isUnreachable !== isUnreachable;
+    session.isUnreachable = isUnreachable;
+    if (hasChanged) session.onChange();
+  }
+}
+
 const rightsOf = (caller: Caller): string => JSON.stringify({ ...caller, remainingMs: 0 });
 
 /** Asks who the caller is, and what it may do. */
 export async function identify(): Promise<void> {
   const { epoch } = session;
-  const caller = await rest<Caller>('GET', 'whoami');
+  const caller = await probe<Caller>('whoami');
   // A login has overtaken this answer.
   if (epoch !== session.epoch) return;
   renewAtMs = Math.min(renewAtMs, Date.now() + (caller.remainingMs ?? Number.POSITIVE_INFINITY) / 2);
@@ -143,9 +173,24 @@ export function changeLogin(work: () => Promise<void>): Promise<void> {
 
 export const hasToken = (): boolean => sessionStorage.getItem(TOKEN) !== null;
 
-export function logOut(): void {
+/** Ends the user's tokens on the nodes, because a duplicated tab has a copy. */
+export async function logOut(): Promise<void> {
+  await changeLogin(async () => {
+    await send('POST', 'logout').catch((error: RestError) => {
+      const hasEnded = error.status === 401 || error.code === 'AUTH_NOT_ENABLED';
+      if (!hasEnded) throw new Error(`you may still be logged in: ${error.message}`);
+    });
+  });
   sessionStorage.removeItem(TOKEN);
   location.reload();
+}
+
+/** Goes on without a login if authentication has been disabled. */
+export async function skipLoginIfDisabled(): Promise<void> {
+  // The expired token would count as a failed login.
+  if ((await probe<{ enabled: boolean }>('auth', { authorization: '' })).enabled) return;
+  sessionStorage.removeItem(TOKEN);
+  await identify();
 }
 
 /** Called when the user is active. A JWT needs this; the node extends its other tokens on each use. */

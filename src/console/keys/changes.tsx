@@ -6,7 +6,8 @@
  */
 import { useEffect, useState } from 'preact/hooks';
 import { plainStart } from '../../client/plain_view.ts';
-import { type Key, type KeyName, keyOf } from '../bytes.ts';
+import { below } from '../../foundation/tuple_layout.ts';
+import { type Key, type KeyName, keyOf, tupleParts } from '../bytes.ts';
 import { pause } from '../hooks.tsx';
 import { selectionOfRange } from '../panels/grants.ts';
 import { Keys } from '../panels/role_view.tsx';
@@ -38,7 +39,9 @@ function watchable(prefix: Key): KeyRange[] {
   return session.caller!.readable.flatMap((range) => {
     const { start, end } = boundsOf(range);
     const last = prefix.replace(/\xff+$/, '');
-    const prefixEnd = last && last.slice(0, -1) + String.fromCharCode(last.charCodeAt(last.length - 1) + 1);
+    const prefixEnd = tupleParts(prefix)
+      ? below(prefix).end
+      : last && last.slice(0, -1) + String.fromCharCode(last.charCodeAt(last.length - 1) + 1);
     const from = start > prefix ? start : prefix;
     const to = !end || (prefixEnd && prefixEnd < end) ? prefixEnd : end;
     return to && to <= from ? [] : [{ startBase64: btoa(from), endBase64: btoa(to) }];
@@ -131,7 +134,11 @@ export function Changes({ prefix }: { readonly prefix: Key }) {
     <section class="card pane" aria-label="Live changes">
       <div class="bar">
         <h2>Live changes</h2>
-        {isPaused ? <Badge>Paused</Badge> : range && isLive && <Badge tone="good">Watching</Badge>}
+        {isPaused ? (
+          <Badge>Paused</Badge>
+        ) : (
+          range && isLive && !session.isUnreachable && <Badge tone="good">Watching</Badge>
+        )}
         <span class="spacer" />
         <Button onClick={() => setPaused(!isPaused)}>{isPaused ? 'Resume' : 'Pause'}</Button>
       </div>

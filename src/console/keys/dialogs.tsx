@@ -2,9 +2,9 @@
  * The dialogs that write a key: create, save, restore, change the expiry and delete; and the one for a
  * folder.
  */
-import { useMemo } from 'preact/hooks';
+import { useEffect, useMemo, useState } from 'preact/hooks';
 import { plainBytes, plainView, typesIn } from '../../client/plain_view.ts';
-import { escapeKey, type Key, type KeyName, keyOf, parseKey, showKey, utf8 } from '../bytes.ts';
+import { escapeKey, type Key, type KeyName, keyOf, parseKey, showKey, tupleParts, utf8 } from '../bytes.ts';
 import { counted, formatBytes } from '../format.ts';
 import { href, useLoad } from '../hooks.tsx';
 import { hasCode, rest } from '../rest.tsx';
@@ -20,12 +20,41 @@ const SIGNS = { same: ' ', gap: ' ', removed: '−', added: '+' } as const;
 const plain = { class: 'mono', spellcheck: false, autocapitalize: 'off', autocomplete: 'off' } as const;
 const SHOWN_KEYS = 5;
 const SHOWN_LOSSES = 5;
+const LATE_MS = 500;
+
+/** This tab's last write that failed. Without an answer, it may have been applied. */
+let doubtful: Pick<WriteProps, 'name' | 'value'> | undefined;
+
+/** Whether the key is as a write of `value` leaves it. */
+const holds = (entry: Entry | null, value: Uint8Array | undefined): boolean =>
+  entry?.value.length === value?.length && (entry?.value ?? NOTHING).every((byte, at) => byte === value![at]);
 
 function ttlOf(fields: FormData): string {
   const ttl = String(fields.get('ttl')).trim();
   // A bare number may be meant in any unit.
   if (ttl === '' || /[a-z]$/i.test(ttl)) return ttl;
   throw new Error(`the expiry is "${ttl}", allowed: a number with a unit, such as 30s, 10m, 2h or 7d`);
+}
+
+/** Stands in for a dialog that has not read the store yet, so that a click always has a visible effect. */
+function Unread({ error, onClose }: { readonly error: unknown; onClose(): void }) {
+  const [isLate, setLate] = useState(false);
+  useEffect(() => {
+    const timer = setTimeout(() => setLate(true), LATE_MS);
+    return () => clearTimeout(timer);
+  }, []);
+  if (error !== undefined)
+    return (
+      <Dialog title="Nothing was changed" action="OK" onSubmit={async () => undefined} onClose={onClose}>
+        <ErrorLine error={error} />
+      </Dialog>
+    );
+  if (!isLate) return null;
+  return (
+    <p class="notice warn floating" role="status">
+      Waiting for the node…
+    </p>
+  );
 }
 
 export function ExpiryDialog({
@@ -66,7 +95,7 @@ export function FolderDialog({
       Promise.all([countOf(prefix, signal), rest<{ items: KeyName[] }>('GET', 'tree', { query, signal })]),
     [],
   );
-  if (data === undefined) return <ErrorLine error={error} />;
+  if (data === undefined) return <Unread error={error} onClose={onClose} />;
   const [count, { items }] = data;
   return (
     <Dialog
@@ -77,7 +106,8 @@ export function FolderDialog({
       onClose={onClose}
     >
       <p>
-        This deletes every key that begins with <KeyText of={prefix} />, also those written meanwhile.
+        This deletes every key {tupleParts(prefix) ? 'below' : 'that begins with'} <KeyText of={prefix} />,
+        also those written meanwhile.
       </p>
       <KeyList keys={items.map(keyOf)} count={count} />
     </Dialog>
@@ -175,15 +205,22 @@ interface WriteProps {
 export function WriteDialog({ name, action, value, losses, seenRevision, onDone, onClose }: WriteProps) {
   const { data: current, error, reload } = useLoad((signal) => readEntry(name, signal), []);
   // Until it can show what it would replace, there is nothing to confirm.
-  if (current === undefined) return <ErrorLine error={error} />;
-  const hasChanged = (current?.modRevision ?? 0) !== seenRevision;
+  if (current === undefined) return <Unread error={error} onClose={onClose} />;
+  const isOwn = doubtful?.name === name && holds(current, doubtful.value);
+  const hasChanged = (current?.modRevision ?? 0) !== seenRevision && !isOwn;
   const write = async (): Promise<void> => {
     if (current !== null || value !== undefined)
-      await replace(name, current, value).catch((error: unknown) => {
-        if (!hasCode(error, 'PRECONDITION_FAILED')) throw error;
+      await replace(name, current, value).catch(async (error: unknown) => {
+        if (!hasCode(error, 'PRECONDITION_FAILED')) {
+          doubtful = { name, value };
+          throw error;
+        }
+        // An earlier attempt was applied, and its answer lost. A browser also repeats a request by itself.
+        if (holds(await readEntry(name), value)) return;
         reload();
         throw new Error('nothing was written, because the key has just changed. Review it again.');
       });
+    doubtful = undefined;
     onDone();
   };
   const keeps = [current?.expiresAtMs && 'expiry', current?.lease && 'lease'].filter(Boolean).join(' and ');

@@ -76,7 +76,7 @@ export async function readValue(key: Key, revision: number, signal?: AbortSignal
 }
 
 /** Resolves to null if the key does not exist. Fetches the value only if it differs from `known`. */
-export async function readEntry(key: Key, signal: AbortSignal, known?: Entry | null): Promise<Entry | null> {
+export async function readEntry(key: Key, signal?: AbortSignal, known?: Entry | null): Promise<Entry | null> {
   const query = { startBase64: btoa(key), endBase64: btoa(`${key}\0`), keysOnly: 1 };
   const page = await rest<{ revision: number; entries: Entry[] }>('GET', 'kv', { query, signal });
   const [entry] = page.entries;

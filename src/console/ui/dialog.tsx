@@ -28,6 +28,8 @@ export function Dialog({ title, action, isDanger, isWide, onSubmit, onClose, chi
   const dialog = useRef<HTMLDialogElement>(null);
   const titleId = useId();
   const { isBusy, error, run } = useAction();
+  // Escape is too easy to press by accident, so only Cancel discards what was typed.
+  const isTypedIn = useRef(false);
   useLayoutEffect(() => {
     const opener = document.activeElement;
     dialog.current?.showModal();
@@ -38,8 +40,11 @@ export function Dialog({ title, action, isDanger, isWide, onSubmit, onClose, chi
       ref={dialog}
       class={isWide ? 'wide' : undefined}
       aria-labelledby={titleId}
-      onKeyDown={ignoreHeldKey}
-      onClose={() => (onClose === undefined ? dialog.current?.showModal() : onClose())}
+      onInput={() => (isTypedIn.current = true)}
+      onKeyDown={(event) =>
+        event.key === 'Escape' && isTypedIn.current ? event.preventDefault() : ignoreHeldKey(event)
+      }
+      onClose={() => (onClose === undefined || isTypedIn.current ? dialog.current?.showModal() : onClose())}
     >
       <form
         class="stack"

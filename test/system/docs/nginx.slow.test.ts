@@ -1,27 +1,22 @@
 /** Runs REST behind nginx: with the manual's configuration, and with nothing but `proxy_pass`. */
 // needs: nginx
-import { type ChildProcess, spawn } from 'node:child_process';
+import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { writeFileSync } from 'node:fs';
 import { type IncomingMessage, request } from 'node:http';
 import { join } from 'node:path';
-import { text } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../../src/server/start_server.ts';
 import type { ServiceCall } from '../../../src/service/pipeline.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { freePorts } from '../../support/free_ports.ts';
-import { killOnExit, temporaryDirectory } from '../../support/processes.ts';
+import { startNginx } from '../../support/nginx.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
-import { eventually, until } from '../../support/waiting.ts';
-import { blocksOf } from './blocks.ts';
+import { until } from '../../support/waiting.ts';
 
 const binaries = requireBinaries(['nginx']);
 const [manualPort = 0, plainPort = 0] = await freePorts(2);
-/** As root, nginx looks up a default group that some systems lack. */
-const USER = process.getuid?.() === 0 ? 'user root;' : '';
-const TEMP_PATHS = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'];
 
 let server: Server;
 let nginx: ChildProcess;
@@ -61,23 +56,8 @@ if (binaries !== undefined) {
       ],
     });
     await server.whenLed(10_000);
-    const manual = blocksOf('docs/reference/rest.md')
-      .find(({ language }) => language === 'nginx')!
-      .text.replace('127.0.0.1:7400', server.clientAddress)
-      .replace(':8080', `:${manualPort}`);
-    const file = join(folder, 'nginx.conf');
-    writeFileSync(
-      file,
-      `${USER} daemon off; master_process off; pid ${folder}/pid; error_log stderr; events {}
-      http {
-        access_log off; ${TEMP_PATHS.map((name) => `${name}_temp_path ${folder}/${name};`).join(' ')}
-        ${manual}
-        server { listen 127.0.0.1:${plainPort}; location / { proxy_pass http://${server.clientAddress}; } }
-      }`,
-    );
-    nginx = spawn(binaries.nginx, ['-e', 'stderr', '-c', file], { stdio: ['ignore', 'ignore', 'inherit'] });
-    killOnExit(nginx.pid!);
-    await eventually('nginx listens', async () => text(await send(plainPort, 'GET', '/livez')));
+    const plain = `server { listen 127.0.0.1:${plainPort}; location / { proxy_pass http://${server.clientAddress}; } }`;
+    nginx = await startNginx(binaries.nginx, server.clientAddress, manualPort, plain);
   });
   test.after(async () => {
     nginx.kill('SIGKILL');
