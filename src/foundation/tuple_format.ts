@@ -62,7 +62,7 @@ export function decodeTuple(encoded: Uint8Array): KeyPart[] | undefined {
   return decodeTupleFrom(encoded, 0);
 }
 
-/** Like `decodeTuple`, for bytes that may be text. Text such as `&&` is a valid tuple, but is not meant so. */
+/** Like `decodeTuple`, for bytes that may be text. Text such as `&&` decodes too, but is no tuple. */
 export function tupleUnlessText(key: Uint8Array): KeyPart[] | undefined {
   const isText =
     !key.includes(0) && key[0]! > LONG_POSITIVE && !utf8Slice(key, 0, key.length).includes('\ufffd');

@@ -1,4 +1,4 @@
-/** The console behind the manual's nginx, on a node with a running backup that is suspended and then killed. */
+/** The console behind the manual's nginx, with a running backup, and a node that is suspended or killed. */
 // needs: chromium-headless-shell, nginx
 // waits: for the console to give up on a suspended node
 import * as assert from 'uvu/assert';
@@ -93,7 +93,9 @@ flow('says that its data is old, and answers Delete, when the node is suspended'
     await see('Waiting for the node');
     await check('waiting');
     await see(NOTICE);
+    await see('Nothing was changed');
     await check('suspended keys');
+    await press('OK');
   });
   await go('queues');
   await see('mail');

@@ -20,7 +20,7 @@ export class Logouts {
 
   /**
    * Proposes a change of users: a logout after its check, and any other at once.
-   * @param awaitEarlierWrites Resolves when all that is proposed so far is applied, and rejects on a follower.
+   * @param awaitEarlierWrites Resolves when all proposals so far are applied, and rejects on a follower.
    */
   async propose<Result>(
     change: Command,
