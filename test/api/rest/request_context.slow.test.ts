@@ -59,6 +59,10 @@ test.before(async () => {
 
 async function enableAndLogIn(): Promise<void> {
   await server.service.auth.change({ type: 'enable' });
+  await logIn();
+}
+
+async function logIn(): Promise<void> {
   bearer = `Bearer ${(await rest.json('login', { method: 'POST', headers: { authorization: BASIC } })).token}`;
 }
 test.after(() => server.stop());
@@ -96,6 +100,7 @@ for (const { operationId, method, path } of ROUTES)
     });
     assert.is(operations.length > 0, operationId !== 'getOpenApi', 'the request reaches the service');
     if (operationId === 'disableAuth') await enableAndLogIn();
+    if (operationId === 'logout') await logIn();
   });
 
 test('keeps the request context when a REST request verifies a password', async () => {
