@@ -3,6 +3,7 @@
 import { randomBytes } from 'node:crypto';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
+import { RestClient } from '../api/rest/rest_client.ts';
 import { writePrivateFile } from '../security/jwt/jwt_lab.ts';
 import { killAll, temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
@@ -87,6 +88,29 @@ test('fails no call when nodes with JWTs are upgraded', () => {
 });
 
 test('fails no call when the upgrade also changes to JWTs', () => upgrade([], jwtArguments()));
+
+test('ends a token on members of the previous release when the leader is upgraded', async () => {
+  const cluster = await RollingCluster.start(3, unpackProgram().main, []);
+  {
+    await using store = await connect({ endpoints: cluster.endpoints });
+    for (const user of [ROOT.user, 'ann']) await store.auth.addUser(user, ROOT.password);
+    await store.auth.grantRole('root', 'root');
+    await store.auth.enable();
+  }
+  await cluster.logIn(ROOT);
+  const [upgraded, old] = cluster.members;
+  const nodes = cluster.endpoints.map((endpoint) => new RestClient(endpoint));
+  await cluster.restartWith(upgraded!, CURRENT_BUILD);
+  await cluster.admin.moveLeader(old!.id);
+  const basic = { authorization: `Basic ${btoa(`ann:${ROOT.password}`)}` };
+  const headers = { token: (await nodes[0]!.json('login', { method: 'POST', headers: basic })).token };
+  assert.is((await nodes[0]!.json('logout', { method: 'POST', headers }, 501)).code, 'UNSUPPORTED');
+  await cluster.admin.moveLeader(upgraded!.id);
+  await nodes[0]!.json('logout', { method: 'POST', headers });
+  for (const node of nodes) await node.json('whoami', { headers }, 401);
+  await nodes[1]!.json('login', { method: 'POST', headers: basic });
+  await cluster.close();
+});
 
 test.after(() => killAll());
 
