@@ -12,6 +12,7 @@ import { realPorts } from '../src/foundation/real_ports.ts';
 import { probeRocksDb } from '../src/storage/rocksdb/rocksdb_probe.ts';
 import { AGED_SECTIONS, AGED_SYSTEMS, run as aged } from './cases/aged/run.ts';
 import { APPLICATION_SECTIONS, run as applications } from './cases/applications/run.ts';
+import { BREADTH_SECTIONS, run as breadth } from './cases/breadth/run.ts';
 import { run as cluster } from './cases/cluster.ts';
 import { run as webConsole } from './cases/console.ts';
 import { run as design } from './cases/design.ts';
@@ -19,7 +20,6 @@ import { designTable } from './cases/design_table.ts';
 import { run as engine, SECTION_NAMES } from './cases/engine/run.ts';
 import { run as failover } from './cases/failover.ts';
 import { run as grpc } from './cases/grpc.ts';
-import { run as importFiles } from './cases/import.ts';
 import { LAYER_SECTIONS, run as layers } from './cases/layers/run.ts';
 import { run as leaderKills } from './cases/leader_kills.ts';
 import { run as memory } from './cases/memory.ts';
@@ -27,14 +27,11 @@ import { MICRO_SECTIONS, run as micro } from './cases/micro/run.ts';
 import { run as nats } from './cases/nats.ts';
 import { run as operate } from './cases/operate.ts';
 import { run as replicas } from './cases/replicas.ts';
-import { run as rest } from './cases/rest.ts';
 import { run as scale } from './cases/scale.ts';
-import { run as secure } from './cases/secure.ts';
 import { run as processes } from './cases/shared.ts';
 import { run as small } from './cases/small.ts';
 import { run as overwrites } from './cases/soak/overwrites.ts';
 import { run as soak } from './cases/soak/run.ts';
-import { run as start } from './cases/start.ts';
 import { STEADY_SECTIONS, STEADY_SYSTEMS, run as steady } from './cases/steady/run.ts';
 import { BARS, evaluateBar } from './harness/bars.ts';
 import { compareWith } from './harness/compare.ts';
@@ -56,15 +53,12 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   scale: [scale],
   replicas: [replicas],
   nats: [nats],
-  rest: [rest],
-  secure: [secure],
   operate: [operate],
   failover: [failover, leaderKills],
   memory: [memory],
-  start: [start],
   small: [small],
-  import: [importFiles],
   console: [webConsole],
+  breadth: [breadth],
   steady: [steady],
   aged: [aged],
   soak: [soak],
@@ -78,12 +72,13 @@ const SECTIONS = [
   ...STEADY_SECTIONS,
   ...AGED_SECTIONS,
   ...MICRO_SECTIONS,
+  ...BREADTH_SECTIONS,
 ];
 const SYSTEMS = [...new Set([...STEADY_SYSTEMS, ...AGED_SYSTEMS])];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import, console; all of these when none is named. \`design\` compares with etcd, Redis and LMDB, and prints the design's targets, in about three minutes. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all. \`steady\` and \`aged\` run only when named, and need an idle machine.
+Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, operate, failover, memory, small, console; all of these when none is named. \`design\` compares with etcd, Redis and LMDB, and prints the design's targets, in about three minutes. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all. \`breadth\`, \`steady\` and \`aged\` run only when named, and need an idle machine. \`breadth\` times the features through each interface beside a peer, and lists the weakest first.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
@@ -91,16 +86,18 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --compare REV            this version and a git revision, in alternating rounds
   --etcd                   cluster, grpc, applications, failover: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
-  --only SECTION           engine, applications, layers, steady, aged, micro: single sections (may be repeated): SECTIONS
+  --only SECTION           engine, applications, layers, steady, aged, micro, breadth: single sections (may be repeated): SECTIONS
+  --row TEXT               breadth: the rows whose title contains this (may be repeated)
+  --scale N                breadth: multiplies the sizes of the inputs (1)
   --keys N                 engine: keys of the small cases; applications, processes: records; console: records and jobs (100000)
-  --large-keys N           engine, micro: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; import: records; console: keys (1000000)
+  --large-keys N           engine, micro: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; console: keys (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine, steady: draw the results into build/bench_GROUP.svg
-  --progress               engine: print every step on standard error
+  --progress               engine, breadth: print every step on standard error
   --hold N                 steady: seconds for which a load is held, five times that in overwrite-large (60)
-  --system NAME            steady, aged: single systems (may be repeated): ${SYSTEMS.join(', ')}
+  --system NAME            steady, aged: single systems (may be repeated): ${SYSTEMS.join(', ')}; breadth: kvorum leaves out the peers
   --loaded-keys N          steady: keys of overwrite-large (2000000); aged: keys (1500000)
-  --checkout DIR           steady, aged: measure the build of another checkout as kvorum
+  --checkout DIR           steady, aged, breadth: measure the build of another checkout as kvorum
   --rate N                 steady: calls a second of fixed-rate (2000)
   --rocksdb-node PATH      engine, steady: the Node that runs RocksDB (the first that loads it)
   --kills N                failover: how often the leader is killed (50; at most 9 beside etcd)
@@ -108,7 +105,7 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
 Example: npm run bench -- cluster --etcd`;
 
 const DEFAULT_GROUPS = Object.keys(GROUPS).filter(
-  (group) => !['design', 'embedded', 'steady', 'aged', 'soak', 'overwrites'].includes(group),
+  (group) => !['design', 'embedded', 'breadth', 'steady', 'aged', 'soak', 'overwrites'].includes(group),
 );
 
 function parsePositive(name: string, text: string): number {
@@ -152,6 +149,8 @@ function parse(): Arguments {
       'rocksdb-node': { type: 'string' },
       compare: { type: 'string' },
       tree: { type: 'string' },
+      scale: { type: 'string', default: '1' },
+      row: { type: 'string', multiple: true, default: [] },
       only: { type: 'string', multiple: true, default: [] },
     },
   });
@@ -185,6 +184,8 @@ function parse(): Arguments {
       chart: values.chart,
       progress: values.progress,
       sections: values.only,
+      rowWords: values.row,
+      scale: parsePositive('scale', values.scale),
       seconds,
       rounds: Math.ceil(parsePositive('rounds', values.rounds ?? (values.compare ? '12' : '3'))),
       holdSeconds: parsePositive('hold', values.hold),
@@ -305,12 +306,15 @@ async function main(): Promise<void> {
   const log = (line: string): void => (json ? console.error(line) : console.log(line));
   log(`Node ${process.version}, ${cpus().length} cores, ${cpus()[0]?.model ?? 'unknown processor'}`);
   const printDesign = !json && groups.join() === 'design' ? designTable(log) : undefined;
-  if (!json && printDesign === undefined)
+  // The group breadth prints a table of its own at its end.
+  const printsRows = !json && groups.join() !== 'breadth';
+  if (printsRows && printDesign === undefined)
     console.log(formatRow(['peer', 'case', 'ops/s', 'p50 us', 'p95 us', 'p99 us', 'RSS MiB', '']));
   const emit = (result: BenchResult): void => {
     results.push(result);
     if (printDesign !== undefined) printDesign(result);
-    else console.log(json ? JSON.stringify(result) : resultRow(result));
+    else if (json) console.log(JSON.stringify(result));
+    else if (printsRows) console.log(resultRow(result));
   };
   for (const group of groups) {
     const directory = makeDirectory();

@@ -18,6 +18,8 @@ type Metric =
   | 'bytesPerKey'
   | 'cpuPercent'
   | 'cpuMs'
+  | 'serverCpuMs'
+  | 'clientRssMb'
   | 'longestWaitMs'
   | 'bytesPerByte'
   | 'diskRatio';
@@ -62,10 +64,8 @@ function atMost(name: string, metric: Metric, required: number): Bar {
   return { of: kvorum(name), metric, is: 'at most', required };
 }
 
-function startUp(name: string, required: number): Bar {
-  const over = { peer: 'floor', case: 'start import' };
-  return { of: kvorum(name), over, metric: 'opsPerSecond', is: 'at least', required };
-}
+const imported = (rows: number, format = 'jsonl'): string =>
+  `command import of ${rows} rows of ${format} into a server`;
 
 /** Guards against regressions: each is about a quarter below a measured ratio. */
 const GUARDS: readonly Bar[] = [
@@ -75,8 +75,8 @@ const GUARDS: readonly Bar[] = [
   speedupOverEtcd('cluster put 256', 2.9),
   over('cluster put 256', 'ceiling', 0.26),
   speedupOverEtcd('cluster get linearizable 256', 4.4),
-  startUp('start import', 0.33),
-  startUp('start command', 0.27),
+  over('program import', 'floor', 0.33),
+  over('command get', 'floor', 0.27),
   over('ycsb E range, 100 B', 'lmdb', 0.8),
   over('ycsb E range, 1024 B', 'lmdb', 0.85),
   over('first key, 100 B', 'lmdb', 0.36),
@@ -218,21 +218,15 @@ export const BARS: readonly Bar[] = [
     ...over('put 256 three nodes', 'jetstream', 1),
     of: { peer: 'kvorum request', case: 'put 256 three nodes' },
   },
-  over('rest get 256', 'node:http', 0.6),
-  over('rest put 256', 'node:http', 0.6),
+  over('rest get of 1 KiB, by 256', 'node:http', 0.6),
+  over('rest put of 1 KiB, by 256', 'node:http', 0.6),
   over('operate put 256', 'kvorum plain', 0.9),
   over('operate get linearizable 256', 'kvorum plain', 0.9),
-  over('secure put 256', 'kvorum plain', 0.75),
-  over('secure get linearizable 256', 'kvorum plain', 0.75),
-  atMost('secure connection', 'cpuMs', 5),
-  atMost('secure connection, server', 'cpuMs', 5),
-  {
-    of: kvorum('secure connection'),
-    over: { peer: 'node:tls', case: 'secure connection' },
-    metric: 'cpuMs',
-    is: 'at most',
-    required: 1.25,
-  },
+  over('tls, three nodes, put of 1 KiB, by 256', 'kvorum plain', 0.75),
+  over('tls, three nodes, get of 1 KiB, by 256', 'kvorum plain', 0.75),
+  atMost('tls handshake', 'cpuMs', 5),
+  atMost('tls handshake', 'serverCpuMs', 5),
+  { ...noMoreThan('tls handshake', 'node:tls', 'cpuMs'), required: 1.25 },
   { of: kvorum('memory 1M x 10'), metric: 'rssMb', is: 'at most', required: 1_024 },
   {
     of: kvorum('memory sustained minute'),
@@ -241,19 +235,13 @@ export const BARS: readonly Bar[] = [
     is: 'at most',
     required: 1.1,
   },
-  ...['import JSON lines', 'import CSV'].map(
-    (name): Bar => ({
-      of: kvorum(name),
-      over: kvorum('load by batch'),
-      metric: 'opsPerSecond',
-      is: 'at least',
-      required: 0.5,
-    }),
+  ...['jsonl', 'csv'].map(
+    (format): Bar => ({ ...over(imported(500_000), 'by batch', 0.5), of: kvorum(imported(500_000, format)) }),
   ),
   {
-    of: kvorum('import JSON lines'),
-    over: kvorum('import JSON lines, a quarter'),
-    metric: 'rssMb',
+    of: kvorum(imported(500_000)),
+    over: kvorum(imported(125_000)),
+    metric: 'clientRssMb',
     is: 'at most',
     required: 1.25,
   },
@@ -316,6 +304,8 @@ const UNITS: Readonly<Record<Metric, string>> = {
   gcPercent: '%',
   cpuPercent: '% of a core',
   cpuMs: 'ms',
+  serverCpuMs: 'ms',
+  clientRssMb: 'MiB',
   bytesPerKey: 'B',
   longestWaitMs: 'ms',
   bytesPerByte: 'B',
@@ -331,6 +321,8 @@ const METRIC_LABELS: Readonly<Record<Metric, string>> = {
   gcPercent: 'garbage collection',
   cpuPercent: 'processor time',
   cpuMs: 'processor time',
+  serverCpuMs: "the server's processor time",
+  clientRssMb: "the client's memory",
   bytesPerKey: 'memory beyond key and value, for a key',
   longestWaitMs: 'longest wait',
   bytesPerByte: 'written for each byte put',

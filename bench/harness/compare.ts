@@ -28,7 +28,7 @@ const COMMIT_LENGTH = 40;
 /** Smaller differences get no verdict, however certain they are. */
 const MIN_CHANGE = 1.05;
 /** This version's benchmark measures both builds in these groups, so the revision need not have the case. */
-const PORTABLE_GROUPS = ['steady', 'aged'];
+const PORTABLE_GROUPS = ['steady', 'aged', 'breadth'];
 
 type Medians = readonly [before: number, now: number];
 

@@ -178,12 +178,12 @@ export const TICK_MS = 10;
 /** Index of utime in /proc/PID/stat, counted from the field after the process name. */
 const UTIME_FIELD_INDEX = 11;
 
-/** Returns a process's CPU time in milliseconds, or NaN if it is unavailable. */
-export function cpuTimeMs(pid: number): number {
+/** Returns the CPU time of a process or of its ended children in milliseconds, or NaN if it is unavailable. */
+export function cpuTimeMs(pid: number, of: 'self' | 'children' = 'self'): number {
   try {
     // The process name, in parentheses, may contain spaces.
     const [, fields = ''] = /^.*\) (.*)$/s.exec(readFileSync(`/proc/${pid}/stat`, 'utf8')) ?? [];
-    const [user, system] = fields.split(' ').slice(UTIME_FIELD_INDEX);
+    const [user, system] = fields.split(' ').slice(UTIME_FIELD_INDEX + (of === 'self' ? 0 : 2));
     return (Number(user) + Number(system)) * TICK_MS;
   } catch {
     // This system has no /proc.

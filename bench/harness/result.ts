@@ -26,6 +26,10 @@ export interface BenchResult {
   readonly cpuPercent?: number | undefined;
   /** CPU time per operation, summed over all processes involved. */
   readonly cpuMs?: number | undefined;
+  /** The servers' part of `cpuMs`. */
+  readonly serverCpuMs?: number | undefined;
+  /** The client's memory, if `rssMb` is that of the servers alone. */
+  readonly clientRssMb?: number | undefined;
   /** Memory overhead per key, excluding the key and value bytes. */
   readonly bytesPerKey?: number | undefined;
   /** Resident memory of the measured process or processes, MiB. */
@@ -75,15 +79,19 @@ export interface BenchOptions {
   readonly largeKeys: number;
   /** Engine benchmark sections to run. Empty means all. */
   readonly sections: readonly string[];
+  /** The breadth benchmark runs the rows whose title has one of these. Empty means all. */
+  readonly rowWords: readonly string[];
+  /** The factor on the sizes of its inputs. */
+  readonly scale: number;
   /** How long the steady benchmark holds a load. */
   readonly holdSeconds: number;
   /** Calls a second in the steady benchmark's cases at a fixed rate. */
   readonly rate: number;
   /** Number of keys that the steady and aged benchmarks load. Undefined means the usual number of each. */
   readonly loadedKeys: number | undefined;
-  /** The built checkout that those two measure as 'kvorum'. Undefined means this one. */
+  /** The built checkout that those two and breadth measure as 'kvorum'. Undefined means this one. */
   readonly checkout: string | undefined;
-  /** The systems of those two. Empty means the usual ones. */
+  /** The systems of those three. Empty means the usual ones. */
   readonly systems: readonly string[];
   /** The Node that runs RocksDB. Undefined means the first that loads it. */
   readonly rocksDbNode: string | undefined;

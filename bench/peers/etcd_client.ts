@@ -11,6 +11,10 @@
 import { GrpcConnection } from '../harness/grpc_connection.ts';
 
 const PREFIX_BYTES = 5;
+const CONTENDING = {
+  lock: ['/v3lockpb.Lock/Lock', '/v3lockpb.Lock/Unlock'],
+  election: ['/v3electionpb.Election/Campaign', '/v3electionpb.Election/Resign'],
+} as const;
 
 function varintLength(value: number): number {
   let length = 1;
@@ -144,6 +148,18 @@ export class EtcdClient {
     });
     const response = unframeMessage(await this.#call('/etcdserverpb.KV/Range', request));
     return { revision: findInteger(findField(response, 1)!, 3), count: findInteger(response, 4) };
+  }
+
+  /**
+   * Waits for a lock or a leadership, and returns the function that gives it up. Both requests are
+   * `{ name = 1, lease = 2 }`, and field 2 of the response is field 1 of the request that ends it.
+   */
+  async acquire(kind: 'lock' | 'election', name: Uint8Array, lease: number): Promise<() => Promise<unknown>> {
+    const [take, give] = CONTENDING[kind];
+    const response = unframeMessage(
+      await this.#call(take, withIntegers(encodeMessage([name]), { 2: lease })),
+    );
+    return () => this.#call(give, encodeMessage([findField(response, 2)!]));
   }
 
   #call(path: string, message: Buffer): Promise<Buffer> {

@@ -1,6 +1,6 @@
 /**
- * Runs three etcd processes on loopback, with data on the benchmark's disk. etcd keeps its default of an
- * fsync before every acknowledgement.
+ * Runs etcd processes (three by default) on loopback, with data on the benchmark's disk. etcd keeps its
+ * default of an fsync before every acknowledgement.
  */
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync } from 'node:fs';
@@ -34,11 +34,15 @@ export interface EtcdCluster {
 }
 
 /** Starts the cluster. If etcd is not installed, logs that and returns undefined. */
-export async function startEtcd(options: BenchOptions): Promise<EtcdCluster | undefined> {
+export async function startEtcd(
+  options: BenchOptions,
+  count = NODES,
+  flags: readonly string[] = [],
+): Promise<EtcdCluster | undefined> {
   const binary = newestProgram(['etcd35', 'etcd'], options);
   if (binary === undefined) return undefined;
-  const ports = await freePorts(NODES * 2);
-  const nodes = Array.from({ length: NODES }, (_, i) => ({
+  const ports = await freePorts(count * 2);
+  const nodes = Array.from({ length: count }, (_, i) => ({
     name: `etcd-${i + 1}`,
     clientUrl: `http://127.0.0.1:${ports[i * 2]}`,
     peerUrl: `http://127.0.0.1:${ports[i * 2 + 1]}`,
@@ -56,6 +60,7 @@ export async function startEtcd(options: BenchOptions): Promise<EtcdCluster | un
         ...['--initial-cluster', cluster, '--initial-cluster-state', 'new'],
         ...['--initial-cluster-token', 'kvorum-bench', '--quota-backend-bytes', String(8 * 1024 ** 3)],
         ...['--logger', 'zap', '--log-level', 'error', '--log-outputs', 'stderr'],
+        ...flags,
       ],
       join(directory, `${name}.log`),
     ),

@@ -16,12 +16,17 @@ export const BUCKET = 'bench';
 export interface NatsServers {
   /** HOST:PORT of each server. */
   readonly addresses: readonly string[];
+  readonly pids: readonly number[];
   residentMb(): number | undefined;
   stop(): Promise<void>;
 }
 
 /** Starts the servers. If `nats-server` is not installed, logs that and returns undefined. */
-export async function startNats(options: BenchOptions, count: 1 | 3): Promise<NatsServers | undefined> {
+export async function startNats(
+  options: BenchOptions,
+  count: 1 | 3,
+  singleConfig = '',
+): Promise<NatsServers | undefined> {
   const binary = findBinary('nats-server');
   if (binary === undefined) {
     options.log(skippedLine(['nats-server']));
@@ -35,12 +40,13 @@ export async function startNats(options: BenchOptions, count: 1 | 3): Promise<Na
     const file = join(directory, `server-${i + 1}.conf`);
     const cluster = `cluster { name: bench, listen: "${new URL(route).host}", routes: [${routes.join(', ')}] }`;
     const store = `jetstream { store_dir: "${join(directory, `store-${i + 1}`)}" }`;
-    const clusterConfig = count > 1 ? `${cluster}\n${store}` : '';
+    const clusterConfig = count > 1 ? `${cluster}\n${store}` : singleConfig;
     writeFileSync(file, `listen: "127.0.0.1:${ports[i]}"\nserver_name: server-${i + 1}\n${clusterConfig}\n`);
     return startChild(binary, ['-c', file], join(directory, `server-${i + 1}.log`));
   });
   const servers: NatsServers = {
     addresses: routes.map((_, i) => `127.0.0.1:${ports[i]}`),
+    pids: children.map((child) => child.pid!),
     residentMb: () => residentMb(children.map((child) => child.pid)),
     stop: async () => void (await Promise.all(children.map(stopChild))),
   };
@@ -54,12 +60,12 @@ export async function startNats(options: BenchOptions, count: 1 | 3): Promise<Na
   }
 }
 
-/** Creates a bucket as `nats kv add --replicas 3` does. Returns the index of the server that leads it. */
-export async function makeBucket(connection: NatsConnection): Promise<number> {
+/** Creates a bucket as `nats kv add --replicas` does. Returns the index of the server that leads it. */
+export async function makeBucket(connection: NatsConnection, replicas = 3): Promise<number> {
   const config = {
     name: `KV_${BUCKET}`,
     subjects: [`$KV.${BUCKET}.>`],
-    num_replicas: 3,
+    num_replicas: replicas,
     max_msgs_per_subject: 1,
     storage: 'file',
     discard: 'new',
@@ -75,6 +81,7 @@ export async function makeBucket(connection: NatsConnection): Promise<number> {
       cluster?: { leader?: string };
     }>();
     if (error !== undefined) throw new Error(error.description);
+    if (replicas === 1) return 0;
     if (!cluster?.leader) throw new Error('the bucket has no leader');
     return Number(cluster.leader.replace('server-', '')) - 1;
   });

@@ -20,6 +20,7 @@ export interface RedisClient {
 
 export interface RedisServer {
   readonly port: number;
+  readonly pid: number;
   connect(over: 'tcp' | 'unix socket'): Promise<RedisClient>;
   /** Also ends the clients. */
   stop(): Promise<void>;
@@ -29,6 +30,7 @@ export interface RedisServer {
 export async function startRedis(
   options: BenchOptions,
   durability: keyof typeof APPEND_FSYNC,
+  flags: readonly string[] = [],
 ): Promise<RedisServer | undefined> {
   const binary = newestProgram(['redis-server'], options);
   if (binary === undefined) return undefined;
@@ -37,7 +39,7 @@ export async function startRedis(
   const path = join(directory, 'socket');
   const place = ['--bind', '127.0.0.1', '--port', String(port), '--unixsocket', path, '--dir', directory];
   const logging = ['--appendonly', 'yes', '--appendfsync', APPEND_FSYNC[durability], '--save', ''];
-  const server = startChild(binary, [...place, ...logging], join(directory, 'redis.log'));
+  const server = startChild(binary, [...place, ...logging, ...flags], join(directory, 'redis.log'));
   const clients: { destroy(): void }[] = [];
   const connect: RedisServer['connect'] = (over) =>
     eventually(START_TIMEOUT_MS, async () => {
@@ -60,6 +62,7 @@ export async function startRedis(
   await connect('tcp');
   return {
     port,
+    pid: server.pid!,
     connect,
     stop() {
       for (const client of clients) client.destroy();

@@ -8,10 +8,7 @@ import type { BenchOptions, BenchRun, Emit } from '../../harness/result.ts';
 import { warmUpTurns } from '../../harness/warm_up.ts';
 import { kvorumConfig } from '../../peers/engines/kvorum.ts';
 import { takeTurns } from '../applications/turns.ts';
-import { measureAdapters, measureLevel } from './adapters.ts';
 import { measureJobs } from './jobs.ts';
-import { measureQueries } from './queries.ts';
-import { measureRecords } from './records.ts';
 import { measureSchedules } from './schedules.ts';
 
 const KEYS = Array.from({ length: 1_000 }, (_, n) => `key/${String(n).padStart(8, '0')}`);
@@ -21,10 +18,6 @@ const SECTIONS: Readonly<Record<string, BenchRun>> = {
   mirror: measureMirror,
   jobs: measureJobs,
   schedules: measureSchedules,
-  records: measureRecords,
-  queries: measureQueries,
-  level: measureLevel,
-  adapters: measureAdapters,
 };
 export const LAYER_SECTIONS = Object.keys(SECTIONS);
 
