@@ -178,7 +178,7 @@ export const TICK_MS = 10;
 /** Index of utime in /proc/PID/stat, counted from the field after the process name. */
 const UTIME_FIELD_INDEX = 11;
 
-/** Returns the CPU time of a process or of its ended children in milliseconds, or NaN if it is unavailable. */
+/** Returns the CPU time of a process or of its ended children in milliseconds, or NaN if unavailable. */
 export function cpuTimeMs(pid: number, of: 'self' | 'children' = 'self'): number {
   try {
     // The process name, in parentheses, may contain spaces.

@@ -1,4 +1,4 @@
-/** The calls on keys through libraries. Each is imported on use, so that a side's memory holds only its own. */
+/** The calls on keys through libraries. Each is imported on use, so a side's memory holds only its own. */
 import type * as Kvorum from 'kvorum';
 import { EtcdClient } from '../../peers/etcd_client.ts';
 import { pemOf } from './bare_clients.ts';

@@ -1,4 +1,4 @@
-/** Runs every row of the breadth benchmark on tiny inputs. Each checks its answers, and fails if one is wrong. */
+/** Runs every row of the breadth benchmark on tiny inputs. A row fails if an answer is wrong. */
 // needs: etcd, etcdctl, nats-server, redis-server, sqlite3
 import * as assert from 'uvu/assert';
 import { BREADTH_SECTIONS, run, weakestFirst } from '../../../bench/cases/breadth/run.ts';
