@@ -136,6 +136,11 @@ if (binaries !== undefined) {
     const { lease } = await nats('lease-grant', '{"ttl":"10m"}');
     const store = lab.testServer.embedded().withTextKeys();
     const reads: ((number: string) => Promise<unknown>)[] = [
+      // It comes first, because a key cannot name an election.
+      async (number) => {
+        await nats('campaign', `{"name":${number},"lease":"${lease}","value":${number}}`);
+        return (await nats('leader', `{"name":"${fieldTextOf(number)}"}`))['value'];
+      },
       async (number) => {
         await nats('put', `{"key":"n","value":${number}}`);
         return (await nats('get', '{"key":"n"}'))['value'];
@@ -149,10 +154,6 @@ if (binaries !== undefined) {
         const { entries } = await nats('scan', `{"${bound}":${number},"limit":1.0}`);
         return (entries as Answer[] | undefined)?.[0]?.['key'];
       }),
-      async (number) => {
-        await nats('campaign', `{"name":${number},"lease":"${lease}","value":${number}}`);
-        return (await nats('leader', `{"name":"${fieldTextOf(number)}"}`))['value'];
-      },
     ];
     for (const read of reads)
       await check(

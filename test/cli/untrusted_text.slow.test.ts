@@ -50,7 +50,7 @@ test('escapes line breaks and terminal control characters when printing names an
       if (args.includes('--json')) assert.match(JSON.stringify(JSON.parse(stdout)), JSON.stringify(NAME));
     }
     for (const args of [
-      ['lock', NAME],
+      ['lock', `${NAME}1`],
       ['elect', `${NAME}2`, 'value'],
     ]) {
       const holder = new Command(['--endpoints', one.tcp, ...args]);

@@ -99,7 +99,7 @@ scenario('names the key for which a write has waited when it times out', async (
     rejects(store.put('b', 1, { timeoutMs: 400 }), 'TIMEOUT'),
     scene.later(10, () => rejects(store.deleteRange({ prefix: 'bu', timeoutMs: 500 }), 'TIMEOUT')),
   );
-  assert.match(own.message, 'after 300 ms waiting for an earlier write to "busy": raise timeoutMs');
+  assert.match(own.message, /after 300 ms waiting for an earlier write to "busy": .*raise timeoutMs/);
   assert.match(other.message, /400 ms waiting for an earlier write to "busy", which .* without an await/);
   assert.match(range.message, 'after 500 ms waiting for an earlier write to "busy"');
   assert.equal([own.maybeApplied, await store.getMany(['b', 'busy'])], [false, [undefined, []]]);
@@ -118,7 +118,7 @@ scenario('times out a function that awaits a write of its own key', async (scene
       'TIMEOUT',
     ),
   );
-  assert.match(message, /"a": .* writes of that key out of an update's function/);
+  assert.match(message, /"a": .* awaits a write, move that write after the update/);
   assert.is(await store.get('a'), undefined);
 });
 

@@ -213,12 +213,14 @@ test('reports no stall when entries that had to wait for the log are not sent ag
     disks[follower.id - 1]!.hang();
     const { readyLoop } = follower.node.parts.replication;
     for (let puts = 0; readyLoop.awaitedSpace === undefined; puts++) {
-      assert.ok(puts < 100, 'the follower refuses entries');
+      assert.ok(puts < 100, 'the follower waits for space');
       await leader.store.put('key', LARGE.repeat(5));
     }
     const transmit = lab.network.transmit.bind(lab.network);
     lab.network.transmit = (from, target, payload) =>
-      payload.length > 10_000 || transmit(from, target, payload);
+      (target.id === follower.id && payload.length > 10_000) || transmit(from, target, payload);
+    // The follower still writes the entries that it holds, but never gets this one.
+    await leader.store.put('key', LARGE);
     disks[follower.id - 1]!.release();
     await sleep(6_000);
     assert.is(health(follower), 'BEHIND');

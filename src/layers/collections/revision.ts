@@ -25,7 +25,7 @@ export interface Revision extends Steps {
 }
 
 const REPLACED =
-  'would replace the stored value: if the schema derives this field, omit it in the function, and otherwise return a value that the schema keeps';
+  'would replace the stored value, as a fallback does: if the schema derives this field, omit it in the function, and otherwise return a value that the schema keeps';
 const CONVERTED = 'the schema would convert a number that may be in its stored form already';
 const REARRANGED = 'the schema would rearrange the stored list';
 const RENAMED = 'the schema may have renamed or converted this stored field';

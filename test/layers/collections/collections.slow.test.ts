@@ -114,7 +114,7 @@ testBoth('pages through bounds in both orders when an index has a dotted path', 
   });
   for (const [id, name] of ['a', 'b', 'b', 'b\0', 'c'].entries()) await items.put(id, { at: { name } });
   await items.put(-0, { at: { name: 'a' }, lines: [{ n: -0 }, { n: 2 }] });
-  assert.equal(await idsOf(items.findRange('lines.n', { gte: 0 })), [0, 0]);
+  assert.equal(await idsOf(items.findRange('lines.n', { gte: 0 })), [0]);
   assert.equal(await idsOf(items.findRange('lines.n', { gte: '18' })), []);
   assert.equal(await idsOf(items.findRange('at.name', { lt: 5 })), []);
   await rejects(items.findRange('at.name', { gte: 'a', lt: 5 }), 'INVALID_ARGUMENT');

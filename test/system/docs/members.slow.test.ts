@@ -108,7 +108,7 @@ test('takes an application from one process to three, five and three, and restor
   assert.equal(others, []);
   for (const leaver of [one, four]) leaver.child.stdin.write('leave\n');
   assert.equal([await one.status, await four.status], [0, 0]);
-  assert.match(one.stderr, /^\(node:\d+\) \[KVORUM_LOCK_KEPT\].*"jobs\/backup".*\n.*\n$/);
+  assert.match(one.stderr, /^\(node:\d+\) \[KVORUM_LOCK_KEPT\].*"locks\/backup".*\n.*\n$/);
   assert.is(four.stderr, '');
   await two.untilVoters(3);
   const backup = await eventually(

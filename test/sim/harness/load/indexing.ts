@@ -229,13 +229,11 @@ export class Indexing {
       async (tx) => [await users.in(tx).list(), await users.in(tx).findRange(index)] as const,
       { timeoutMs: 3_000 },
     );
-    const ofRecords = all.entries.flatMap(({ id, value }) => entriesOf(index, id, value));
-    // A record is found once for each of its values.
-    const seen = new Map<unknown, number>();
-    const inIndex = found.entries.map(({ id, value }) => {
-      const at = seen.set(id, (seen.get(id) ?? -1) + 1).get(id)!;
-      return entriesOf(index, id, value)[at] ?? { value: 'none', id: String(id) };
-    });
+    // A record is found once, whatever number of values it has. A repetition counts as a stale entry.
+    const ofRecords = all.entries.flatMap(({ id, value }) => entriesOf(index, id, value).slice(0, 1));
+    const inIndex = found.entries.map(
+      ({ id, value }) => entriesOf(index, id, value)[0] ?? { value: 'none', id: String(id) },
+    );
     this.#record.audits.push({ index, unique: isUnique(index), source: 'a find', ofRecords, inIndex });
   }
 
