@@ -61,6 +61,9 @@ function addRemedy(error: unknown): never {
   const reloaded = error.details['heldByThisProcess']
     ? ', or keep the store on `globalThis` if its module is loaded more than once'
     : '';
-  const message = `${error.message}: pass \`shared: true\` to every open of this directory${reloaded}`;
+  const reader = error.message.includes('`readOnly`')
+    ? '; a reader must drop `readOnly` for that, or close first'
+    : '';
+  const message = `${error.message}: pass \`shared: true\` to every open of this directory${reloaded}${reader}`;
   throw new KvError('LOCKED', message, { cause: error.cause, details: error.details });
 }

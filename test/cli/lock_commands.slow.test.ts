@@ -6,6 +6,7 @@
 import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
+import { connect } from '../../src/index.ts';
 import { requireBinaries } from '../support/binaries.ts';
 import { freePorts } from '../support/free_ports.ts';
 import {
@@ -247,5 +248,17 @@ test('etcdctl elect and kvorum elect share one leader at a time, and both observ
 });
 
 test.after(killAll);
+
+test("contends with a program's lock of a tuple, and asks what a name that looks like one means", async () => {
+  const name = '["locks","report"]';
+  const lock = (...flags: string[]) => run(['lock', name, '--wait', '0', ...flags, '--', 'true']);
+  await using store = await connect({ endpoints: [node.endpoint] });
+  const held = await store.lock(['locks', 'report']);
+  assert.match((await lock()).stderr, 'add --tuple for the tuple');
+  assert.match((await run(['elect', name, 'me', '--wait', '0'])).stderr, 'add --tuple for the tuple');
+  assert.equal([(await lock('--tuple')).status, (await lock('--no-tuple')).status], [75, 0]);
+  await held.release();
+  assert.is((await lock('--tuple')).status, 0);
+});
 
 test.run();

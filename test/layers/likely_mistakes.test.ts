@@ -166,6 +166,8 @@ test('refuses a cron pattern that means other times in the dialect of its "?"', 
   const jobs = queue(store, 'q');
   for (const cron of ['0 12 * * ? *', ' 0  12 ? * 2 * ', '0/5 8 1 * ? 2030', '? 3 * * *', '? ? * * * *'])
     await refuses(() => jobs.schedule('s', 1, { cron }), /EventBridge.*year/);
+  for (const cron of ['cron(0 12 * * ? *)', 'rate(1 day)'])
+    await refuses(() => jobs.schedule('s', 1, { cron }), /only the fields.*everyMs/);
   for (const cron of [
     '0 0 12 ? * 2',
     '0 0 12 ? * 2-6 *',

@@ -83,6 +83,12 @@ const ambiguous = (input: string): Error =>
     `${escapeJson(input)} may be a tuple or a text key: add --tuple for the tuple, or --no-tuple for the text`,
   );
 
+/** A free lock has no key that shows what its name is, and the wrong reading would exclude nobody. */
+export function lockName(input: string, { tuple }: KeyFlags): AnyKey {
+  if (tuple === undefined && tupleIfAny(input) !== undefined) throw ambiguous(input);
+  return tuple ? parseTuple(input) : input;
+}
+
 /** Returns the tuple below which the collection of `--collection` lies. */
 export function collectionTuple(name: string): Tuple {
   if (name !== '' && tupleIfAny(name) === undefined) return ['collection', name];

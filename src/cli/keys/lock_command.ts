@@ -11,7 +11,7 @@
 import type { Command } from 'commander';
 import { isLockHeldError } from '../../client/recipes/waiting.ts';
 import type { ContendOptions, Held, Lock } from '../../client/types/lease_types.ts';
-import type { Store } from '../../client/types/store_types.ts';
+import type { AnyKey, Store } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { leaseText } from '../../wire/commands/lease_codec.ts';
@@ -19,6 +19,7 @@ import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { displayBytes, displayKey, EXIT_FAILED, fail, note, print, printJson } from '../terminal/output.ts';
 import { shell } from '../terminal/shell_line.ts';
 import { exitCleanlyAfterHangup, onSignals } from '../terminal/signals.ts';
+import { type KeyFlags, lockName, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 import { waitForSignal } from './lease_commands.ts';
 import { LockSignals } from './lock_signals.ts';
 import { runWithLock } from './locked_run.ts';
@@ -28,7 +29,7 @@ const EXIT_HELD = 75;
 const MAX_EXIT_STATUS = 255;
 const HELD_STATUS_HELP = `exit status if another client still holds it after --wait (default ${EXIT_HELD} with --wait 0, otherwise ${EXIT_FAILED})`;
 
-interface AcquireFlags {
+interface AcquireFlags extends KeyFlags {
   ttl?: string;
   wait?: string;
   heldStatus?: string;
@@ -48,6 +49,8 @@ export function addLockCommands(program: Command): void {
     )
     .option('--wait <time>', 'maximum time to wait for the lock; 0 takes only a free lock')
     .option('--held-status <number>', HELD_STATUS_HELP)
+    .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
     .addHelpText(
       'after',
       `
@@ -58,10 +61,11 @@ Examples:
   kvorum lock locks/nightly --wait 0 -- ./nightly.sh
   kvorum lock locks/nightly --wait 5s -- sh -c 'echo "fence $KVORUM_LOCK_FENCE"'`,
     )
-    .action((name: string, command: string[], flags: AcquireFlags) =>
+    .action((input: string, command: string[], flags: AcquireFlags) =>
       withStore(globals(), async (store) => {
         if (command[0] === '') throw new KvError('INVALID_ARGUMENT', 'the command is empty');
         const json = globals().json === true;
+        const name = lockName(input, flags);
         await whileHolding(
           flags,
           json,
@@ -83,11 +87,13 @@ Examples:
     .option('--ttl <time>', "TTL of the leader's lease, which ends its leadership if it dies (default 1m)")
     .option('--wait <time>', 'maximum time to wait for leadership; 0 leads only if there is no leader')
     .option('--held-status <number>', HELD_STATUS_HELP)
+    .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum elect locks/scheduler 10.0.0.7:9000\n  kvorum elect locks/scheduler --listen',
     )
-    .action((name: string, value: string | undefined, flags: AcquireFlags & { listen?: boolean }) => {
+    .action((input: string, value: string | undefined, flags: AcquireFlags & { listen?: boolean }) => {
       if (flags.listen === true && value !== undefined)
         throw new KvError('INVALID_ARGUMENT', '--listen takes no VALUE: it only observes the election');
       if (flags.listen !== true && value === undefined)
@@ -95,6 +101,7 @@ Examples:
           'INVALID_ARGUMENT',
           'missing VALUE: specify one to campaign, or use --listen to observe',
         );
+      const name = lockName(input, flags);
       return withStore(globals(), (store) =>
         value === undefined
           ? listen(store, name, globals().json === true)
@@ -178,7 +185,7 @@ async function holdLock(lock: Lock, json: boolean, signals: LockSignals): Promis
 
 async function campaignAndHold(
   store: Store,
-  name: string,
+  name: AnyKey,
   value: string,
   flags: AcquireFlags,
   json: boolean,
@@ -194,7 +201,7 @@ async function campaignAndHold(
   });
 }
 
-async function listen(store: Store, name: string, json: boolean): Promise<void> {
+async function listen(store: Store, name: AnyKey, json: boolean): Promise<void> {
   const stop = new AbortController();
   const removeHandlers = onSignals(() => stop.abort());
   try {

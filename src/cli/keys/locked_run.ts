@@ -14,7 +14,7 @@ import type { Lock } from '../../client/types/lease_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { leaseText } from '../../wire/commands/lease_codec.ts';
 import { isInScript } from '../terminal/input.ts';
-import { displayBytes, EXIT_FAILED, note } from '../terminal/output.ts';
+import { displayKey, EXIT_FAILED, note } from '../terminal/output.ts';
 import { signalExitStatus } from '../terminal/signals.ts';
 import { GroupWitness } from './group_witness.ts';
 import { ignoring, mayHandle } from './ignored_signals.ts';
@@ -48,7 +48,7 @@ export async function runWithLock(
     lock.signal.throwIfAborted();
     const env = {
       ...process.env,
-      KVORUM_LOCK_KEY: displayBytes(lock.key),
+      KVORUM_LOCK_KEY: displayKey(lock.key),
       KVORUM_LOCK_FENCE: String(lock.fence),
       KVORUM_LOCK_LEASE: leaseText(lock.lease),
     };

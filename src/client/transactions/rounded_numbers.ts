@@ -40,7 +40,8 @@ export class RoundedNumbers {
       if (read === undefined) continue;
       throw invalidArgument(
         `the number ${shortened(read.source, 100)} in the value of ${read.key} would be rounded to ` +
-          `${Number(read.source)}: put it in quotes, in the imported file or by an update with stringCodec`,
+          `${Number(read.source)}: put it in quotes, in the imported file or by store.update with stringCodec ` +
+          '(for a record with raw: true, and then check({ repair: true }))',
       );
     }
   }

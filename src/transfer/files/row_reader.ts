@@ -125,7 +125,7 @@ export function rowReader(
       else if (!isBlank(text)) fields.push(label + jsonOf(text, names[at]!, line));
     });
     for (const at of textIdsAt)
-      if (LOOKS_LIKE_JSON.test(cells[at]!))
+      if (LOOKS_LIKE_JSON.test(cells[at]!) && !/^-?\d{16,}$/.test(cells[at]!))
         findings.warning ??= `ids such as ${cells[at]!.slice(0, 40)} are imported as text, which is another id than a number; --json-columns ${names[at]} reads them as JSON`;
     const { key, isNumber } = keyOf(cells, line);
     return { key, isNumber, value: `{${fields.join(',')}}`, line };

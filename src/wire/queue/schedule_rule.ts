@@ -141,6 +141,8 @@ function patternOf({ everyMs, cron, timeZone = 'UTC' }: ScheduleRule): Pattern {
  * @throws KvError INVALID_ARGUMENT
  */
 function checkDialect(cron: string): void {
+  if (/^\s*(cron|rate)\(/.test(cron))
+    throw invalidArgument('cron takes only the fields, without "cron(" and ")"; for "rate", use everyMs');
   if (!cron.includes('?')) return;
   const fields = cron.trim().split(/\s+/);
   const [second, minute, hour, , month, weekday = '', year] = fields.length > 5 ? fields : ['0', ...fields];
