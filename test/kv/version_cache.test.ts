@@ -7,6 +7,7 @@ import type { Command } from '../../src/kv/model/command.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { bytes } from '../support/bytes.ts';
+import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
 import { key, LIMITS, NO_ID, put, remove, txn, write } from './commands.ts';
 import { Member, MIB } from './members.ts';
@@ -43,6 +44,17 @@ test('caches the versions of keys up to 255 bytes and ignores longer keys', () =
   store(cache, 'k'.repeat(256), 3, 4);
   assert.equal(cached(cache, 'k'.repeat(255)), [1, 2]);
   assert.is(cached(cache, 'k'.repeat(256)), undefined);
+});
+
+test('grows the version cache for keys that return, and not for those that do not', () => {
+  const sizeAfter = (keys: number): number => {
+    const cache = new VersionCache(64 * MIB);
+    const random = seeded(1);
+    for (let n = 0; n < 400_000; n++) store(cache, `key${Math.floor(random() * keys)}`, 1, 2);
+    return cache.sizeBytes;
+  };
+  const [returning, passing] = [sizeAfter(200_000), sizeAfter(1e9)];
+  assert.ok(passing < returning, `${passing} and ${returning} bytes`);
 });
 
 test('holds nothing in the version cache when it is disabled or suspended', () => {

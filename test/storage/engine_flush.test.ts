@@ -24,12 +24,12 @@ interface FlushFixture {
   fill(): number;
 }
 
-async function createFixture(retainsFlushed = false): Promise<FlushFixture> {
+async function createFixture(): Promise<FlushFixture> {
   const ports = new SteppedPorts();
   const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const pool = new MemtablePool({ sizeBytes: 256 * 1024 }, 4);
   const config = { memtableSizeBytes: 1024 * 1024, maxFrozenMemtables: 2 };
-  const engine = new StorageEngine({ config, tree, ports, pool, retainsFlushed });
+  const engine = new StorageEngine({ config, tree, ports, pool });
   const failures: Error[] = [];
   engine.onFailure = (error) => failures.push(error);
   let index = 0;
@@ -262,24 +262,6 @@ test('rejects waiting and later calls with CLOSED when the storage engine closes
     );
   assert.is(code, 'CLOSED');
   assert.equal(failures, []);
-});
-
-test('a flushed memtable serves point reads until newer data is flushed or a snapshot replaces it', async () => {
-  const { engine } = await createFixture(true);
-  const key = Buffer.from('\u0001key');
-  const state = () => new Uint8Array(0);
-  for (const revision of [1, 2, 3]) {
-    engine.put(key, Uint8Array.of(revision), revision, 1, revision, 0, 0, 0n, 0);
-    await engine.checkpoint(revision, 1, state);
-    const record = engine.get(key, LATEST_REVISION);
-    // This tree is always asynchronous, so a synchronous result comes from a memtable.
-    assert.ok(!(record instanceof Promise));
-    assert.is(record?.value[0], revision);
-  }
-  assert.is((await engine.get(key, 1))?.value[0], 1);
-  await engine.install({ index: 9, term: 1, state: state() }, (async function* () {})());
-  assert.is(await engine.get(key, LATEST_REVISION), undefined);
-  await engine.close();
 });
 
 test.run();

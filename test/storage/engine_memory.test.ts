@@ -1,5 +1,6 @@
 /** Tests when the engine maps a memtable's pages ahead of the writes, and when it returns idle memory. */
 import * as assert from 'uvu/assert';
+import { isBorrowed } from '../../src/foundation/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { IDLE_MS } from '../../src/storage/engine/memtables.ts';
@@ -7,6 +8,7 @@ import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
 import type { MemoryTail } from '../../src/storage/memtable/touch_pages.ts';
 import { InlineRunner } from '../../src/storage/tables/jobs/job_runner.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
+import { MemtablePublisher } from '../../src/storage/threads/memtable_publisher.ts';
 import { test } from '../support/suite.ts';
 import { SteppedPorts } from './stepped_ports.ts';
 
@@ -15,7 +17,7 @@ const VALUE = new Uint8Array(64 * 1024).fill(7);
 const NO_STATE = () => new Uint8Array(0);
 const keyOf = (n: number) => Buffer.from(`\u0001${String(n).padStart(6, '0')}`);
 
-async function createFixture(memtableSizeBytes: number) {
+async function createFixture(memtableSizeBytes: number, publisher?: MemtablePublisher) {
   const [ports, disk] = [new SteppedPorts(), new MemoryDisk()];
   const seen = { prefaults: [] as MemoryTail[], stops: 0, discarded: 0 };
   const runner = Object.assign(new InlineRunner({ disk }), {
@@ -25,7 +27,8 @@ async function createFixture(memtableSizeBytes: number) {
   const tree = await TablesTree.open({ disk, path: '/tree', ports, runner });
   const pool = new MemtablePool({ sizeBytes: memtableSizeBytes }, 3, () => seen.discarded++);
   const config = { memtableSizeBytes, maxFrozenMemtables: 2 };
-  const engine = new StorageEngine({ config, tree, ports, pool, retainsFlushed: true });
+  const recordCache = { limitBytes: 16 * MIB, mayGrow: () => true };
+  const engine = new StorageEngine({ config, tree, ports, pool, recordCache, publisher });
   let revision = 0;
   const write = async (mebibytes: number, msPerMebibyte: number): Promise<void> => {
     for (let n = 0; n < 16 * mebibytes; n++) {
@@ -72,29 +75,30 @@ test('does not prefault memtable memory when writes are slow', async () => {
   await engine.close();
 });
 
-test('frees the flushed memtable and the flush thread after 30 idle seconds, losing no data', async () => {
+test('frees the spare memtables and the flush thread after 30 idle seconds, losing no data', async () => {
   const { engine, pool, seen, write, wait } = await createFixture(MIB);
   for (let burst = 0; burst < 3; burst++) {
     await write(1, 10);
     await wait(IDLE_MS - 2000);
   }
   assert.equal([seen.discarded, seen.stops], [0, 0]);
-  const spareCount = 1 + pool.pooled;
+  const spareCount = pool.pooled;
+  assert.ok(spareCount > 0);
   await wait(5000);
-  assert.is(seen.discarded, spareCount, 'the retained memtable, and those in the pool');
+  assert.is(seen.discarded, spareCount);
   assert.ok(seen.stops > 0);
   await write(2, 10);
   for (let n = 1; n <= 80; n++) assert.is(Buffer.compare(engine.latest(keyOf(n))!.value, VALUE), 0);
   await engine.close();
 });
 
-test('keeps a flushed memtable in memory as long as reads hit it', async () => {
-  const { engine, seen, write, wait } = await createFixture(MIB);
+test('keeps the record cache as long as gets hit it', async () => {
+  const { engine, write, wait } = await createFixture(MIB);
   await write(1.25, 10);
   await wait(3 * IDLE_MS, () => engine.get(keyOf(1), Number.MAX_SAFE_INTEGER));
-  assert.is(seen.discarded, 0);
+  assert.ok(engine.cachedRecordBytes > VALUE.length);
   await wait(IDLE_MS + 3000, () => engine.get(keyOf(20), Number.MAX_SAFE_INTEGER));
-  assert.is(seen.discarded, 1, 'reads of the active memtable do not keep it');
+  assert.is(engine.cachedRecordBytes, 0, 'reads of the active memtable do not keep it');
   await engine.close();
 });
 
@@ -129,13 +133,18 @@ test('keeps no more spare memtables than its part when large values have overfil
   }
 });
 
-test('retains no flushed memtable that a large value has overfilled', async () => {
-  const { engine, pool, write } = await createFixture(MIB);
-  engine.put(keyOf(0), new Uint8Array(3 * MIB), 1, 1, 1, 0, 0, 0n, 0);
-  await write(1 / 16, 1);
-  await write(1 / 16, 1);
-  assert.is(pool.pooled, 1);
-  await engine.close();
+test('retains a flushed memtable only for reader threads, and none that a large value has overfilled', async () => {
+  for (const [hasThreads, valueMib, isRetained] of [
+    [true, 1, true],
+    [true, 3, false],
+    [false, 1, false],
+  ] as const) {
+    const { engine, write } = await createFixture(MIB, hasThreads ? new MemtablePublisher(1) : undefined);
+    engine.put(keyOf(0), new Uint8Array(valueMib * MIB), 1, 1, 1, 0, 0, 0n, 0);
+    await write(2 / 16, 1);
+    assert.is(isBorrowed(engine.latest(keyOf(0))!.value), isRetained);
+    await engine.close();
+  }
 });
 
 test('stalls entries while the stores of the process wait for memory', async () => {

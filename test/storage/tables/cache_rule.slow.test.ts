@@ -13,7 +13,7 @@ const [KEYS, VALUE_BYTES, FRAME_BYTES] = [160_000, 520, 2048];
 const HOT_KEYS = 3_000;
 const KEYS_OF_A_FLUSH = 20_000;
 
-test('grows for hot values and for ranges that are read often, but not for uniform reads', async () => {
+test('grows for ranges that are hot or read often, but not for uniform ones, and not for the values of gets', async () => {
   const settings = { blockCacheBytes: 1024 * MIB, cacheMayGrow: () => true, tableSizeBytes: 16 * MIB };
   const tree = await openTestTree({
     disk: new MemoryDisk(),
@@ -40,8 +40,12 @@ test('grows for hot values and for ranges that are read often, but not for unifo
     return { grownBytes: cacheBytes - before.cacheBytes, reads: cacheMisses - before.cacheMisses };
   };
 
-  // This fills the base size, and loads all blocks of keys.
-  await count(2 * KEYS, () => get(anyKey()));
+  // This loads all blocks of keys. The values of gets are left to the record cache.
+  await count(KEYS, () => get(anyKey()));
+  const ofGets = await count(HOT_KEYS, () => get(anyKey(10)));
+  assert.equal(ofGets, { grownBytes: 0, reads: HOT_KEYS });
+  // This fills the base size.
+  await count(KEYS, () => range(1));
   const { cacheBytes } = tree.cacheStats();
   assert.ok(
     cacheBytes > BASE_CACHE_BYTES - CACHE_STEP_BYTES && cacheBytes < 1.3 * BASE_CACHE_BYTES,
@@ -53,10 +57,10 @@ test('grows for hot values and for ranges that are read often, but not for unifo
     assert.ok(reads < KEYS, `${reads} reads: the keys stay cached`);
   }
 
-  const mixed = await count(40 * HOT_KEYS, () => get(anyKey(random() < 0.5 ? HOT_KEYS : KEYS)));
+  const mixed = await count(40 * HOT_KEYS, () => range(1, anyKey(random() < 0.5 ? HOT_KEYS : KEYS)));
   assert.ok(mixed.grownBytes < 1.2 * HOT_KEYS * FRAME_BYTES, `${mixed.grownBytes} bytes`);
-  await count(20 * HOT_KEYS, () => get(anyKey(HOT_KEYS)));
-  assert.equal(await count(5 * HOT_KEYS, () => get(anyKey(HOT_KEYS))), { grownBytes: 0, reads: 0 });
+  await count(20 * HOT_KEYS, () => range(1, anyKey(HOT_KEYS)));
+  assert.equal(await count(5 * HOT_KEYS, () => range(1, anyKey(HOT_KEYS))), { grownBytes: 0, reads: 0 });
 
   const starts = Array.from({ length: 500 }, () => anyKey());
   const pass = () =>

@@ -34,6 +34,7 @@ export class ReaderTables implements ReaderTree {
 
   addReader(): ReaderTreeSlot {
     const { memory } = this.#set;
+    this.#set.loadAllEntries();
     const slot = memory.addReader();
     this.#readers.set(slot.reader, { slot, seen: this.#fillRequestCount(slot) });
     this.#timer ??= this.#timers.every(FILL_POLL_MS, () => {

@@ -6,7 +6,8 @@
  * the tree's thread fills the cache, so the reader posts a fill request.
  *
  * The reader defers to the tree's thread if a block exceeds the scratch area, if a table file has been
- * deleted, if the memory grows during the lookup, or if it finds damage, which that thread must report.
+ * deleted, if a value table's index is not loaded, if the memory grows during the lookup, or if it finds
+ * damage, which that thread must report.
  *
  * Invariants:
  * - All code inside an epoch is synchronous.
