@@ -10,6 +10,7 @@
 /** Below this share of the limit, V8 decides alone. */
 const START_SHARE = 1 / 5;
 const STEP_SHARE = 1 / 16;
+const YOUNG_STEP_BYTES = 8 * 1024 * 1024;
 const BUSY_CHECK_MS = 5;
 const IDLE_CHECK_MS = 200;
 
@@ -22,7 +23,21 @@ interface BufferHeap {
 type After = (delayMs: number, run: () => void) => void;
 
 export function collectBuffers(heap: BufferHeap, limitBytes: number, after: After): void {
-  collectAbove(() => limitBytes * START_SHARE, heap.bufferBytes, heap.collect, limitBytes, after);
+  collectAbove(
+    () => limitBytes * START_SHARE,
+    heap.bufferBytes,
+    heap.collect,
+    limitBytes * STEP_SHARE,
+    after,
+  );
+}
+
+/**
+ * Frees short-lived buffers by collecting the young generation, which `heap.collect` must do. Large requests
+ * allocate too few objects for V8 to do that, so it would run a full collection several times a second.
+ */
+export function collectYoungBuffers(heap: BufferHeap, after: After): void {
+  collectAbove(() => 0, heap.bufferBytes, heap.collect, YOUNG_STEP_BYTES, after);
 }
 
 interface ObjectHeap {
@@ -36,14 +51,14 @@ interface ObjectHeap {
 /** Collects halfway between the live objects and the heap's limit, as V8 does at the latest. */
 export function collectObjects(heap: ObjectHeap, limitBytes: number, after: After): void {
   const halfway = (liveBytes: number): number => (liveBytes + heap.limitBytes) / 2;
-  collectAbove(halfway, heap.usedBytes, heap.collect, limitBytes, after);
+  collectAbove(halfway, heap.usedBytes, heap.collect, limitBytes * STEP_SHARE, after);
 }
 
 function collectAbove(
   startBytes: (liveBytes: number) => number,
   measure: () => number,
   collect: () => void,
-  limitBytes: number,
+  stepBytes: number,
   after: After,
 ): void {
   /** The lowest size since the last collection, which frees its buffers in the background. */
@@ -53,11 +68,11 @@ function collectAbove(
   const check = (): void => {
     const bytes = measure();
     lowestBytes = Math.min(lowestBytes, bytes);
-    if (bytes > Math.max(startBytes(lowestBytes), lowestBytes + limitBytes * STEP_SHARE)) {
+    if (bytes > Math.max(startBytes(lowestBytes), lowestBytes + stepBytes)) {
       collect();
       lowestBytes = measure();
     }
-    const isBusy = Math.abs(bytes - lastBytes) > (limitBytes * STEP_SHARE) / 8;
+    const isBusy = Math.abs(bytes - lastBytes) > stepBytes / 8;
     delayMs = isBusy ? BUSY_CHECK_MS : Math.min(IDLE_CHECK_MS, delayMs + BUSY_CHECK_MS);
     lastBytes = bytes;
     after(delayMs, check);

@@ -1,6 +1,6 @@
 /** Tests the bounds on concurrent reads and on the garbage of buffers. */
 import * as assert from 'uvu/assert';
-import { collectBuffers, collectObjects } from '../../src/cli/buffer_collector.ts';
+import { collectBuffers, collectObjects, collectYoungBuffers } from '../../src/cli/buffer_collector.ts';
 import { ByteSemaphore } from '../../src/foundation/byte_semaphore.ts';
 import { test } from '../support/suite.ts';
 import { turns } from '../support/waiting.ts';
@@ -42,6 +42,23 @@ test('collects when buffers exceed a fifth of the limit, but not again for those
     check();
     assert.is(collections, step[2]);
   }
+});
+
+test('collects the young generation for each 8 MiB of new buffers, and polls often only while they grow', () => {
+  let [bytes, collections, delayMs] = [0, 0, 0];
+  let check = (): void => undefined;
+  const collect = (): void => {
+    bytes = 0;
+    collections++;
+  };
+  collectYoungBuffers({ bufferBytes: () => bytes, collect }, (ms, run) => ([delayMs, check] = [ms, run]));
+  for (let step = 0; step < 30; step++) {
+    bytes += 3 * 2 ** 20;
+    check();
+  }
+  assert.equal([collections, delayMs], [10, 5]);
+  for (let step = 0; step < 50; step++) check();
+  assert.equal([collections, delayMs], [10, 200]);
 });
 
 test('collects halfway between the live objects and the real limit of the heap', () => {

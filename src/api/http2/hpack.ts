@@ -3,6 +3,7 @@
  * encoder.
  */
 
+import { lazy } from '../../foundation/lazy.ts';
 import type { ByteOutput } from './byte_output.ts';
 import { Http2Error, REASON } from './frames.ts';
 
@@ -120,7 +121,7 @@ interface Machine {
 
 const NO_SYMBOL = -1;
 const FAILED = 0xffff;
-const machine = buildMachine();
+const machine = lazy(buildMachine);
 
 /**
  * Builds the code tree with two slots per inner node. A slot holds an inner node's number (from 1), or
@@ -198,7 +199,7 @@ export function maxDecodedBytes(encodedBytes: number): number {
  * @throws Http2Error COMPRESSION_ERROR
  */
 export function decodeHuffman(bytes: Uint8Array, start: number, end: number, target: Uint8Array): number {
-  const { next, symbol, mayEnd } = machine;
+  const { next, symbol, mayEnd } = machine();
   let state = 0;
   let written = 0;
   for (let at = start; at < end; at++) {

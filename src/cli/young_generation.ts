@@ -1,0 +1,28 @@
+/**
+ * Bounds the young generation of a process that runs a node and nothing else. Node 24 lets each of its halves
+ * reach 64 MiB, and dead buffers wait as long for their collection.
+ *
+ * V8 reads that limit only when it starts, so the process replaces itself and keeps its ID.
+ */
+import { memoryLimit } from '../storage/memory_limit.ts';
+
+const MAX_SEMI_SPACE_MIB = 8;
+const BYTES_PER_SEMI_SPACE_MIB = 256 * 1024 * 1024;
+/** The operator has sized the heap, or a second start would disturb a debugger or lack the permission. */
+const OWN_FLAGS = /semi.space|heap.size|--inspect|--permission/;
+/** Only the three standard descriptors survive, so `--config <(command)` would find no file. */
+const INHERITED_FILE = /\/(dev|proc\/self)\/fd\//;
+
+export const semiSpaceFlag = (limitBytes: number): string =>
+  `--max-semi-space-size=${Math.max(1, Math.min(MAX_SEMI_SPACE_MIB, Math.floor(limitBytes / BYTES_PER_SEMI_SPACE_MIB)))}`;
+
+/** Returns only if the process stays as it is: also on Windows, before Node 22.15, and under `fork`. */
+export function restartWithSmallYoungGeneration(): void {
+  const { argv, env, execArgv, execPath } = process;
+  const execve: unknown = Reflect.get(process, 'execve');
+  const isNode = !('Bun' in globalThis || 'Deno' in globalThis);
+  if (typeof execve !== 'function' || !isNode || process.platform === 'win32' || 'send' in process) return;
+  if (OWN_FLAGS.test(`${env['NODE_OPTIONS']} ${execArgv}`)) return;
+  if (INHERITED_FILE.test(`${argv} ${execArgv} ${Object.values(env)}`)) return;
+  execve(execPath, [execPath, semiSpaceFlag(memoryLimit().limitBytes), ...execArgv, ...argv.slice(1)], env);
+}
