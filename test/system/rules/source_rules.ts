@@ -32,6 +32,7 @@ const ENVIRONMENT =
 
 /** For loading WebAssembly, for hashing, and for the contexts of handlers. */
 const HARMLESS_MODULES = new Set([
+  'node:buffer',
   'node:zlib',
   'node:fs',
   'node:path',
