@@ -4,6 +4,7 @@ import { PARTS, parsePart, parseSnapshot } from '../../src/backup/archive/archiv
 import { OF_TARGET } from '../../src/backup/archive/archive_target.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { type ClusterLab, WAIT_MS, withLab } from '../node/cluster_lab.ts';
+import { SteppedPorts } from '../storage/stepped_ports.ts';
 import { failureOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { useVirtualTime } from '../support/virtual_time.ts';
@@ -63,6 +64,36 @@ test('fails when it stops with entries that it could not archive, and its succes
     target.outageError = undefined;
     assert.ok(claimsSuccess(await archiveOnce(target, source)));
     assert.equal((await restoreKeys(target)).keys, ['late']);
+  });
+});
+
+test('takes its first snapshot and fetches new entries without a pause when it is hurried', async () => {
+  await withLab(1, async (lab) => {
+    // No timer of this archiver fires.
+    const ports = new SteppedPorts();
+    const source = new LabSource(lab);
+    const page = source.page.bind(source);
+    let fetchedFrom = 0;
+    source.page = (request, signal) => {
+      if (request.maxBytes > 1) fetchedFrom = request.from;
+      return page({ ...request, waitMs: 0 }, signal);
+    };
+    const running = startArchiver(new MemoryTarget(), source, { ports });
+    const hurryUntil = (isDone: () => boolean): Promise<void> =>
+      until(
+        () => {
+          running.archiver.hurry();
+          return isDone();
+        },
+        'the hurried archiver',
+        WAIT_MS,
+      );
+    await hurryUntil(() => !!running.archiver.progress?.snapshotIndex);
+    const before = fetchedFrom;
+    await put(lab, ['late']);
+    await hurryUntil(() => fetchedFrom > before);
+    await running.stop();
+    assert.ok(claimsSuccess(running));
   });
 });
 

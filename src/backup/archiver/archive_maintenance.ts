@@ -12,7 +12,7 @@ import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { withoutKeyNames } from '../../foundation/salvage_advice.ts';
-import { InterruptibleSleep, sleep } from '../../foundation/sleep.ts';
+import { InterruptibleSleep } from '../../foundation/sleep.ts';
 import { EMPTY_LINEAGE } from '../../wire/messages/lineage.ts';
 import {
   type ArchivedSnapshot,
@@ -334,7 +334,7 @@ export class ArchiveMaintenance {
   ): Promise<void> {
     const copier = this.#copier;
     while (copier.open === open && open.tail.termOf(index) === 0 && !signal.aborted)
-      await sleep(this.#options.ports, CONFIRM_POLL_MS, signal);
+      await this.#pause.start(CONFIRM_POLL_MS);
     if (signal.aborted) throw new KvError('CANCELLED', 'the archiver is stopping');
     const { clusterId } = open;
     const own = new HistoryAnchor({

@@ -12,7 +12,7 @@
  */
 
 import { KvError } from '../../foundation/errors.ts';
-import { sleep } from '../../foundation/sleep.ts';
+import { InterruptibleSleep, sleep } from '../../foundation/sleep.ts';
 import type { LogPage } from '../../wire/client/log_page_codec.ts';
 import type { ArchiveProgress } from '../archive/archive_lease.ts';
 import { isOfTarget } from '../archive/archive_target.ts';
@@ -56,6 +56,7 @@ export class ArchiveSession implements LogCopier {
   readonly #audit: ArchiveAudit;
   readonly #maintenance: ArchiveMaintenance;
   readonly #stopping = new AbortController();
+  readonly #batchDelay: InterruptibleSleep;
   #open: OpenGeneration | undefined;
   /** Set when the cluster does not continue the open generation. */
   #mismatch: Verdict | undefined;
@@ -73,6 +74,7 @@ export class ArchiveSession implements LogCopier {
 
   constructor(options: SessionOptions) {
     this.#options = options;
+    this.#batchDelay = new InterruptibleSleep(options.ports.timers);
     this.#audit = new ArchiveAudit(options);
     this.#maintenance = new ArchiveMaintenance(options, this, this.#audit);
   }
@@ -103,8 +105,12 @@ export class ArchiveSession implements LogCopier {
     return this.#targetProblem || (this.isRestorable ? '' : this.#maintenance.snapshotProblem);
   }
 
-  /** As `ArchiveMaintenance.hurry`. False while the log cannot be copied: a snapshot waits for that. */
+  /**
+   * As `ArchiveMaintenance.hurry`, and fetches the next page now. False while the log cannot be copied: a
+   * snapshot waits for that.
+   */
   hurry(): boolean {
+    this.#batchDelay.interrupt();
     return this.#targetProblem === '' && this.#sourceProblem === '' && this.#maintenance.hurry();
   }
 
@@ -123,7 +129,10 @@ export class ArchiveSession implements LogCopier {
    * @throws KvError on a failure that retrying cannot fix
    */
   async run(signal: AbortSignal): Promise<void> {
-    const stop = (): void => this.#stopping.abort();
+    const stop = (): void => {
+      this.#stopping.abort();
+      this.#batchDelay.close();
+    };
     signal.addEventListener('abort', stop);
     if (signal.aborted) stop();
     const maintenance = this.#maintenance.run(this.#stopping.signal);
@@ -174,7 +183,7 @@ export class ArchiveSession implements LogCopier {
     const sizeBytes = page.entries.reduce((sum, { data }) => sum + data.length, 0);
     if (isFull) await sleep(ports, Math.max(1, waitMs), signal);
     else if (sizeBytes < SMALL_PAGE_BYTES)
-      await sleep(ports, Math.min(BATCH_DELAY_MS, Math.max(1, dueMs)), signal);
+      await this.#batchDelay.start(Math.min(BATCH_DELAY_MS, Math.max(1, dueMs)));
   }
 
   #fetch(from: number, maxBytes: number, waitMs: number): Promise<LogPage> {
