@@ -13,6 +13,7 @@ import { userKey } from '../kv/model/keyspace.ts';
 import type { AnswerOf } from '../service/calls.ts';
 import { decodeCommand } from '../wire/commands/command_codec.ts';
 import type { GetRequest, RangeRequest, ScanPageRequest } from '../wire/messages/messages.ts';
+import { getMany } from './requests/get_many.ts';
 import type { Channel, ChannelOptions } from './types/channel.ts';
 
 /** Longer keys are truncated in span attributes. */
@@ -89,10 +90,12 @@ export function firstKeyOf(request: RequestOf<'get' | 'scan' | 'range'>): Uint8A
  */
 export function tracedChannel(channel: Channel, tracer: Tracer | undefined): Channel {
   if (tracer === undefined) return channel;
-  return interceptChannel(channel, (name, request: RequestOf<KeyCall>, options, call, decoded) => {
-    const { name: operation, key } = isBytes(request)
-      ? describeCommand(decoded ?? decodeCommand(request))
-      : { name, key: firstKeyOf(request) };
+  const traced = <T extends object>(
+    operation: string,
+    key: Uint8Array | undefined,
+    options: ChannelOptions,
+    call: (options: ChannelOptions) => MaybePromise<T>,
+  ): MaybePromise<T> => {
     const attributes: Attributes = {
       'db.system.name': 'kvorum',
       'db.operation.name': operation,
@@ -120,6 +123,15 @@ export function tracedChannel(channel: Channel, tracer: Tracer | undefined): Cha
       span.end(errorCodeOf(error));
       throw error;
     }
+  };
+  const around: Interceptor = (name, request: RequestOf<KeyCall>, options, call, decoded) => {
+    if (!isBytes(request)) return traced(name, firstKeyOf(request), options, call);
+    const { name: operation, key } = describeCommand(decoded ?? decodeCommand(request));
+    return traced(operation, key, options, call);
+  };
+  return interceptChannel(channel, around, {
+    getMany: async (request, options) =>
+      traced('getMany', request.keys[0], options, (given) => getMany(channel, request, given)),
   });
 }
 

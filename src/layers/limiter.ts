@@ -12,12 +12,12 @@
  */
 
 import { internalsOf } from '../client/internals.ts';
+import { KeyRequest } from '../client/requests/get_many.ts';
 import { checkKey, flatKey, storedKeyOf } from '../client/requests/key_range.ts';
 import { KnownOptions } from '../client/requests/known_options.ts';
 import { CALL, wholeFrom } from '../client/requests/option_names.ts';
 import { readOptionsOf } from '../client/requests/ranges.ts';
 import { isTuple } from '../client/requests/tuples.ts';
-import { KeyRequest } from '../client/store_reads.ts';
 import { StoreTime } from '../client/store_time.ts';
 import { nameOf } from '../client/transactions/write_buffer.ts';
 import type { AnyKey, CallOptions, Store } from '../client/types/store_types.ts';

@@ -18,11 +18,13 @@ const { lab } = useStores();
 async function tripsOf(work: () => Promise<unknown>): Promise<number> {
   const { channel } = internalsOf(lab.client).core;
   let answered = 0;
-  const methods = (['get', 'scan', 'range', 'write'] as const).map((name) => [name, channel[name]] as const);
+  const methods = (['get', 'getMany', 'scan', 'range', 'write'] as const).map(
+    (name) => [name, channel[name]] as const,
+  );
   for (const [name, method] of methods)
     Reflect.set(channel, name, async (...args: unknown[]) => {
       const trip = answered + 1;
-      const answer = await Reflect.apply(method, channel, args);
+      const answer = await Reflect.apply(method!, channel, args);
       // The answers of one trip arrive together.
       await new Promise((resolve) => setTimeout(resolve, 20));
       answered = Math.max(answered, trip);

@@ -7,7 +7,7 @@
  * `get('a')` returns first at revision 7 and `get('b')` then returns at 9, `b` is read again at 7, unless its
  * record shows that it was last modified at or before 7.
  *
- * Invariant: every result of `get` and `scan` is valid at the revision that the first response has fixed.
+ * Invariant: every result but that of `latest` is valid at the revision that the first response has fixed.
  */
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import type {
@@ -16,19 +16,25 @@ import type {
   ScanPageRequest,
   ScanPageResponse,
 } from '../../wire/messages/messages.ts';
-import type { StoreCore } from '../store_core.ts';
-import { KeyRequest } from '../store_reads.ts';
+import { getMany, KeyRequest } from '../requests/get_many.ts';
+import { type StoreCore, TRANSIENT } from '../store_core.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 
 export const LATEST: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
 /** Adds the transaction's abort signal and remaining timeout to the options of one read. */
 export type CallOptionsOf = (own?: ChannelOptions) => ChannelOptions;
 
+interface Versioned {
+  readonly revision: number;
+  readonly record?: StoredRecord | undefined;
+}
+
 export class Snapshot {
   /** The options for a read at the snapshot's revision. Undefined until the first response has fixed it. */
   at: ReadOptions | undefined;
   readonly #core: StoreCore;
   readonly callOptions: CallOptionsOf;
+  #gathered: { at: ReadOptions; keys: Uint8Array[]; responses: Promise<GetResponse[]> } | undefined;
 
   constructor(core: StoreCore, callOptions: CallOptionsOf, at?: ReadOptions) {
     this.#core = core;
@@ -42,7 +48,38 @@ export class Snapshot {
   }
 
   #get(key: Uint8Array, at: ReadOptions, options?: ChannelOptions): MaybePromise<GetResponse> {
-    return this.#core.channel.get(new KeyRequest(key, at), this.callOptions(options));
+    const { channel, isRemote } = this.#core;
+    if (options === TRANSIENT && isRemote && channel.getMany !== undefined) return this.#gather(key, at);
+    return channel.get(new KeyRequest(key, at), this.callOptions(options));
+  }
+
+  /** Sends the reads that a layer starts together, such as those of a batch of records, in one request. */
+  #gather(key: Uint8Array, at: ReadOptions): Promise<GetResponse> {
+    if (this.#gathered?.at !== at) {
+      const keys: Uint8Array[] = [];
+      const responses = Promise.resolve().then(() => {
+        this.#gathered = undefined;
+        return getMany(this.#core.channel, { ...at, keys }, this.callOptions(TRANSIENT));
+      });
+      this.#gathered = { at, keys, responses };
+    }
+    const position = this.#gathered.keys.push(key) - 1;
+    return this.#gathered.responses.then((all) => all[position]!);
+  }
+
+  async getMany(keys: readonly Uint8Array[], options?: ChannelOptions): Promise<GetResponse[]> {
+    const read = (at: ReadOptions, some: readonly Uint8Array[]): Promise<GetResponse[]> =>
+      getMany(this.#core.channel, { ...at, keys: some }, this.callOptions(options));
+    if (this.at !== undefined) return read(this.at, keys);
+    const responses = await read(LATEST, keys);
+    const others = [...keys.keys()].filter((at) => !this.#holds(responses[at]!));
+    if (others.length === 0) return responses;
+    const again = await read(
+      this.at!,
+      others.map((at) => keys[at]!),
+    );
+    for (const [i, at] of others.entries()) responses[at] = again[i]!;
+    return responses;
   }
 
   scan(request: ScanPageRequest, options?: ChannelOptions): MaybePromise<ScanPageResponse> {
@@ -65,17 +102,16 @@ export class Snapshot {
     return (await this.latest(key)) === undefined;
   }
 
-  #first<R extends { readonly revision: number; readonly record?: StoredRecord | undefined }>(
-    read: (at: ReadOptions) => MaybePromise<R>,
-  ): MaybePromise<R> {
-    const fix = (response: R): MaybePromise<R> => {
-      const { revision, record } = response;
-      this.#core.observeRevision(revision);
-      this.at ??= { level: 'sequential', revision, minRevision: revision };
-      const own = this.at.revision;
-      const holds = revision === own || (revision > own && record !== undefined && record.modRevision <= own);
-      return holds ? response : read(this.at);
-    };
+  /** Returns whether a response to a latest read is valid at the snapshot. The first fixes the snapshot. */
+  #holds({ revision, record }: Versioned): boolean {
+    this.#core.observeRevision(revision);
+    this.at ??= { level: 'sequential', revision, minRevision: revision };
+    const own = this.at.revision;
+    return revision === own || (revision > own && record !== undefined && record.modRevision <= own);
+  }
+
+  #first<R extends Versioned>(read: (at: ReadOptions) => MaybePromise<R>): MaybePromise<R> {
+    const fix = (response: R): MaybePromise<R> => (this.#holds(response) ? response : read(this.at!));
     const response = read(LATEST);
     return response instanceof Promise ? response.then(fix) : fix(response);
   }

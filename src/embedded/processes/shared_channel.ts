@@ -8,6 +8,7 @@
  * - Watches that were opened through the socket stay there.
  */
 
+import { getMany } from '../../client/requests/get_many.ts';
 import type { CallByName, Channel, ChannelOptions } from '../../client/types/channel.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
@@ -74,6 +75,7 @@ export class SharedChannel implements Channel {
 
   readonly call: CallByName = (name, args, options) => this.#target.call(name, args, options);
   readonly get: Channel['get'] = (request, options) => this.#target.get(request, options);
+  readonly getMany: Channel['getMany'] = (request, options) => getMany(this.#target, request, options);
   readonly scan: Channel['scan'] = (request, options) => this.#target.scan(request, options);
   readonly range: Channel['range'] = (request, options) => this.#target.range(request, options);
   readonly watch: Channel['watch'] = (request, options) => this.#target.watch(request, options);
