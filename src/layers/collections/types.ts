@@ -274,7 +274,7 @@ export interface Collection<
   ): Promise<MigrateResult>;
   /** Yields the changes of records after this call, as `Store.watch` does. */
   watch(options?: RecordWatchOptions): AsyncIterable<RecordEvent<Out, RecordId>>;
-  /** Deletes the records in batches, and keeps the indexes. */
+  /** Deletes the records, many in batches, and keeps the indexes. */
   clear(options?: IdBounds & CallOptions): Promise<{ readonly deleted: number }>;
   /** Deletes the records, the indexes and what is known of migrations. */
   drop(options?: CallOptions): Promise<{ readonly deleted: number }>;
