@@ -2,7 +2,6 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { promisify } from 'node:util';
 import type { ClassicLevel } from 'classic-level';
 import type { SessionData, Store as SessionStore } from 'express-session';
 import type { Keyv } from 'keyv';
@@ -254,11 +253,14 @@ function adapterRows(
   const text = randomText(scaled(place, 100));
   const set = (n: number) => cache.set(keyOf(n), { text }, HOUR_MS).then(must);
   const cookie = () => ({ originalMaxAge: HOUR_MS, expires: new Date(Date.now() + HOUR_MS) });
-  const [load, save, touch] = [
-    promisify(sessions.get.bind(sessions)),
-    promisify(sessions.set.bind(sessions)),
-    promisify(sessions.touch!.bind(sessions)),
-  ];
+  // One of the stores also returns a promise, of which `promisify` would warn at each call.
+  type Done<T> = (error: unknown, result?: T) => void;
+  const called = <T>(call: (done: Done<T>) => unknown): Promise<T | undefined> =>
+    new Promise((resolve, reject) => call((error, result) => (error ? reject(error) : resolve(result))));
+  const load = (id: string) => called<SessionData | null>((done) => sessions.get(id, done));
+  const save = (id: string, session: SessionData) => called((done) => sessions.set(id, session, done));
+  const touch = (id: string, session: SessionData) =>
+    called((done) => sessions.touch!(id, session, done as () => void));
   const [allowing, refusing] = [limiterOf(1e9), limiterOf(1)];
   return {
     [`keyv set, by ${CALLERS}`]: after(set, set),
