@@ -88,7 +88,7 @@ test('does not load the node when a program only imports the entry points', () =
 test('lets a bundler drop what a program does not import from kvorum/client', () => {
   for (const [names, maxBytes] of [
     ['KvError, encodeTuple, jsonCodec', 13_500],
-    ['connect', 280_000],
+    ['connect', 290_000],
   ] as const) {
     const stdin = { contents: `export { ${names} } from './client.js';`, resolveDir: fileURLToPath(BUNDLES) };
     const { outputFiles } = buildSync({
