@@ -112,7 +112,7 @@ function isSuperseded(table: u32, entry: u32, revision: f64): bool {
 
 /** Returns the first entry from `entry` on, in merge direction, that is not superseded. Steps double. */
 function skipSuperseded(table: u32, entry: u32, revision: f64): u32 {
-  for (let step = ENTRY_BYTES; isSuperseded(table, entry, revision); ) {
+  for (let step = ENTRY_BYTES; isSuperseded(table, entry, revision);) {
     const far = reverse ? entry - step : entry + step;
     if (isSuperseded(table, far, revision) && haveSameSeparator(table, entry, far)) {
       entry = far;

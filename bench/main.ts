@@ -99,7 +99,6 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --loaded-keys N          steady: keys of overwrite-large (2000000); aged: keys (1500000)
   --checkout DIR           steady, aged, breadth: measure the build of another checkout as kvorum
   --rate N                 steady: calls a second of fixed-rate (2000)
-  --rocksdb-node PATH      engine, steady: the Node that runs RocksDB (the first that loads it)
   --kills N                failover: how often the leader is killed (50; at most 9 beside etcd)
 
 Example: npm run bench -- cluster --etcd`;
@@ -146,7 +145,6 @@ function parse(): Arguments {
       'loaded-keys': { type: 'string' },
       checkout: { type: 'string' },
       system: { type: 'string', multiple: true, default: [] },
-      'rocksdb-node': { type: 'string' },
       compare: { type: 'string' },
       tree: { type: 'string' },
       scale: { type: 'string', default: '1' },
@@ -196,7 +194,6 @@ function parse(): Arguments {
           ? undefined
           : Math.ceil(parsePositive('loaded-keys', values['loaded-keys'])),
       systems: values.system,
-      rocksDbNode: values['rocksdb-node'],
       kills: Math.ceil(parsePositive('kills', values.kills)),
       keys: Math.ceil(parsePositive('keys', values.keys)),
       largeKeys: Math.ceil(parsePositive('large-keys', values['large-keys'])),

@@ -1,9 +1,9 @@
 /**
- * Starts the build (build.ts) with this program's arguments. It is JavaScript, because Node 20 cannot run
- * TypeScript, and it needs no package, because npm packs or links a clone without installing any.
+ * Starts the build (build.ts) with this program's arguments. It needs no package, because npm packs or links a
+ * clone without installing any.
  */
 import { spawnSync } from 'node:child_process';
-import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
 process.chdir(fileURLToPath(new URL('..', import.meta.url)));
@@ -26,15 +26,4 @@ if (!existsSync('node_modules/esbuild') || existsSync(INSTALLING)) {
   rmSync(INSTALLING);
 }
 
-const { build } = await import('esbuild');
-const outfile = `build/build.${process.pid}.mjs`;
-await build({
-  entryPoints: ['scripts/build.ts'],
-  outfile,
-  bundle: true,
-  packages: 'external',
-  platform: 'node',
-  format: 'esm',
-});
-renameSync(outfile, 'build/build.mjs');
-await import('../build/build.mjs');
+await import('./build.ts');

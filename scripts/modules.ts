@@ -45,7 +45,7 @@ export async function stripTypes(folders: readonly string[]): Promise<string[]> 
     outbase: '.',
     outdir: 'build',
     absWorkingDir: process.cwd(),
-    target: 'es2023',
+    target: 'node26',
     sourcemap: true,
     sourcesContent: false,
     legalComments: 'inline',

@@ -47,9 +47,15 @@ export const wasm: Step = {
   },
 };
 
+/** Not a literal in the import, because the compiler's declarations replace the type of `console`. */
+const COMPILER = 'assemblyscript/asc';
+interface Compiler {
+  main(args: string[]): Promise<{ error: Error | null; stderr: { toString(): string } }>;
+}
+
 export async function compile(entry: string, output: string, ...flags: string[]): Promise<void> {
   // Loading the compiler takes longer than a build that has nothing to do.
-  const asc = await import('assemblyscript/asc');
+  const asc: Compiler = await import(COMPILER);
   const { error, stderr } = await asc.main([entry, '--outFile', output, ...FLAGS, ...flags]);
   if (error) throw new Error(`asc failed: ${error.message}\n${stderr.toString()}`);
 }

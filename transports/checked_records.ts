@@ -54,7 +54,7 @@ export class RecordEncoder {
   }
 
   #take(payload: Uint8Array): void {
-    for (let at = 0; at < payload.length; ) {
+    for (let at = 0; at < payload.length;) {
       const first = this.#queue[this.#head]!;
       const length = Math.min(first.length, payload.length - at);
       payload.set(length === first.length ? first : first.subarray(0, length), at);
@@ -82,7 +82,7 @@ export class RecordDecoder {
    * @throws KvError PROTOCOL, after which the decoder must not be used
    */
   push(chunk: Uint8Array, onPayload: (payload: Uint8Array) => void): void {
-    for (let at = 0; at < chunk.length; ) {
+    for (let at = 0; at < chunk.length;) {
       const target = this.#target;
       const piece = chunk.subarray(at, at + target.length - this.#filledBytes);
       target.set(piece, this.#filledBytes);

@@ -21,7 +21,6 @@ jobs:
       fail-fast: false
       matrix:
         system: [macos-latest, windows-latest]
-        node: [20, 26]
     runs-on: ${{ matrix.system }}
     timeout-minutes: 30
     defaults:
@@ -31,7 +30,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with:
-          node-version: ${{ matrix.node }}
+          node-version: 26
           cache: npm
       - run: npm ci
       - run: npm run test:quick

@@ -17,9 +17,9 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     # .ci/run installs Debian 12's packages as root. Tests mount small disks and create network namespaces,
-    # and wait for killed processes to be reaped. RocksDB's tests need Node 20, and .ci/run installs Node 26.
+    # and wait for killed processes to be reaped.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4

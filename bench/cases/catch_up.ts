@@ -86,7 +86,7 @@ async function phase(name: string, isOver: (nodes: NodeStatus[], ms: number) => 
   const before = { ...totals };
   const startedMs = performance.now();
   let longestMs = 0;
-  for (let over = false; !over; ) {
+  for (let over = false; !over;) {
     const { puts } = totals;
     const polledMs = performance.now();
     await sleep(POLL_MS);

@@ -69,8 +69,8 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
 
 async function measureEmbedded(emit: Emit, options: BenchOptions): Promise<void> {
   const sections = [
-    await runSection('small', ['kvorum', 'lmdb', 'floor'], undefined, options),
-    await runSection('threads', ['kvorum', 'floor'], undefined, options, [MIXED]),
+    await runSection('small', ['kvorum', 'lmdb', 'floor'], options),
+    await runSection('threads', ['kvorum', 'floor'], options, [MIXED]),
   ];
   const failures = sections.flatMap((section) => section.failures);
   if (failures.length > 0) throw new Error(failures.join('\n'));

@@ -84,11 +84,11 @@ async function pauseOfKill(cluster: Cluster): Promise<number> {
   try {
     const leader = await eventually(TIMEOUT_MS, () => leaderOf(cluster));
     // The kill falls at a random point between two heartbeats.
-    for (const endMs = performance.now() + 1_000 + 200 * Math.random(); performance.now() < endMs; )
+    for (const endMs = performance.now() + 1_000 + 200 * Math.random(); performance.now() < endMs;)
       await put();
     process.kill(leader, 'SIGKILL');
     let [lastMs, longestMs] = [performance.now(), 0];
-    for (let acks = 0; acks < ACKS_AFTER_KILL; ) {
+    for (let acks = 0; acks < ACKS_AFTER_KILL;) {
       const error = await put();
       const nowMs = performance.now();
       longestMs = Math.max(longestMs, nowMs - lastMs);

@@ -57,7 +57,7 @@ export class GrpcConnection {
   private constructor(socket: Socket, authority: string) {
     this.#socket = socket;
     this.#authority = authority;
-    socket.on('data', (chunk) => this.#receive(chunk));
+    socket.on('data', (chunk: Buffer) => this.#receive(chunk));
     socket.on('error', (error) => this.#failAll(error));
     socket.on('close', () => this.#failAll(new Error('etcd: the connection closed')));
     this.#out.bytes(PREFACE);

@@ -77,14 +77,8 @@ export function startChild(command: string, args: readonly string[], logFile: st
 }
 
 /** Forks a Node program with an IPC channel. Its output goes to this process's standard error. */
-export function forkChild(
-  program: string,
-  args: readonly string[],
-  execPath = process.execPath,
-): ChildProcess {
-  // Another Node may not read this one's serialization.
-  const serialization = execPath === process.execPath ? 'advanced' : 'json';
-  const child = fork(program, args, { execPath, stdio: ['ignore', 2, 2, 'ipc'], serialization });
+export function forkChild(program: string, args: readonly string[]): ChildProcess {
+  const child = fork(program, args, { stdio: ['ignore', 2, 2, 'ipc'], serialization: 'advanced' });
   return track(child);
 }
 

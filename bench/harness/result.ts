@@ -93,8 +93,6 @@ export interface BenchOptions {
   readonly checkout: string | undefined;
   /** The systems of those three. Empty means the usual ones. */
   readonly systems: readonly string[];
-  /** The Node that runs RocksDB. Undefined means the first that loads it. */
-  readonly rocksDbNode: string | undefined;
   /** A fresh directory for data, on the disk that every peer uses; removed at the end. */
   readonly directory: string;
   /** Prints an informational line, such as the reason for a skip. */

@@ -13,7 +13,7 @@ import { realPorts } from '../foundation/real_ports.ts';
 
 const SDK = '@opentelemetry/sdk-node';
 const API = '@opentelemetry/api';
-const INSTALL = `npm install ${API}@^1.9 ${SDK}@~0.223.2`;
+const INSTALL = `npm install ${API}@~1.10 ${SDK}@~0.303.0`;
 /** The longest that an unreachable collector can delay shutdown. */
 const FLUSH_TIMEOUT_MS = 2_000;
 

@@ -1,5 +1,5 @@
 /**
- * Bounds the young generation of a process that runs a node and nothing else. Node 24 lets each of its halves
+ * Bounds the young generation of a process that runs a node and nothing else. Node lets each of its halves
  * reach 64 MiB, and dead buffers wait as long for their collection.
  *
  * V8 reads that limit only when it starts, so the process replaces itself and keeps its ID.
@@ -16,12 +16,11 @@ const INHERITED_FILE = /\/(dev|proc\/self)\/fd\//;
 export const semiSpaceFlag = (limitBytes: number): string =>
   `--max-semi-space-size=${Math.max(1, Math.min(MAX_SEMI_SPACE_MIB, Math.floor(limitBytes / BYTES_PER_SEMI_SPACE_MIB)))}`;
 
-/** Returns only if the process stays as it is: also on Windows, before Node 22.15, and under `fork`. */
+/** Returns only if the process stays as it is: also on Windows, and under `fork`. */
 export function restartWithSmallYoungGeneration(): void {
-  const { argv, env, execArgv, execPath } = process;
-  const execve: unknown = Reflect.get(process, 'execve');
+  const { argv, env, execArgv, execPath, execve } = process;
   const isNode = !('Bun' in globalThis || 'Deno' in globalThis);
-  if (typeof execve !== 'function' || !isNode || process.platform === 'win32' || 'send' in process) return;
+  if (execve === undefined || !isNode || process.platform === 'win32' || 'send' in process) return;
   if (OWN_FLAGS.test(`${env['NODE_OPTIONS']} ${execArgv}`)) return;
   if (INHERITED_FILE.test(`${argv} ${execArgv} ${Object.values(env)}`)) return;
   execve(execPath, [execPath, semiSpaceFlag(memoryLimit().limitBytes), ...execArgv, ...argv.slice(1)], env);

@@ -1,6 +1,6 @@
 /**
- * Finds the numbers in JSON text that `JSON.parse` would change, and keeps their digits. Node.js 20 does not
- * give a reviver the source of a number. A rounded id would name another record, lease or key.
+ * Finds the numbers in JSON text that `JSON.parse` would change, and keeps their digits. A rounded id would
+ * name another record, lease or key. A reviver is told a number's source, but makes parsing several times slower.
  *
  * A number counts as rounded if JavaScript would write a different number back: 9007199254740993, 1e400 and
  * 0.1000000000000000055 are rounded, and 0.1, 1.10 and 1e3 are not. It also runs in the web console.
@@ -111,16 +111,10 @@ export class JsonSource {
 
 /** Like `JSON.parse`, but a number that would be rounded becomes a `JsonSource`. */
 export function parseExact(json: string): unknown {
-  const exact = (value: unknown, quoted: unknown): unknown => {
-    if (typeof value === 'number' && typeof quoted === 'string') return new JsonSource(quoted);
-    if (typeof value === 'object' && value !== null)
-      for (const [name, part] of Object.entries(value))
-        Reflect.set(value, name, exact(part, Reflect.get(quoted as object, name)));
-    return value;
-  };
-  const value: unknown = JSON.parse(json);
-  if (roundedNumbersIn(json).length === 0) return value;
-  return exact(value, JSON.parse(quoteNumbers(json, isRoundedAsDouble)));
+  if (roundedNumbersIn(json).length === 0) return JSON.parse(json);
+  return JSON.parse(json, (_, value: unknown, { source = '' }: { source?: string } = {}) =>
+    typeof value === 'number' && isRoundedAsDouble(source) ? new JsonSource(source) : value,
+  );
 }
 
 /** Like `JSON.stringify`, but writes a `JsonSource` as its text. */

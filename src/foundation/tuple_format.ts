@@ -71,7 +71,7 @@ export function tupleUnlessText(key: Uint8Array): KeyPart[] | undefined {
 
 export function decodeTupleFrom(bytes: Uint8Array, start: number): KeyPart[] | undefined {
   const parts: KeyPart[] = [];
-  for (let at = start; at < bytes.length; ) {
+  for (let at = start; at < bytes.length;) {
     const tag = bytes[at++]!;
     if (tag === STRING || tag === BYTES) at = readEscaped(bytes, at, tag === STRING, parts);
     else if (tag === DOUBLE) at = readDouble(bytes, at, parts);

@@ -277,7 +277,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
 
   /** Waits for as long as the copy gains on the store. @throws KvError as `#wait` */
   async #catchUp(): Promise<void> {
-    for (let lagBefore = Number.POSITIVE_INFINITY; ; ) {
+    for (let lagBefore = Number.POSITIVE_INFINITY; ;) {
       const before = this.#revision;
       try {
         return await this.#wait(() => this.staleMs <= this.#maxStaleMs, 'catch up with the store', {});
@@ -342,7 +342,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   }
 
   async #followForever(): Promise<void> {
-    for (let failures = 0; !this.#signal.aborted; ) {
+    for (let failures = 0; !this.#signal.aborted;) {
       const before = this.#revision;
       try {
         await this.#follow();

@@ -53,7 +53,7 @@ class SimulatedRead {
 
   async #run(hold: ResponseReservation, bytes: number, deadlineMs: number): Promise<void> {
     try {
-      for (let made = 0; made < bytes; ) {
+      for (let made = 0; made < bytes;) {
         const next = Math.min(bytes, made + MIB / 4);
         const room = hold.grow(next, deadlineMs);
         if (room === undefined) {
@@ -162,7 +162,7 @@ test('completes all concurrent large responses under the response memory budget'
     const hold = connection.begin();
     // The reads interleave, each adding one page per event loop turn.
     const run = async (): Promise<void> => {
-      for (let made = 0; made < 15 * MIB; ) {
+      for (let made = 0; made < 15 * MIB;) {
         const room = hold.grow(made + MIB, DEADLINE_MS);
         if (room === undefined) made += MIB;
         else {

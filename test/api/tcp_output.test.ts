@@ -1,6 +1,6 @@
 /** Tests that the connections' shared spare buffer is never one that a socket still holds. */
 import { EventEmitter } from 'node:events';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { AdmittedClient } from '../../src/api/admission/admission.ts';
 import { ResponseBudget } from '../../src/api/response_budget.ts';
@@ -57,7 +57,7 @@ function connection() {
   return { socket, output, written, send, deliver };
 }
 
-test('delivers every connection its own bytes, however late its socket takes them', () => {
+test('delivers every connection its own bytes, however late its socket takes them', async () => {
   const step = fc.record({
     at: fc.nat(2),
     sizeBytes: fc.constantFrom(100, 70 * KIB, 200 * KIB, 300 * KIB, 1_200 * KIB),
@@ -78,7 +78,7 @@ test('delivers every connection its own bytes, however late its socket takes the
       return Buffer.concat(socket.delivered).equals(Buffer.concat(written));
     });
   });
-  fc.assert(property, { numRuns: 40 });
+  await fc.assert(property, { numRuns: 40 });
 });
 
 test('writes large responses from one buffer while the client keeps up', () => {

@@ -110,13 +110,13 @@ function restoreOutcome(coverage: Coverage, timeMs: number | undefined, number: 
 const without = (objects: readonly ArchiveObject[], names: readonly string[]): ArchiveObject[] =>
   objects.filter(({ name }) => !names.includes(name));
 
-test('keeps every advertised restore point, and always the newest, after any number of prunings', () => {
+test('keeps every advertised restore point, and always the newest, after any number of prunings', async () => {
   const plan = fc.tuple(
     fc.array(step, { minLength: 1, maxLength: 40 }),
     fc.integer({ min: 1, max: 30 }),
     fc.integer({ min: 0, max: 60 }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(plan, ([steps, keepHours, laterHours]) => {
       const before = buildArchive(steps);
       const nowMs = START + (steps.length + laterHours) * HOUR;

@@ -1,5 +1,5 @@
 /** Tests tuple keys: their syntax, and the key commands as processes against one node. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { shownKey, shownTuple } from '../../src/cli/keys/key_syntax.ts';
 import { connect } from '../../src/client/connect.ts';
@@ -26,10 +26,10 @@ test.after(() => killAll());
 
 const TUPLE = { tuple: true };
 
-test('parses a printed tuple back to the same key, whatever its parts', () => {
+test('parses a printed tuple back to the same key, whatever its parts', async () => {
   const text = fc.oneof(fc.string({ unit: 'binary' }), fc.constant('\n\x7f\x9b\u2028\u202e", 1'));
   const part = fc.oneof(text, fc.double(), fc.integer(), fc.bigInt(), fc.boolean(), fc.uint8Array());
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(part, { minLength: 1 }), (tuple) => {
       const shown = shownTuple(encodeTuple(tuple), TUPLE)!;
       assert.not.match(shown, /[\p{Cc}\u2028\u202e]/u);

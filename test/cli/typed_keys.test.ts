@@ -1,5 +1,5 @@
 /** Checks that a printed key parses back to the same key, and that text is distinguished from binary data. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { displayBytes, displayKey, parseKeyArgument } from '../../src/cli/terminal/output.ts';
 import { bytes as encode } from '../support/bytes.ts';
@@ -25,13 +25,13 @@ test('keeps a key typed as plain text unchanged', () => {
     assert.is(parseKeyArgument(typed), typed);
 });
 
-test('any key round-trips through CLI output and CLI input', () => {
+test('any key round-trips through CLI output and CLI input', async () => {
   const anyKey = fc.oneof(
     fc.uint8Array({ minLength: 1, maxLength: 20 }),
     fc.string({ minLength: 1, unit: 'grapheme' }).map(encode),
     fc.uint8Array({ maxLength: 6 }).map((bytes) => encode(`base64:${Buffer.from(bytes).toString('base64')}`)),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(anyKey, (key) => {
       assert.equal(bytesOf(displayKey(key)), new Uint8Array(key));
     }),

@@ -1,11 +1,9 @@
 /** Tests that `kvorum serve` bounds its young generation by replacing its process, and when it does not. */
-// needs: node24
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { semiSpaceFlag } from '../../src/cli/young_generation.ts';
-import { requireBinaries } from '../support/binaries.ts';
 import { killAll, killOnExit, MAIN, temporaryDirectory } from '../support/processes.ts';
 import { skip } from '../support/skip.ts';
 import { test } from '../support/suite.ts';
@@ -13,12 +11,16 @@ import { test } from '../support/suite.ts';
 test.after(killAll);
 
 /** Starts a node from a shell, and returns the flags of its Node.js. */
-async function flagsOf(node: string, nodeOptions: string, more = ''): Promise<string[]> {
+async function flagsOf(nodeOptions: string, more = ''): Promise<string[]> {
   const serve = `serve --data "$2" --listen 127.0.0.1:0 --peer-listen 127.0.0.1:0 --etcd-listen none ${more}`;
-  const child = spawn('bash', ['-c', `exec "$0" "$1" ${serve}`, node, MAIN, temporaryDirectory()], {
-    env: { ...process.env, NODE_OPTIONS: nodeOptions, NODE_V8_COVERAGE: undefined },
-    stdio: ['ignore', 'pipe', 'pipe'],
-  });
+  const child = spawn(
+    'bash',
+    ['-c', `exec "$0" "$1" ${serve}`, process.execPath, MAIN, temporaryDirectory()],
+    {
+      env: { ...process.env, NODE_OPTIONS: nodeOptions, NODE_V8_COVERAGE: undefined },
+      stdio: ['ignore', 'pipe', 'pipe'],
+    },
+  );
   killOnExit(child.pid!);
   let errors = '';
   child.stderr.on('data', (text) => (errors += text));
@@ -37,12 +39,10 @@ test('gives each half of the young generation 1 MiB for 256 MiB of memory, and a
 });
 
 test('keeps its process ID, an own size, and a configuration from a pipe', async () => {
-  const found = requireBinaries(['node24']);
-  if (found === undefined) return;
   if (process.platform !== 'linux') return skip('it reads /proc');
-  assert.match((await flagsOf(found.node24, '')).join(), /^--max-semi-space-size=\d$/);
-  assert.equal(await flagsOf(found.node24, '--max-semi-space-size=32'), []);
-  assert.equal(await flagsOf(found.node24, '', `--config <(echo '{}')`), []);
+  assert.match((await flagsOf('')).join(), /^--max-semi-space-size=\d$/);
+  assert.equal(await flagsOf('--max-semi-space-size=32'), []);
+  assert.equal(await flagsOf('', `--config <(echo '{}')`), []);
 });
 
 test.run();

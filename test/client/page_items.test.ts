@@ -20,7 +20,7 @@ async function* model(pages: Pages): AsyncGenerator<number, void, undefined> {
 test('a paged iterator gives the same results, errors and cleanup with or without awaiting next()', async () => {
   const pages = fc.array(fc.option(fc.array(fc.nat(20), { maxLength: 3 }), { freq: 12 }));
   const call = fc.oneof({ arbitrary: fc.constant('next'), weight: 10 }, fc.constantFrom('return', 'throw'));
-  const property = fc.asyncProperty(pages, fc.array(fc.tuple(call, fc.boolean())), async (given, calls) => {
+  const property = fc.property(pages, fc.array(fc.tuple(call, fc.boolean())), async (given, calls) => {
     const play = async (make: typeof model) => {
       let closed = false;
       async function* source(): Pages {

@@ -1,7 +1,7 @@
 /** Tests `richCodec` for keys and jobs. */
 import { deepStrictEqual } from 'node:assert';
 import { runInNewContext } from 'node:vm';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import SuperJSON from 'superjson';
 import * as assert from 'uvu/assert';
 import { edited, plainView } from '../../src/client/plain_view.ts';
@@ -13,11 +13,10 @@ import { test } from '../support/suite.ts';
 const codec = richCodec<unknown>();
 const textOf = (value: unknown): string => Buffer.from(codec.encode(value)).toString();
 
-function forAllValues(check: (value: unknown) => void): void {
+async function forAllValues(check: (value: unknown) => void): Promise<void> {
   const name = fc.oneof(
     fc.constantFrom('a.b', '\\', '', '0', '$kvorum', 'json'),
-    // JSON.parse of Node.js 24 confuses these names with others (docs/reference/platforms.md).
-    fc.string({ maxLength: 3 }).filter((one) => !one.includes('"')),
+    fc.string({ maxLength: 3 }),
   );
   const { value } = fc.letrec((tie) => ({
     value: fc.oneof(
@@ -35,7 +34,7 @@ function forAllValues(check: (value: unknown) => void): void {
     ),
   }));
   const seed = Number(process.env['KVORUM_SEED'] ?? 3);
-  fc.assert(fc.property(value, check), { seed, numRuns: 1_000 });
+  await fc.assert(fc.property(value, check), { seed, numRuns: 1_000 });
 }
 
 test('reads back what it has stored, whatever the mixture of types', () =>
@@ -55,7 +54,7 @@ test('writes and reads the form of superjson', () => {
   const isApplicable = (one: unknown): one is Uint8Array => one instanceof Uint8Array;
   library.registerCustom({ isApplicable: Buffer.isBuffer, serialize, deserialize }, 'Buffer');
   library.registerCustom<Uint8Array, string>({ isApplicable, serialize, deserialize }, 'bytes');
-  forAllValues((one) => {
+  return forAllValues((one) => {
     const value = [codec.decode(codec.encode(one)), 1n, 1n, Number.NaN, Number.NaN];
     const { json, meta } = library.serialize(value);
     deepStrictEqual(codec.decode(Buffer.from(JSON.stringify({ $kvorum: 'rich/1', json, meta }))), value);

@@ -72,7 +72,7 @@ async function withServer(
       endFrame(writer, start);
       socket.write(writer.copy());
     };
-    socket.on('data', (chunk) => {
+    socket.on('data', (chunk: Buffer) => {
       frames.push(chunk);
       while (frames.next()) {
         if (greet && frames.opcode === OPCODE.HELLO) send(OPCODE.WELCOME, 0, welcome());

@@ -32,7 +32,7 @@ class ScriptedStream extends StreamEvents implements ByteStream {
 
   write(bytes: Uint8Array): void {
     const frames = this.#frames;
-    for (frames.push(new Uint8Array(bytes)); frames.next(); ) {
+    for (frames.push(new Uint8Array(bytes)); frames.next();) {
       if (frames.opcode === OPCODE.HELLO) setImmediate(() => this.#greet());
       if (frames.opcode === OPCODE.PING) setImmediate(() => this.#send(OPCODE.PONG, 0, () => undefined));
       if (frames.opcode !== OPCODE.WRITE) continue;

@@ -12,7 +12,7 @@ export function keyboardOf(page: Page) {
   const dialog = page.locator('dialog[open]');
   const tabTo = async (target: Locator): Promise<void> => {
     await target.waitFor();
-    for (let pressed = 0; ; ) {
+    for (let pressed = 0; ;) {
       const tabs = await target.evaluateAll(([element]) => pageTools.tabsTo(element));
       if (tabs === 0) return;
       pressed += Math.abs(tabs);

@@ -1,6 +1,6 @@
 /** The console's handling of keys and values, which needs no browser. */
 
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { parseTuple } from '../../src/client/requests/tuple_syntax.ts';
 import { encodeTuple, tupleText } from '../../src/client/requests/tuples.ts';
@@ -37,20 +37,20 @@ function shown(before: string | Uint8Array, after: string | Uint8Array): string[
   return isCut ? [...lines, 'cut'] : lines;
 }
 
-test('escapes a key so that it reads back the same, whatever its bytes', () => {
+test('escapes a key so that it reads back the same, whatever its bytes', async () => {
   const keys = fc.oneof(fc.uint8Array().map(latin1), joined('\\', 'x', '41', '\xc3', '\xa9', '\n'));
-  fc.assert(
+  await fc.assert(
     fc.property(keys, (key) => unescapeKey(escapeKey(key)) === key && !/\p{C}/u.test(escapeKey(key))),
   );
   assert.is(showKey(keyOf({ key: 'é 日本\\n\n\u202e' })), 'é 日本\\n\\x0a\\xe2\\x80\\xae');
   assert.is(showKey(keyOf({ key: '/wA=', keyEncoding: 'base64' })), '\\xff\\x00');
 });
 
-test('shows a tuple key as the command line does, and text as text when it looks like a tuple', () => {
+test('shows a tuple key as the command line does, and text as text when it looks like a tuple', async () => {
   const word = fc.stringMatching(/^[a-z "é]*$/);
   const bigint = fc.bigInt({ min: -(2n ** 90n), max: 2n ** 90n });
   const parts = fc.array(fc.oneof(word, fc.double(), bigint, fc.boolean(), fc.uint8Array()));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(word, fc.nat()), parts, (first, rest) =>
       assert.is(showKey(latin1(encodeTuple([first, ...rest]))), tupleText([first, ...rest])),
     ),
@@ -66,13 +66,13 @@ test('shows invisible characters of a tuple in a form that the command line read
   assert.equal(parseTuple(shown), tuple);
 });
 
-test('reads a typed tuple as the clients encode it, and any key as it is shown', () => {
+test('reads a typed tuple as the clients encode it, and any key as it is shown', async () => {
   const word = fc.oneof(joined('\\', 'x', '41', '"', '\0', '\n', 'é', '😀', ', ', ']'), fc.string());
   const bigint = fc.oneof(fc.bigInt({ min: -(2n ** 90n), max: 2n ** 90n }), fc.bigInt({ min: -1n, max: 1n }));
   const tuples = fc.array(fc.oneof(word, fc.double(), bigint, fc.boolean(), fc.uint8Array()), {
     minLength: 1,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(tuples, (tuple) => {
       const key = latin1(encodeTuple(tuple));
       assert.equal([parseKey(tupleText(tuple)), parseKey(showKey(key))], [key, key]);
@@ -82,7 +82,7 @@ test('reads a typed tuple as the clients encode it, and any key as it is shown',
   const texts = fc
     .array(fc.constantFrom(...'[]" 7,\\\0\x02\x15\xff'), { maxLength: 5 })
     .map((all) => all.join(''));
-  fc.assert(
+  await fc.assert(
     fc.property(texts, (key) => parseKey(showKey(key)) === key),
     { seed: 1, numRuns: 5_000 },
   );
@@ -92,12 +92,12 @@ test('reads a typed tuple as the clients encode it, and any key as it is shown',
   assert.throws(() => parseKey(`[${2n ** 2048n}n]`), /at most 255/);
 });
 
-test('gives back the same bytes when a draft is not edited', () => {
+test('gives back the same bytes when a draft is not edited', async () => {
   const texts = joined('a', '\r', '\n', '\r\n', '\ufeff', '\0', '😀', ' ');
   const documents = fc
     .tuple(fc.jsonValue(), fc.nat(2), fc.constantFrom('', '\ufeff', ' '))
     .map(([json, indent, lead]) => `${lead}${JSON.stringify([json], undefined, indent)}\r\n`);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(texts, documents), fc.constantFrom<Format>('text', 'json', 'hex'), (value, format) =>
       assert.is(textOf(bytesOfDraft(draftOf(utf8(value), format, 0))), value),
     ),
@@ -117,8 +117,8 @@ test('changes only the edited bytes when line endings are mixed or JSON is forma
   assert.throws(() => parseHex('0a b 1c'), /"b" is not hex/);
 });
 
-test('formats JSON as JSON.stringify does when no number is rounded', () => {
-  fc.assert(
+test('formats JSON as JSON.stringify does when no number is rounded', async () => {
+  await fc.assert(
     fc.property(fc.jsonValue({ maxDepth: 5 }), (json) =>
       assert.is(formatJson(JSON.stringify([json])), JSON.stringify([json], undefined, 2)),
     ),
@@ -155,7 +155,7 @@ test('edits a part as hex, and keeps every byte, when only that part is no text'
   for (const draft of parts) assert.is(Buffer.compare(bytesOfDraft(draft), value), 0);
 });
 
-test('finds hunks that turn one list into the other, also when the edits are too many', () => {
+test('finds hunks that turn one list into the other, also when the edits are too many', async () => {
   const applies = (a: string[], b: string[]): void => {
     const result = [...a];
     for (const [start, end, from, to] of hunksOf(a, b).reverse())
@@ -163,7 +163,7 @@ test('finds hunks that turn one list into the other, also when the edits are too
     assert.equal(result, b);
   };
   const lists = fc.array(fc.constantFrom('a', 'b', 'c'), { size: 'medium' });
-  fc.assert(fc.property(lists, lists, applies));
+  await fc.assert(fc.property(lists, lists, applies));
   applies([...`<${'a'.repeat(500)}>`], [...`<${'b'.repeat(500)}>`]);
   assert.equal(hunksOf([...'abcde'], [...'xbcd']), [
     [0, 1, 0, 1],
@@ -196,12 +196,12 @@ const changesOf = (...values: Parameters<typeof shown>): string[] =>
     .filter((row) => !/^(same|gap)/.test(row))
     .map((row) => row.replace(/[«»]/g, ''));
 
-test('shows exactly the edited lines when a value is large or its lines repeat', () => {
+test('shows exactly the edited lines when a value is large or its lines repeat', async () => {
   const edits = fc.uniqueArray(fc.oneof(fc.nat(7_999), fc.constantFrom(0, 7_999)), {
     minLength: 1,
     maxLength: 6,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(1, 2, 7, 8_000), fc.constantFrom(1, 50), edits, (kinds, run, edited) => {
       const lines = Array.from({ length: 8_000 }, (_, at) => `line ${Math.floor(at / run) % kinds}`);
       const after = lines.map((line, at) => (edited.includes(at) ? `${line}X` : line));

@@ -43,9 +43,9 @@ function isCovered(
   return within.length > 0 && within.every((place) => grants.some((one) => containsKey(one, place)));
 }
 
-test("permits a key range exactly when the user's grants cover all of it", () => {
+test("permits a key range exactly when the user's grants cover all of it", async () => {
   let ranges = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(grant, { maxLength: 8 }), request, (grants, one) => {
       const set = new RangeSet(grants);
       const answer = one.end === undefined ? set.coversKey(one.key) : set.coversRange(one.key, one.end);
@@ -131,9 +131,9 @@ function accessedRanges(one: PlainCommand | TxnOp, leased: readonly Uint8Array[]
   return { reads, writes };
 }
 
-test('permits a transaction exactly when every key it could read or write is permitted', () => {
+test('permits a transaction exactly when every key it could read or write is permitted', async () => {
   let allowed = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(grant, { maxLength: 10 }),
       command,

@@ -29,7 +29,7 @@ test('parses a counter as decimal text with an optional sign and surrounding whi
   assert.equal(new Set(sums(others)), new Set(['INVALID_ARGUMENT']));
 });
 
-test('gives a lone increment the result and the records that a transaction gives it', () => {
+test('gives a lone increment the result and the records that a transaction gives it', async () => {
   const name = fc.constantFrom('a', 'b');
   const ttlMs = fc.constantFrom(0, 10);
   const count = fc.oneof(fc.integer({ min: -20, max: 20 }), fc.maxSafeInteger());
@@ -37,7 +37,7 @@ test('gives a lone increment the result and the records that a transaction gives
   const puts = fc.tuple(name, text, ttlMs).map(([one, value, ttl]) => put(one, value, { ttlMs: ttl }));
   const leased = name.map((one) => put(one, '1', { lease: 7n }));
   const increments = fc.tuple(name, count, ttlMs, fc.boolean()).map((given) => increment(...given));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.oneof(puts, leased, increments, increments), fc.nat(8))), (steps) => {
       const [alone, planned] = [new Store(), new Store()];
       for (const store of [alone, planned])

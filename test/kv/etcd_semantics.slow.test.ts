@@ -231,7 +231,7 @@ test('random transactions get the same answers from the state machine and from e
     }
     const store = new Store({ maxDeleteRangeKeys: 10_000, maxCommandBytes: 1e6 });
     let agreed = 0;
-    const cases = fc.sample(fc.tuple(operations, conditions, operations), RUNS);
+    const cases = await fc.sample(fc.tuple(operations, conditions, operations), { numRuns: RUNS });
     for (const [success, when, failure] of cases) {
       const body = { compares: when, success, failure };
       const ours = ourText(store.run(txn(success, when, failure)));

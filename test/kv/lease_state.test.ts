@@ -50,8 +50,8 @@ const step = fc.oneof(
   fc.record({ type: fc.constant('restore' as const) }),
 );
 
-test('saves all leases in grant order after any sequence of changes', () => {
-  fc.assert(
+test('saves all leases in grant order after any sequence of changes', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 1, maxLength: 20 }), (steps) => {
       let table = new LeaseTable();
       for (const one of steps) {

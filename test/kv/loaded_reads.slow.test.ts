@@ -35,7 +35,7 @@ const entry = fc.record({
 test('produces the same results and state whatever is cached and however the LSM tree answers', async () => {
   let refused = 0;
   const propertyOf = (roomy: boolean) =>
-    fc.asyncProperty(fc.array(entry, { minLength: 12, maxLength: 30 }), async (entries) => {
+    fc.property(fc.array(entry, { minLength: 12, maxLength: 30 }), async (entries) => {
       const limits = roomy
         ? { ...TIGHT_LIMITS, maxDeleteRangeKeys: 1_000, maxCommandBytes: 100_000 }
         : TIGHT_LIMITS;

@@ -285,9 +285,9 @@ function checkUsage(store: Store): void {
   }
 }
 
-test('tracks quota usage exactly and rejects only excess writes in random histories', () => {
+test('tracks quota usage exactly and rejects only excess writes in random histories', async () => {
   const tally = new Map<string, number>();
-  fc.assert(
+  await fc.assert(
     fc.property(steps, (history) => {
       let store = new Store();
       for (const step of history) {
@@ -323,11 +323,11 @@ test('tracks quota usage exactly and rejects only excess writes in random histor
   );
 });
 
-test('applies every quota whose prefix matches a key, including nested prefixes', () => {
+test('applies every quota whose prefix matches a key, including nested prefixes', async () => {
   const binary = fc
     .array(fc.constantFrom(1, 2, 255), { maxLength: 5 })
     .map((rest) => Uint8Array.from([1, ...rest]));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(binary, { selector: String, maxLength: 12 }), binary, (all, one) => {
       const table = new QuotaTable();
       for (const prefix of all) table.set(prefix, { maxBytes: 0, maxKeys: 0, maxRequestsPerSecond: 0 }, 1);

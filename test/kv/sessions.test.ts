@@ -157,13 +157,13 @@ test('keeps the result of the largest transaction for retries in packed form', (
   assert.is(store.machine.revision, 2);
 });
 
-test('applies each write once under random client retries and state restores', () => {
+test('applies each write once under random client retries and state restores', async () => {
   const step = fc.record({
     retryBack: fc.nat(35),
     acknowledge: fc.constantFrom(0, 0, 0, 1, 40),
     restore: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
       const store = new Store();
       const session = open(store);

@@ -374,8 +374,8 @@ const HIGH_LIMITS = {
   maxCommandBytes: 1e6,
 };
 
-test('matches a model in results, data and expiry index under random command histories', () => {
-  fc.assert(
+test('matches a model in results, data and expiry index under random command histories', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const store = withLeases();
       const model = new Model();
@@ -407,8 +407,8 @@ test('matches a model in results, data and expiry index under random command his
   );
 });
 
-test('keeps members identical across command encoding, a state restore and listeners', () => {
-  fc.assert(
+test('keeps members identical across command encoding, a state restore and listeners', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), fc.nat(40), (steps, restoreAt) => {
       const one = withLeases();
       const other = withLeases();

@@ -14,8 +14,8 @@ const step = fc.record({
   what: fc.constantFrom('write', 'write', 'write', 'nothing', 'compact', 'capture'),
 });
 
-test('maps a time to a revision that is never newer and less than a second older', () => {
-  fc.assert(
+test('maps a time to a revision that is never newer and less than a second older', async () => {
+  await fc.assert(
     fc.property(
       fc.array(step, { maxLength: 80 }),
       fc.array(fc.nat(150_000), { minLength: 5 }),

@@ -138,7 +138,7 @@ class World {
     const toRevision = this.store.machine.revision;
     const collector = new WatchHistoryCollector({ fromRevision, toRevision, maxBytes });
     let after: StoredRecord | undefined;
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const [minRevision, maxRevision] = [fromRevision, collector.maxRevision];
       const request = { start, end, after, minRevision, maxRevision, limit: pageSize, maxBytes: 1e9 };
       const page = this.store.engine.versions(request);
@@ -233,10 +233,10 @@ const action = fc.oneof(
   { weight: 1, arbitrary: fc.record({ do: fc.constant('cancel' as const), which: fc.nat(9) }) },
 );
 
-test('delivers exactly the events of its range to every watcher, or ends it with COMPACTED', () => {
+test('delivers exactly the events of its range to every watcher, or ends it with COMPACTED', async () => {
   let endings = 0;
   let caughtUp = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(action, { minLength: 20, maxLength: 90 }), (actions) => {
       const world = new World();
       const { store, hub } = world;

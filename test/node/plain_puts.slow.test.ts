@@ -100,7 +100,7 @@ test('gives equal results and equal stored bytes on both paths, also where a blo
   );
   const seen = new Set<unknown>();
   await fc.assert(
-    fc.asyncProperty(fc.constantFrom('os', 'fsync'), fc.array(burst), async (durability, bursts) => {
+    fc.property(fc.constantFrom('os', 'fsync'), fc.array(burst), async (durability, bursts) => {
       const [short, general] = [
         await run(disk, durability, bursts, true),
         await run(disk, durability, bursts, false),

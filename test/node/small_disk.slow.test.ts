@@ -73,7 +73,7 @@ for (const [valueBytes, keepEvery] of [
     try {
       const value = new Uint8Array(valueBytes);
       let count = 0;
-      for (let refused = 0; refused < 3; ) {
+      for (let refused = 0; refused < 3;) {
         const batch = Array.from({ length: Math.max(1, (64 * KIB) / valueBytes) }, () => count++);
         const results = await Promise.all(batch.map((i) => isAccepted(store.put(`key-${i}`, value))));
         if (!results.every((taken) => taken)) refused++;

@@ -23,7 +23,7 @@ test.after.each(() => {
 
 /** Waits in steps of 10 ms, because each virtual millisecond costs many turns of the event loop. */
 async function wait(ms: number): Promise<void> {
-  for (const endMs = testPorts.clock.monotonicMs() + ms; testPorts.clock.monotonicMs() < endMs; ) {
+  for (const endMs = testPorts.clock.monotonicMs() + ms; testPorts.clock.monotonicMs() < endMs;) {
     blockFor(9);
     await sleep(1);
   }

@@ -103,7 +103,7 @@ export class SpaceLab {
 
   /** Waits in steps of 10 ms, because each virtual millisecond costs many turns of the event loop. */
   async wait(ms: number) {
-    for (const endMs = testPorts.clock.monotonicMs() + ms; testPorts.clock.monotonicMs() < endMs; ) {
+    for (const endMs = testPorts.clock.monotonicMs() + ms; testPorts.clock.monotonicMs() < endMs;) {
       blockFor(9);
       await sleep(1);
     }

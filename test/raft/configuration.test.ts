@@ -38,8 +38,8 @@ const configurations: fc.Arbitrary<Configuration> = fc
     };
   });
 
-test('round-trips a Raft membership configuration through its encoding', () => {
-  fc.assert(
+test('round-trips a Raft membership configuration through its encoding', async () => {
+  await fc.assert(
     fc.property(configurations, (configuration) => {
       assert.equal(decodeConfiguration(encodeConfiguration(configuration)), configuration);
     }),
@@ -56,7 +56,7 @@ test('encodes a Raft membership configuration as canonical JSON', () => {
   );
 });
 
-test('computes the index reached by a majority, and by both majorities in joint consensus', () => {
+test('computes the index reached by a majority, and by both majorities in joint consensus', async () => {
   const naive = (list: readonly number[], value: Map<number, number>): number => {
     let best = 0;
     for (const candidate of value.values()) {
@@ -65,8 +65,8 @@ test('computes the index reached by a majority, and by both majorities in joint 
     }
     return best;
   };
-  fc.assert(
-    fc.property(configurations, fc.infiniteStream(fc.nat(20)), (configuration, values) => {
+  await fc.assert(
+    fc.property(configurations, fc.iterator(fc.nat(20)), (configuration, values) => {
       const value = new Map(configuration.members.map(({ id }) => [id, values.next().value ?? 0]));
       const expected = [configuration.voters, configuration.votersOutgoing]
         .filter((list) => list.length > 0)
@@ -163,9 +163,9 @@ test('decodes a valid Raft configuration and rejects invalid UTF-8 or oversized 
   );
 });
 
-test('never silently decodes a randomly corrupted Raft configuration as a different one', () => {
+test('never silently decodes a randomly corrupted Raft configuration as a different one', async () => {
   const bytes = encodeConfiguration(configurationOf([1, 2, 3], [4]));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(bytes.length - 1), fc.integer({ min: 1, max: 255 }), (at, change) => {
       const damaged = bytes.slice();
       damaged[at] = damaged[at]! ^ change;

@@ -25,7 +25,7 @@ const { outputFiles } = await build({
   splitting: true,
   format: 'esm',
   platform: 'node',
-  target: 'node20',
+  target: 'node26',
   // The UMD build of jsonc-parser has requires that a bundler cannot follow.
   mainFields: ['module', 'main'],
   minify: true,

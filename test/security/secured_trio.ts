@@ -157,8 +157,7 @@ export interface SigningKey {
 
 export function newSigningKey(): SigningKey {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
-  const pem = (key: KeyObject, type: 'spki' | 'pkcs8'): string =>
-    key.export({ type, format: 'pem' } as never).toString();
+  const pem = (key: KeyObject, type: 'spki' | 'pkcs8'): string => key.export({ type, format: 'pem' });
   return { publicPem: pem(publicKey, 'spki'), privatePem: pem(privateKey, 'pkcs8') };
 }
 

@@ -13,8 +13,8 @@ const identity = fc
   })
   .map((one) => ({ ...one }));
 
-test('a token identifies its user until it expires, and only with the secret that signed it', () => {
-  fc.assert(
+test('a token identifies its user until it expires, and only with the secret that signed it', async () => {
+  await fc.assert(
     fc.property(identity, (one) => {
       const token = signToken(secret, one);
       assert.equal(readToken(secret, token, 1_000), one);

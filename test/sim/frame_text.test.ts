@@ -119,9 +119,9 @@ test('formats peer requests and responses as text for simulation traces', () => 
   assert.is(messageKindOf(introduced), 'rpc');
 });
 
-test('formats arbitrary bytes as a short frame description without throwing', () => {
+test('formats arbitrary bytes as a short frame description without throwing', async () => {
   const bytes = fc.uint8Array({ maxLength: 60 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer({ min: 0, max: 4 }), bytes, (first, rest) => {
       const text = describeFrame(Uint8Array.of(first, ...rest));
       assert.ok(text.length > 0 && text.length < 300);

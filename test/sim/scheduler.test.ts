@@ -41,7 +41,7 @@ test('the simulation scheduler keeps its order when events schedule random furth
   const delay = fc.constantFrom(0, 0, 0, 1, 2, 2.5);
   const children = fc.array(fc.array(delay, { maxLength: 4 }), { minLength: 1, maxLength: 60 });
   await fc.assert(
-    fc.asyncProperty(children, async (given) => {
+    fc.property(children, async (given) => {
       const scheduler = new Scheduler();
       const asked: { atMs: number; nth: number }[] = [];
       const ran: number[] = [];

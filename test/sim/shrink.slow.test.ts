@@ -143,7 +143,7 @@ test('the shrinker first removes the steps after the violation', async () => {
 test('shrinking is deterministic, repeats no run, and leaves no removable step', async () => {
   const needs = fc.uniqueArray(fc.integer({ min: 0, max: 24 }), { maxLength: 6 });
   await fc.assert(
-    fc.asyncProperty(needs, fc.integer({ min: 1, max: 300 }), async (needed, minOps) => {
+    fc.property(needs, fc.integer({ min: 1, max: 300 }), async (needed, minOps) => {
       const seen = new Set<string>();
       const runner = async (candidate: FailingRun): Promise<FailureSeen | undefined> => {
         const key = JSON.stringify(candidate);
@@ -166,7 +166,7 @@ test('shrinking is deterministic, repeats no run, and leaves no removable step',
 
 test('a shrunk run fails in the same way and is no larger than the original', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.integer(), fc.integer({ min: 2, max: 9 }), async (salt, rarity) => {
+    fc.property(fc.integer(), fc.integer({ min: 2, max: 9 }), async (salt, rarity) => {
       const runner = async (candidate: FailingRun): Promise<FailureSeen | undefined> => {
         let hash = salt;
         for (const character of JSON.stringify(candidate))

@@ -319,7 +319,7 @@ test('prints a readable timeline for a real simulation', async () => {
     assert.ok(text.includes(part), part);
 });
 
-test('builds a bounded, ordered timeline from arbitrary simulation events', () => {
+test('builds a bounded, ordered timeline from arbitrary simulation events', async () => {
   const lane = fc.constantFrom('node-1', 'node-2', 'client-1', 'faults', 'world', '');
   const kinds = [
     'send',
@@ -353,7 +353,7 @@ test('builds a bounded, ordered timeline from arbitrary simulation events', () =
     id: fc.integer({ min: 1, max: 3 }),
     stepMs: fc.integer({ min: 0, max: 30 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(event, { maxLength: 60 }), (list) => {
       let atMs = 0;
       const trace = list.map(({ stepMs, ...rest }, seq): TraceEvent => {

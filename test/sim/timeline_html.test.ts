@@ -147,14 +147,14 @@ test('the HTML timeline picks the topmost shape under the pointer', () => {
   assert.is(shapeAt([point], 6, 6), point);
 });
 
-test('the HTML timeline computes its time axis and zoom range', () => {
+test('the HTML timeline computes its time axis and zoom range', async () => {
   assert.equal(axisTicks(0, 100), [0, 20, 40, 60, 80, 100]);
   assert.equal(axisTicks(1_001.6, 1_005.4), [1_002, 1_002.5, 1_003, 1_003.5, 1_004, 1_004.5, 1_005]);
   const data = pageData(timelineOf(SHORT_TRACE));
   assert.equal(zoomRange(data, 0, 100, 50, 0.5), [25, 75]);
   assert.equal(zoomRange(data, 25, 75, 50, 8), [0, 100], 'never more than the run');
   assert.equal(zoomRange(data, 90, 110, 90, 1), [80, 100], 'never beyond its end');
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.double({ min: 0, max: 100, noNaN: true }),
       fc.double({ min: 0.01, max: 50, noNaN: true }),

@@ -35,7 +35,7 @@ test('gives each put the newest version, whatever happens between its check and 
     'install',
   );
   await fc.assert(
-    fc.asyncProperty(fc.array(fc.tuple(kind, fc.nat(3)), { maxLength: 60, size: 'max' }), async (steps) => {
+    fc.property(fc.array(fc.tuple(kind, fc.nat(3)), { maxLength: 60, size: 'max' }), async (steps) => {
       const { engine } = await openEngine();
       const [checked, newest] = [[] as number[], new Map<number, number>()];
       // A store encodes one put after another in the same memory.

@@ -56,7 +56,7 @@ function randomRecords(count: number, maxValueBytes: number): StoredRecord[] {
   return [...model.records];
 }
 
-test('round-trips any snapshot record and detects truncation at any offset', () => {
+test('round-trips any snapshot record and detects truncation at any offset', async () => {
   const revision = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
   const anyRecord = fc.record({
     key: fc.uint8Array({ minLength: 1, maxLength: 300 }),
@@ -69,7 +69,7 @@ test('round-trips any snapshot record and detects truncation at any offset', () 
     lease: fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }),
     expiresAtMs: fc.constantFrom(0, 1, 1_700_000_000_000, Number.MAX_SAFE_INTEGER),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(anyRecord, fc.nat(), (record, cut) => {
       const bytes = new Uint8Array(recordSizeBound(record) + 5);
       const end = encodeRecord(bytes, 5, record);

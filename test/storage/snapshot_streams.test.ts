@@ -54,7 +54,7 @@ async function pinned(reopens = true, memory = new ByteSemaphore(Number.POSITIVE
 }
 
 async function* chunksOf(source: Pick<OutgoingSnapshot, 'read'>, from = 0): AsyncGenerator<Uint8Array> {
-  for (let at = from; ; ) {
+  for (let at = from; ;) {
     const chunk = (await source.read(at, CHUNK_BYTES, 0))!;
     if (chunk.length === 0) return;
     at += chunk.length;

@@ -7,7 +7,6 @@ import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 import type { CommandTask } from './command_host.ts';
-import { OPTIMIZE_LATER } from './runner/node_flags.ts';
 
 const HOST = fileURLToPath(new URL('./command_host.js', import.meta.url));
 const STATUS_DIGITS = 3;
@@ -86,7 +85,7 @@ export class ReusedProcess {
   #start({ env }: CommandTask): ChildProcess {
     this.#child = fork(HOST, {
       env,
-      execArgv: [...OPTIMIZE_LATER],
+      execArgv: [],
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
     });
     return this.#child.on('exit', () => {

@@ -78,7 +78,7 @@ export class TcpProxy {
   }
 
   #forward(from: Socket, to: Socket, filter: 'toServer' | 'toClient'): void {
-    from.on('data', (chunk) => {
+    from.on('data', (chunk: Buffer) => {
       if (!this[filter](chunk, to) || to.destroyed) return;
       this.bytesForwarded += chunk.length;
       if (!to.write(chunk)) from.pause();

@@ -30,7 +30,7 @@ export class TestTime {
   }
 
   async advance(ms: number): Promise<void> {
-    for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
+    for (const endMs = this.nowMs + ms; this.nowMs < endMs;) {
       this.nowMs = Math.min(endMs, this.nowMs + 100);
       for (const timer of [...this.#timers]) {
         if (timer.atMs > this.nowMs) continue;

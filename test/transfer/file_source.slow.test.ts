@@ -1,6 +1,6 @@
 /** Tests the reading of files as people save them, and the parsers with random files in random pieces. */
 import { gzipSync } from 'node:zlib';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { type FileOptions, HEAD_LENGTH } from '../../src/transfer/files/file_source.ts';
 import { JsonParser } from '../../src/transfer/files/json_parser.ts';
@@ -338,10 +338,10 @@ function parseInPieces(parser: RecordParser, file: string, length: number): unkn
   return records.map(({ key, value }) => [key, value]);
 }
 
-test('finds the source of every JSON value, wherever the pieces end', () => {
+test('finds the source of every JSON value, wherever the pieces end', async () => {
   const value = fc.oneof(TEXT, fc.jsonValue({ stringUnit: 'grapheme' }), fc.dictionary(TEXT, fc.array(TEXT)));
   const indent = fc.constantFrom('', '\t', '\r\n ');
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(TEXT, value)), indent, PIECE, (pairs, space, length) => {
       const json = (one: unknown): string => JSON.stringify(one, undefined, space);
       const expected = pairs.map(([key, one]) => [key, typeof one === 'string' ? one : json(one)]);
@@ -357,10 +357,10 @@ test('finds the source of every JSON value, wherever the pieces end', () => {
   );
 });
 
-test('accepts a damaged JSON object only when JSON.parse does, but for a last comma', () => {
+test('accepts a damaged JSON object only when JSON.parse does, but for a last comma', async () => {
   const file = '{"a": [1, {"b": "\\"}"}], "c": -1.5e3, "d": "x", "e": true}';
   const damage = fc.tuple(fc.nat(file.length), fc.nat(3), fc.constantFrom('', ...'"\\,:{}[] x1'));
-  fc.assert(
+  await fc.assert(
     fc.property(damage, PIECE, ([at, removed, added], length) => {
       const damaged = `{${file.slice(1, at + 1)}${added}${file.slice(at + 1 + removed)}`;
       if (
@@ -372,7 +372,7 @@ test('accepts a damaged JSON object only when JSON.parse does, but for a last co
   );
 });
 
-test('finds every cell of a table, whatever its delimiter and wherever the pieces end', () => {
+test('finds every cell of a table, whatever its delimiter and wherever the pieces end', async () => {
   const rows = fc.array(
     fc.tuple(
       TEXT.map((text) => `k${text}`),
@@ -380,7 +380,7 @@ test('finds every cell of a table, whatever its delimiter and wherever the piece
     ),
   );
   const [delimiters, ends] = [fc.constantFrom(...',;\t|'), fc.constantFrom('\n', '\r\n', '\r')];
-  fc.assert(
+  await fc.assert(
     fc.property(rows, delimiters, ends, PIECE, (pairs, delimiter, end, length) => {
       const cell = (text: string): string => (/^\w*$/.test(text) ? text : `"${text.replaceAll('"', '""')}"`);
       const file = [['key', 'value'], ...pairs].map((row) => row.map(cell).join(delimiter)).join(end);

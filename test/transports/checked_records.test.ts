@@ -1,5 +1,5 @@
 /** Tests the checksummed records of custom transports. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MAX_RECORD_BYTES, RecordDecoder, RecordEncoder } from '../../transports/checked_records.ts';
@@ -31,7 +31,7 @@ test('writes version 1 of the format', () => {
   assert.is(second, '0500faff2639f4cb3536373839');
 });
 
-test('returns the same bytes however they are written and cut', () => {
+test('returns the same bytes however they are written and cut', async () => {
   const sizes = fc.array(fc.oneof(fc.nat(20), fc.integer({ min: 65_500, max: 65_550 }), fc.nat(200_000)), {
     maxLength: 5,
   });
@@ -50,7 +50,7 @@ test('returns the same bytes however they are written and cut', () => {
     const { code, text } = decode(chunks);
     return code === 'fine' && text === Buffer.concat(parts).toString('latin1');
   });
-  fc.assert(property, { seed: firstSeed(), numRuns: 40 });
+  await fc.assert(property, { seed: firstSeed(), numRuns: 40 });
 });
 
 test('detects every flipped bit, and delivers only what precedes it', () => {

@@ -118,7 +118,7 @@ export class RawClient {
   constructor(socket: Socket) {
     this.socket = socket;
     const decoder = new FrameDecoder(1 << 20);
-    socket.on('data', (chunk) => decoder.push(chunk, (payload) => void this.received.push(payload)));
+    socket.on('data', (chunk: Buffer) => decoder.push(chunk, (payload) => void this.received.push(payload)));
     socket.on('error', () => {});
     socket.on('close', () => {
       this.closed = true;

@@ -20,8 +20,8 @@ import { codeOfSync } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { applyMutation, command, mutation, plain } from './command_arbitraries.ts';
 
-test('round-trips any command and consumes all of its bytes', () => {
-  fc.assert(
+test('round-trips any command and consumes all of its bytes', async () => {
+  await fc.assert(
     fc.property(command, (one) => {
       const encoded = encodeCommand(one);
       assert.equal(plain(decodeCommand(encoded)), plain(one));
@@ -39,10 +39,10 @@ test('encodes a put byte for byte as documented', () => {
   assert.equal([...encoded], expected);
 });
 
-test('encodePut produces the same bytes as encodeCommand for string and binary input', () => {
+test('encodePut produces the same bytes as encodeCommand for string and binary input', async () => {
   const text = fc.oneof(fc.string({ maxLength: 300 }), fc.string({ unit: 'grapheme', maxLength: 100 }));
   const number = fc.oneof(fc.nat(200), fc.nat(1e9));
-  fc.assert(
+  await fc.assert(
     fc.property(
       text,
       text,
@@ -73,10 +73,10 @@ test('encodePut produces the same bytes as encodeCommand for string and binary i
   );
 });
 
-test('decodes corrupt command bytes to a KvError or to a command with exactly that encoding', () => {
+test('decodes corrupt command bytes to a KvError or to a command with exactly that encoding', async () => {
   let refused = 0;
   let taken = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(command, mutation, (one, how) => {
       const spoilt = applyMutation(encodeCommand(one), how);
       try {

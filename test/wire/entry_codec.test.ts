@@ -7,9 +7,9 @@ import { decodeEntry, EntryBuilder, EntryReader } from '../../src/wire/commands/
 import { test } from '../support/suite.ts';
 import { applyMutation, command, mutation, plain } from './command_arbitraries.ts';
 
-test('round-trips the time and commands of a log entry and predicts its size', () => {
+test('round-trips the time and commands of a log entry and predicts its size', async () => {
   const builder = new EntryBuilder();
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(command, { minLength: 1, maxLength: 6 }), fc.maxSafeNat(), (commands, timeMs) => {
       for (const one of commands) builder.add(encodeCommand(one));
       const { count, sizeBytes } = builder;
@@ -32,9 +32,9 @@ test('round-trips the time and commands of a log entry and predicts its size', (
   assert.is(builder.count, 0);
 });
 
-test('decodes a corrupt log entry to a KvError or to complete commands', () => {
+test('decodes a corrupt log entry to a KvError or to complete commands', async () => {
   let refused = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(command, { minLength: 1, maxLength: 4 }), mutation, (commands, how) => {
       const builder = new EntryBuilder();
       for (const one of commands) builder.add(encodeCommand(one));

@@ -55,9 +55,9 @@ const ZERO_LIMITS: StateMachineLimits = {
   maxAuthBytes: 0,
 };
 
-test('round-trips the limits in a log entry and applies them to the commands that follow', () => {
+test('round-trips the limits in a log entry and applies them to the commands that follow', async () => {
   const command = Uint8Array.from(encodeCommand({ type: 'openSession' }));
-  fc.assert(
+  await fc.assert(
     fc.property(limits, (given) => {
       const bytes = encodeLimits(given);
       assert.ok(isLimitsRecord(bytes, 0, bytes.length));
@@ -84,7 +84,7 @@ test('applies a limits record as a no-op on a node that does not support it', ()
   assert.equal(encodeState(store.machine.captureState()), before);
 });
 
-test('gives the same outcome under any limits when a command is marked independent of them', () => {
+test('gives the same outcome under any limits when a command is marked independent of them', async () => {
   const grants = [7n, 8n].map((lease): Command => ({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 500 }));
   const asUser = (command: PlainCommand): Command => ({
     type: 'asUser',
@@ -93,7 +93,7 @@ test('gives the same outcome under any limits when a command is marked independe
     command,
   });
   let free = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(anyCommand, fc.nat(4)), { maxLength: 20 }), (steps) => {
       const [one, other] = [new Store(), new Store()];
       for (const store of [one, other]) for (const lease of grants) store.run(lease);
@@ -116,14 +116,14 @@ test('gives the same outcome under any limits when a command is marked independe
   assert.ok(free > 500, `${free} commands`);
 });
 
-test('ignores the write id when deciding whether a command depends on limits', () => {
+test('ignores the write id when deciding whether a command depends on limits', async () => {
   const number = fc.integer({ min: 1, max: 300 });
   const id = fc.record({
     session: number,
     sequence: fc.integer({ min: 1, max: 5 }),
     fingerprint: fc.option(number, { nil: undefined }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(anyCommand, id, (command, some) => {
       if (command.type !== 'write') return;
       const numbered = { ...command, id: { ...some, acknowledgedBelow: 1 } };

@@ -2,7 +2,7 @@
  * Tests that frames decode however the stream is split, are copied at most once and stay within the memory
  * limit.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import {
   EAGER_WRITE_BYTES,
@@ -60,8 +60,8 @@ function writerOn(socket: FakeSocket, maxQueuedBytes = 1 << 20, maxFrameBytes = 
   return { writer, endTurn, turns, drains: () => drains };
 }
 
-test('decodes frames whole and in order however the stream is chunked', () => {
-  fc.assert(
+test('decodes frames whole and in order however the stream is chunked', async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 20 }),
       fc.array(fc.integer({ min: 1, max: 200 }), { minLength: 1, maxLength: 50 }),
@@ -158,8 +158,8 @@ test('stops decoding a chunk when a frame handler calls stop() or throws', () =>
   failing.push(two, () => assert.unreachable());
 });
 
-test('decodes random bytes to frames or FRAME_TOO_LARGE and throws nothing else', () => {
-  fc.assert(
+test('decodes random bytes to frames or FRAME_TOO_LARGE and throws nothing else', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 64 }), { maxLength: 20 }), (chunks) => {
       const decoder = new FrameDecoder(1 << 16);
       const code = codeOfSync(() => {
@@ -173,14 +173,14 @@ test('decodes random bytes to frames or FRAME_TOO_LARGE and throws nothing else'
   );
 });
 
-test('round-trips frames made of any mix of small and large parts', () => {
+test('round-trips frames made of any mix of small and large parts', async () => {
   const part = fc.oneof(
     fc.uint8Array({ maxLength: 50 }),
     fc
       .integer({ min: MAX_COALESCED_PART_BYTES - 2, max: MAX_COALESCED_PART_BYTES + 2 })
       .map((n) => new Uint8Array(n).fill(n)),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.array(part, { maxLength: 4 }), { maxLength: 12 }), (frames) => {
       const socket = new FakeSocket();
       const { writer, endTurn } = writerOn(socket, 1 << 30);

@@ -2,7 +2,7 @@
  * Tests the Raft message codec: messages round-trip, entry data is never copied, and invalid input is
  * rejected cleanly.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import type { AppendRequest, Entry, EntryKind, Message } from '../../src/raft/types.ts';
@@ -82,8 +82,8 @@ function toComparable(value: unknown): unknown {
 
 const decodeFailure = (payload: Uint8Array) => failureIfAnySync(() => decodeMessage(payload));
 
-test('round-trips every type of Raft message', () => {
-  fc.assert(
+test('round-trips every type of Raft message', async () => {
+  await fc.assert(
     fc.property(message, (sent) => {
       assert.equal(toComparable(decodeMessage(Buffer.concat(encodeMessage(sent)))), toComparable(sent));
     }),
@@ -91,8 +91,8 @@ test('round-trips every type of Raft message', () => {
   );
 });
 
-test('re-encodes any decodable Raft message to the same bytes, even after mutation', () => {
-  fc.assert(
+test('re-encodes any decodable Raft message to the same bytes, even after mutation', async () => {
+  await fc.assert(
     fc.property(message, fc.nat(), fc.nat({ max: 255 }), (sent, place, byte) => {
       const payload = Buffer.concat(encodeMessage(sent));
       payload[place % payload.length] = byte;
@@ -103,10 +103,10 @@ test('re-encodes any decodable Raft message to the same bytes, even after mutati
   );
 });
 
-test('rejects malformed Raft messages with PROTOCOL or UNSUPPORTED_VERSION', () => {
+test('rejects malformed Raft messages with PROTOCOL or UNSUPPORTED_VERSION', async () => {
   const allowed = (error: KvError | undefined) =>
     assert.ok(error === undefined || error.code === 'PROTOCOL' || error.code === 'UNSUPPORTED_VERSION');
-  fc.assert(
+  await fc.assert(
     fc.property(message, fc.nat(), bytes, (sent, place, noise) => {
       const payload = Buffer.concat(encodeMessage(sent));
       const cut = place % payload.length;

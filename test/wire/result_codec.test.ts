@@ -23,8 +23,8 @@ interface CodecCase<T> {
 }
 
 function testCodec<T>({ name, values, encode, decode }: CodecCase<T>): void {
-  test(`round-trips any ${name} through the result codec`, () => {
-    fc.assert(
+  test(`round-trips any ${name} through the result codec`, async () => {
+    await fc.assert(
       fc.property(values, (value) => {
         const writer = new ByteWriter();
         encode(value, writer);
@@ -36,9 +36,9 @@ function testCodec<T>({ name, values, encode, decode }: CodecCase<T>): void {
     );
   });
 
-  test(`decodes a corrupt ${name} to a KvError or to a value with exactly that encoding`, () => {
+  test(`decodes a corrupt ${name} to a KvError or to a value with exactly that encoding`, async () => {
     let refused = 0;
-    fc.assert(
+    await fc.assert(
       fc.property(values, mutation, (value, how) => {
         const writer = new ByteWriter();
         encode(value, writer);

@@ -2,7 +2,7 @@
  * Tests that buffer reuse never overwrites bytes that a socket still holds, and that the fast paths match the
  * general ones.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { SocketWriter } from '../../src/wire/bytes/socket_writer.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
@@ -24,9 +24,9 @@ class HoldingSocket {
   }
 }
 
-test('delivers bytes unchanged however late the socket consumes them', () => {
+test('delivers bytes unchanged however late the socket consumes them', async () => {
   const steps = fc.array(fc.tuple(fc.integer({ min: 1, max: 40_000 }), fc.nat(2)));
-  fc.assert(
+  await fc.assert(
     fc.property(steps, (plan) => {
       const [writer, socket] = [new SocketWriter(), new HoldingSocket()];
       const written = plan.map(([size, taken], i) => {

@@ -86,8 +86,8 @@ function timeRows(steps: readonly (readonly [number, number])[], revision: numbe
   return { ms: rows.map(({ ms }) => ms), revisions: rows.map((row) => row.revision) };
 }
 
-test('round-trips the saved state of the state machine', () => {
-  fc.assert(
+test('round-trips the saved state of the state machine', async () => {
+  await fc.assert(
     fc.property(state, (one) => {
       assert.equal(plain(decodeState(encodeState(one))), plain(one));
     }),
@@ -109,9 +109,9 @@ test('saves an identical state after encoding and restoring the state machine', 
   assert.is(other.machine.revision, store.machine.revision);
 });
 
-test('decodes a corrupt saved state to a KvError or to a state with that encoding', () => {
+test('decodes a corrupt saved state to a KvError or to a state with that encoding', async () => {
   let refused = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(state, mutation, (one, how) => {
       const spoilt = applyMutation(encodeState(one), how);
       try {

@@ -13,8 +13,8 @@ function assertRejected(bytes: number[], read: (reader: ByteReader) => unknown):
   assert.throws(() => read(new ByteReader(Uint8Array.from(bytes))), isProtocolError);
 }
 
-test('round-trips values through the byte writer and reader with no bytes left over', () => {
-  fc.assert(
+test('round-trips values through the byte writer and reader with no bytes left over', async () => {
+  await fc.assert(
     fc.property(
       safeInteger,
       someBytes,

@@ -135,7 +135,7 @@ export async function sqliteRows(place: Place): Promise<Rows> {
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
   const sql = async (script: string, answer = 'changes()') => {
     child.stdin.write(`${script}; select ${answer};\n`);
-    return JSON.parse((await lines.next()).value);
+    return JSON.parse((await lines.next()).value!);
   };
   await sql('.output /dev/null\npragma journal_mode = wal; pragma synchronous = full;\n.output\n');
   return tableRows(place, async (name) => {

@@ -161,7 +161,7 @@ export async function grpcCalls({ ports }: Place): Promise<KeyCalls> {
     batch: (keys, value) => kv.txn({ success: keys.map((key) => ({ request_put: putOf(key, value) })) }),
     range: async (prefix) => (await kv.range(within(prefix))).kvs.length,
     async scan(prefix) {
-      for (let [count, from] = [0, prefix]; ; ) {
+      for (let [count, from] = [0, prefix]; ;) {
         const { kvs, more } = await kv.range({ ...within(prefix, from), limit: PAGE });
         [count, from] = [count + kvs.length, `${kvs.at(-1)?.key}\0`];
         if (!more) return count;

@@ -52,7 +52,7 @@ export async function http(...args: Parameters<typeof respond>): Promise<Buffer 
 /** The calls that REST and NATS have in common. */
 function jsonCalls(send: Send): KeyCalls {
   const scan = async (prefix: string): Promise<number> => {
-    for (let count = 0, page: Reply | undefined; ; ) {
+    for (let count = 0, page: Reply | undefined; ;) {
       page = await send('scan', { prefix, limit: PAGE, ...(page && { cursor: page.cursor }) });
       count += page.entries.length;
       if (page.cursor === undefined) return count;

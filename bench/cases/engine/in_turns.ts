@@ -14,8 +14,6 @@ export interface Entrant {
   readonly peer: string;
   readonly program: string;
   readonly task: object;
-  /** The Node that runs it. Default: this one. */
-  readonly node?: string | undefined;
   readonly timeoutMs?: number;
 }
 
@@ -56,8 +54,8 @@ function nextResponse({ process: child, timeoutMs }: Child): Promise<ChildRespon
   });
 }
 
-async function start({ peer, program, task, node, timeoutMs = STEP_TIMEOUT_MS }: Entrant): Promise<Child> {
-  const process = forkChild(program, [JSON.stringify(task)], node);
+async function start({ peer, program, task, timeoutMs = STEP_TIMEOUT_MS }: Entrant): Promise<Child> {
+  const process = forkChild(program, [JSON.stringify(task)]);
   const child: Child = { peer, process, timeoutMs, plan: [], failure: undefined };
   await runUnlessFailed(child, async () => {
     const response = await nextResponse(child);

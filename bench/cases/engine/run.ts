@@ -16,7 +16,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { BenchOptions, BenchResult, Emit } from '../../harness/result.ts';
 import { PEER_NAMES, type PeerName } from '../../peers/engines/peer.ts';
-import { findRocksDbNode } from '../../peers/peer_programs.ts';
+import { hasRocksDb } from '../../peers/peer_programs.ts';
 import { measureBadger } from './badger.ts';
 import { drawChart } from './chart.ts';
 import { type Entrant, runInTurns } from './in_turns.ts';
@@ -42,7 +42,6 @@ const PEERS: Readonly<Record<SectionName, readonly PeerName[]>> = {
 export async function runSection(
   section: SectionName,
   peers: readonly PeerName[],
-  rocksDbNode: string | undefined,
   options: BenchOptions,
   cases?: string[],
 ): ReturnType<typeof runInTurns> {
@@ -52,7 +51,7 @@ export async function runSection(
   const entrants = peers.map((peer): Entrant => {
     const task: Task = { section, peer, directory: directoryOf(peer), keys, seconds, rounds, cases };
     mkdirSync(task.directory, { recursive: true });
-    return { peer, program: PROGRAM, task, node: peer === 'level-rocksdb' ? rocksDbNode : undefined };
+    return { peer, program: PROGRAM, task };
   });
   try {
     return await runInTurns(section, entrants, options);
@@ -71,7 +70,7 @@ function installed(packageName: string): boolean {
 }
 
 /** Returns the requested peers that can be loaded on this machine. */
-function availablePeers(options: BenchOptions, hasRocksDb: boolean): PeerName[] {
+function availablePeers(options: BenchOptions): PeerName[] {
   if (options.peers === 'none') return ['kvorum'];
   if (options.peers === 'lmdb') return ['kvorum', 'lmdb', 'floor'];
   const peers: PeerName[] = ['kvorum', 'js-map', 'floor'];
@@ -79,7 +78,7 @@ function availablePeers(options: BenchOptions, hasRocksDb: boolean): PeerName[] 
     if (installed(name)) peers.push(name);
     else options.log(`${name} is left out: not installed`);
   }
-  if (hasRocksDb) peers.push('level-rocksdb');
+  if (hasRocksDb(options)) peers.push('level-rocksdb');
   return PEER_NAMES.filter((name) => peers.includes(name));
 }
 
@@ -95,8 +94,7 @@ function annotateResult(row: BenchResult, section: SectionName, options: BenchOp
 }
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
-  const rocksDbNode = options.peers === 'all' ? findRocksDbNode(options) : undefined;
-  const available = availablePeers(options, rocksDbNode !== undefined);
+  const available = availablePeers(options);
   const failures: string[] = [];
   const all: BenchResult[] = [];
   const record = (row: BenchResult): void => {
@@ -106,7 +104,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   for (const section of SECTIONS) {
     if (!isSelected(options, section)) continue;
     const peers = PEERS[section].filter((peer) => available.includes(peer));
-    const done = await runSection(section, peers, rocksDbNode, options);
+    const done = await runSection(section, peers, options);
     for (const row of done.rows) record(annotateResult(row, section, options));
     failures.push(...done.failures);
   }

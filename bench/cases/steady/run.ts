@@ -16,7 +16,7 @@ import type { BenchOptions, BenchResult, Emit } from '../../harness/result.ts';
 import { programOf } from '../../harness/versions.ts';
 import { startEtcd } from '../../peers/etcd_cluster.ts';
 import { startKvorum } from '../../peers/kvorum_cluster.ts';
-import { findRocksDbNode } from '../../peers/peer_programs.ts';
+import { hasRocksDb } from '../../peers/peer_programs.ts';
 import { MANY_CALLERS } from '../cluster.ts';
 import { type Entrant, runInTurns, STEP_TIMEOUT_MS } from '../engine/in_turns.ts';
 import { drawRates } from './chart.ts';
@@ -59,8 +59,7 @@ class SteadyRun {
     };
     const writes: Writes = { ...usual, ...differences };
     for (const peer of this.#selected(writes.ttlMs === undefined ? [...VERSIONS, ROCKSDB] : VERSIONS)) {
-      const node = peer === ROCKSDB ? findRocksDbNode(this.#options) : process.execPath;
-      if (node === undefined) continue;
+      if (peer === ROCKSDB && !hasRocksDb(this.#options)) continue;
       await this.#inDirectory(`${name}, ${peer}`, async (directory) => {
         const library = peer === ROCKSDB ? undefined : (await programOf(peer, this.#options.checkout)).index;
         const task: WritesTask = {
@@ -72,7 +71,7 @@ class SteadyRun {
           ...writes,
         };
         const timeoutMs = STEP_TIMEOUT_MS + writes.seconds * 1_000;
-        return this.#inTurns(name, [{ peer, program: CHILD, task, node, timeoutMs }]);
+        return this.#inTurns(name, [{ peer, program: CHILD, task, timeoutMs }]);
       });
     }
   }

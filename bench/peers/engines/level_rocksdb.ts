@@ -7,6 +7,7 @@ import { createRequire } from 'node:module';
 import { dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { z } from 'zod';
+import { requireBinding } from '../../../src/storage/rocksdb/rocksdb_probe.ts';
 import { ROCKSDB_MODULES } from '../../../test/support/binaries.ts';
 import type { Dataset } from '../../cases/engine/data.ts';
 import { assertAbsent, type Durability, type EngineStore, inFlight, type ScanTotals } from './peer.ts';
@@ -53,7 +54,7 @@ export function findBinding(): string {
 }
 
 export async function openDatabase(directory: string): Promise<Database> {
-  const factory = factorySchema.parse(createRequire(import.meta.url)(findBinding()));
+  const factory = factorySchema.parse(requireBinding(findBinding()));
   const options = {
     keyEncoding: 'binary',
     valueEncoding: 'binary',

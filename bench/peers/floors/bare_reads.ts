@@ -47,7 +47,7 @@ export function readsFrom(leader: Socket): (key: Uint8Array) => Promise<Uint8Arr
   const send = batchPerTurn((bytes) => leader.write(bytes));
   const waiting: ((value: Uint8Array) => void)[] = [];
   let partial: Buffer = Buffer.alloc(0);
-  leader.on('data', (received) => {
+  leader.on('data', (received: Buffer) => {
     const bytes = partial.length === 0 ? received : Buffer.concat([partial, received]);
     const { buffer, byteOffset } = bytes;
     const count = Math.floor(bytes.length / VALUE_BYTES);

@@ -143,7 +143,7 @@ export class PackedText {
   *pieces(pieceBytes = PIECE_BYTES): Generator<Buffer, void, undefined> {
     const packed = this.#out.view();
     let isInString = false;
-    for (let at = 0; at < packed.length; ) {
+    for (let at = 0; at < packed.length;) {
       const next = packed.subarray(at, at + pieceBytes);
       if (!isInString && !next.includes(MARK)) {
         at += next.length;

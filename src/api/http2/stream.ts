@@ -258,7 +258,7 @@ export class Http2Stream implements RequestSource {
       if (sent <= 0) return 0;
       const last = this.#endPending && sent === this.queuedBytes;
       const start = beginFrame(out, FRAME.DATA, last ? FLAG.END_STREAM : 0, this.id);
-      for (let left = sent; left > 0; ) {
+      for (let left = sent; left > 0;) {
         const head = this.#queue[0]!;
         const part = head.subarray(this.#headOffset, this.#headOffset + left);
         out.bytes(part);

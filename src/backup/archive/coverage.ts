@@ -224,7 +224,7 @@ export const pointOf = ({ index, revision, timeMs }: ArchivedSnapshot): ArchiveP
 export function contiguousSegments(segments: readonly LogSegment[], index: number): LogSegment[] {
   const chosen: LogSegment[] = [];
   let last = index;
-  for (let at = 0; at < segments.length; ) {
+  for (let at = 0; at < segments.length;) {
     let best: LogSegment | undefined;
     for (; at < segments.length && segments[at]!.first <= last + 1; at++) {
       const segment = segments[at]!;
@@ -243,7 +243,7 @@ function restorableRanges(snapshots: ArchivedSnapshot[], segments: LogSegment[])
   snapshots.sort((one, other) => one.index - other.index || one.leaseTerm - other.leaseTerm);
   segments.sort((one, other) => one.first - other.first);
   const stretches: Stretch[] = [];
-  for (let at = 0; at < snapshots.length; ) {
+  for (let at = 0; at < snapshots.length;) {
     const start = snapshots[at]!;
     const log = contiguousSegments(segments, start.index);
     const lastIndex = log.at(-1)?.last ?? start.index;

@@ -168,7 +168,7 @@ export class ArchiveMaintenance {
     ] as const;
     const { logger, onProgress } = this.#options;
     signal.addEventListener('abort', () => this.#pause.close(), { once: true });
-    for (let failures = 0; !signal.aborted; ) {
+    for (let failures = 0; !signal.aborted;) {
       const before = this.problem;
       const overdue = this.#overdue;
       for (const [what, job] of jobs) {

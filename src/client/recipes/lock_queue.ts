@@ -160,7 +160,7 @@ async function waitUntilFirst(
   place: QueueEntry,
   signal: AbortSignal,
 ): Promise<number> {
-  for (let waited = false; ; ) {
+  for (let waited = false; ;) {
     checkSignal(signal);
     try {
       const { record: predecessor, revision } = await readFirstEntry(store, queue, {
@@ -198,7 +198,7 @@ export async function waitForDeletion(
   signal: AbortSignal,
 ): Promise<void> {
   const { key } = place;
-  for (let from = fromRevision; ; ) {
+  for (let from = fromRevision; ;) {
     try {
       const request = { start: key, end: keyAfter(key), fromRevision: from, prevKv: false };
       for await (const { events } of store.watch(request, signal)) {
@@ -322,7 +322,7 @@ async function readFirstEntry(
   record = undefined;
   const sign = request.sortOrder === 'descend' ? -1 : 1;
   const page = { ...request, revision, limit: PAGE_KEYS, keysOnly: true, sortOrder: 'none' } as const;
-  for (let key: Uint8Array | undefined = queue.start; key !== undefined; ) {
+  for (let key: Uint8Array | undefined = queue.start; key !== undefined;) {
     const { records, more }: RangeResponse = await store.range({ ...page, key });
     for (const one of records) {
       const isBetter = record === undefined || sign * (one.createRevision - record.createRevision) < 0;
@@ -445,7 +445,7 @@ export async function* observeLeader(
   startRevision = 0,
 ): AsyncGenerator<StoredRecord, void, undefined> {
   let last: StoredRecord | undefined;
-  for (let at = startRevision; !signal.aborted; ) {
+  for (let at = startRevision; !signal.aborted;) {
     try {
       const { record, revision } = await readQueueHead(store, queue, at);
       if (

@@ -2,8 +2,8 @@
  * Finds the writes that a transaction's function makes through the store instead of through its `tx`. If the
  * function also reads such a key through `tx`, every attempt conflicts, so attempts.ts fails the call early.
  *
- * Invariant: the `AsyncLocalStorage` is enabled only while a function runs again after a conflict, because
- * before Node.js 24 it slows every promise of the process.
+ * Invariant: the `AsyncLocalStorage` is enabled only while a function runs again after a conflict, so that
+ * a first attempt pays nothing for it.
  */
 import type { AsyncLocalStorage } from 'node:async_hooks';
 

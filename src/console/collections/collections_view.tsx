@@ -91,7 +91,7 @@ const readOne = async (key: Key, signal: AbortSignal): Promise<Stored | undefine
 async function readCollections(view: Key, from: Key, signal: AbortSignal) {
   const prefix = `${view}${COLLECTION}${STRING_TAG}`;
   const found: Listed[] = [];
-  for (let start = from; ; ) {
+  for (let start = from; ;) {
     const query = { prefixBase64: btoa(prefix), startBase64: btoa(start), delimiter: '', limit: 1 };
     const [item] = (await rest<Listing>('GET', 'tree', { query, signal })).items;
     if (item === undefined || found.length === PAGE_ROWS) return { found, next: item && start };

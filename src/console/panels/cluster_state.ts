@@ -2,8 +2,7 @@
 import { formatCount, formatSpan } from '../format.ts';
 
 export type Measure =
-  | `${'writes' | 'reads' | 'watchEvents' | 'failures'}PerSecond`
-  | `${'write' | 'read'}P${50 | 99}Ms`;
+  `${'writes' | 'reads' | 'watchEvents' | 'failures'}PerSecond` | `${'write' | 'read'}P${50 | 99}Ms`;
 
 export interface Member
   extends Partial<Readonly<Record<Measure | 'lag' | 'dataBytes' | 'memoryBytes', number>>> {

@@ -21,7 +21,7 @@ function useSearch(prefix: string, only?: Key) {
     await pause(restMs.current, signal);
     const found = new LockSearch(only);
     const atMs = Date.now();
-    for (let cursor: string | undefined, examined = 0; ; ) {
+    for (let cursor: string | undefined, examined = 0; ;) {
       const query = { prefixBase64: btoa(parseKey(prefix)), cursor };
       const page = await rest<{ entries: Contender[]; examined: number; cursor?: string }>('GET', 'locks', {
         query,

@@ -75,7 +75,7 @@ async function walkKeys(
   visit: (entries: readonly Listed[], revision: number) => Promise<unknown>,
 ): Promise<void> {
   let rest = bounds;
-  for (let left = limit; left > 0; ) {
+  for (let left = limit; left > 0;) {
     const step = { ...rest, reverse, keysOnly: true, limit: Math.min(left, stepKeysOf(view)) };
     const { entries, more, revision } = await view.range(step);
     await visit(entries, revision);

@@ -241,7 +241,7 @@ export class Finds {
     const reverse = Boolean(options.reverse);
     const ranges = options.cursor ? rangesAfter(selection, reverse, options.cursor) : selection.ranges;
     let isVerified = false;
-    for (let maxMarks = joined === undefined ? MAX_OVERLAID_MARKS : Number.POSITIVE_INFINITY; ; ) {
+    for (let maxMarks = joined === undefined ? MAX_OVERLAID_MARKS : Number.POSITIVE_INFINITY; ;) {
       let [isReady, isInDoubt] = [false, false];
       const mayRead = (live: LiveIndex): boolean => {
         [isReady, isInDoubt] = [true, !isVerified && this.#builder.isInDoubt(live)];
@@ -308,7 +308,7 @@ export class Finds {
     if (flag === undefined) return [];
     this.#builder.completeInBackground(index.name);
     const matches: Match[] = [];
-    for (let range = below(pending), count = 0; ; ) {
+    for (let range = below(pending), count = 0; ;) {
       const limit = Math.min(MAX_READS_IN_FLIGHT, maxMarks + 1);
       const { records, more } = await reader.scan(scanOf(range, limit, true), NO_OPTIONS);
       count += records.length;

@@ -132,8 +132,7 @@ type IsWider<Given, Part> = IndexValue extends Given
 type BoundIn<Given> = keyof Given & keyof PartBounds<never>;
 /** Like `IsWider`, for `Given` itself or any of its bounds. */
 type IsAnyWider<Given, Part> =
-  | IsWider<Given, Part>
-  | { [Bound in BoundIn<Given>]: IsWider<ItemOf<Given[Bound]>, Part> }[BoundIn<Given>];
+  IsWider<Given, Part> | { [Bound in BoundIn<Given>]: IsWider<ItemOf<Given[Bound]>, Part> }[BoundIn<Given>];
 /**
  * An argument of the type `Given` must be an `Exact`, or only a `Loose` if its type cannot show that it is
  * wrong. Generic code gets `Loose` too, because element 0 of an unresolved condition accepts either branch.

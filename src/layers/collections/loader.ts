@@ -164,7 +164,7 @@ export class Loader {
     for (const { context, source } of this.#targets.values())
       if (source.length > 0 && !this.#isDryRun) await check(context, true, NO_OPTIONS);
     const written: Item[] = [];
-    for (let before = -1; written.length > before && this.refusals.length > 0; ) {
+    for (let before = -1; written.length > before && this.refusals.length > 0;) {
       before = written.length;
       // A second try must not overwrite a later record with the same id.
       const items = this.refusals
@@ -232,7 +232,7 @@ export class Loader {
         );
       });
       // A refused record may have left writes behind, so the others are planned again.
-      for (let isClean = false; !isClean; ) {
+      for (let isClean = false; !isClean;) {
         isClean = true;
         plan.reset();
         const tried = <T>(at: number, step: () => T): T | undefined => {
@@ -335,7 +335,7 @@ export class Loader {
       }
       if (!target.entries.has(name)) target.entries.set(name, new Map());
       let range = below(keys.key('index', name));
-      for (let more = target.unnoted.has(name); more; ) {
+      for (let more = target.unnoted.has(name); more;) {
         const page = await core.channel.scan(scanOf(range, PAGE_KEYS, false), NO_OPTIONS);
         for (const entry of page.records) target.noteEntry(name, nameOf(entry.key), entry);
         more = page.more;

@@ -29,8 +29,7 @@ export interface StandardSchema<In = unknown, Out = In> {
 }
 /** What a `StandardSchema` returns: the valid value, or its issues. */
 export type SchemaResult<Out> =
-  | { readonly value: Out; readonly issues?: undefined }
-  | { readonly issues: readonly SchemaIssue[] };
+  { readonly value: Out; readonly issues?: undefined } | { readonly issues: readonly SchemaIssue[] };
 /** One reason why a `StandardSchema` rejects a value. */
 export interface SchemaIssue {
   readonly message: string;

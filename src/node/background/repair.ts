@@ -274,7 +274,7 @@ export class Repair {
   async #run(): Promise<void> {
     const { logger, applier, snapshots, health } = this.#replicator;
     this.#running = true;
-    for (let failures = 0; !this.#closed && !this.#isRepaired; ) {
+    for (let failures = 0; !this.#closed && !this.#isRepaired;) {
       if (snapshots.installing || health.condition.data === 'damaged') {
         await this.#sleep.start(POLL_MS);
         continue;

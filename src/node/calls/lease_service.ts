@@ -126,7 +126,7 @@ export class NodeLeaseService implements LeaseService {
     const { root, [permission]: granted } = gate.auth.permissionsOf(user);
     if (root || !stateMachine.leases.get(id)?.keys) return;
     const { start, end } = leaseRows(id);
-    for (let from = start; ; ) {
+    for (let from = start; ;) {
       const { records, more } = await readLatest(this.#replicator, (revision) =>
         engine.scan({
           start: from,
@@ -187,7 +187,7 @@ export class NodeLeaseService implements LeaseService {
     const { start, end } = leaseRows(id);
     const keys: Uint8Array[] = [];
     let bytes = 0;
-    for (let from = start; ; ) {
+    for (let from = start; ;) {
       const page = await engine.scan({
         start: from,
         end,

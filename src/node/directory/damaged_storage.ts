@@ -133,7 +133,7 @@ function latestConfiguration(
   { index, state }: KnownState,
 ): Configuration {
   let configuration = state?.configuration ?? identity.configuration;
-  for (let from = index + 1; from <= log.lastIndex(); ) {
+  for (let from = index + 1; from <= log.lastIndex();) {
     const entries = log.entries(from, log.lastIndex() + 1, PAGE_BYTES);
     for (const { kind, data } of entries)
       if (kind === ENTRY_CONFIGURATION) configuration = decodeConfiguration(data);

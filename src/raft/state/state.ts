@@ -138,7 +138,7 @@ export class RaftState {
   /** Scans the log at startup for configuration entries and the size of the uncommitted tail. */
   #scanLog(): void {
     const { log } = this.options;
-    for (let index = log.firstIndex(); index <= this.view.lastIndex; ) {
+    for (let index = log.firstIndex(); index <= this.view.lastIndex;) {
       for (const entry of log.entries(index, this.view.lastIndex + 1, SCAN_BYTES)) {
         if (entry.kind === ENTRY_CONFIGURATION)
           this.history.push(entry.index, decodeConfiguration(entry.data));

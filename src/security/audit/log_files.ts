@@ -152,7 +152,7 @@ async function* linesOf(disk: Disk, directory: string, name: string): AsyncGener
   try {
     let rest = Buffer.alloc(0);
     let line = 0;
-    for (let offset = 0; ; ) {
+    for (let offset = 0; ;) {
       const chunk = Buffer.alloc(CHUNK_BYTES);
       const count = await file.read(chunk, offset);
       offset += count;

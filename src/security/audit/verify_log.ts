@@ -17,13 +17,7 @@ import { MAX_UNSIGNED_MS, MAX_UNSIGNED_RECORDS } from './log_writer.ts';
 const MAX_PROBLEMS = 100;
 
 type ProblemKind =
-  | 'changed'
-  | 'missing'
-  | 'misplaced'
-  | 'unreadable'
-  | 'cut off'
-  | 'not signed'
-  | 'wrong head';
+  'changed' | 'missing' | 'misplaced' | 'unreadable' | 'cut off' | 'not signed' | 'wrong head';
 
 export interface Problem {
   readonly kind: ProblemKind;

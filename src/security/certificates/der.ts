@@ -45,7 +45,7 @@ export interface Element {
 export function elementsOf(bytes: Uint8Array): Element[] {
   const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
   const elements: Element[] = [];
-  for (let at = 0; at < all.length; ) {
+  for (let at = 0; at < all.length;) {
     const first = all[at + 1] ?? 0;
     const lengthBytes = first < 0x80 ? 0 : first - 0x80;
     const start = at + 2 + lengthBytes;

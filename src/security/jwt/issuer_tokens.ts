@@ -12,7 +12,7 @@
  *   keys.
  * - After a failed fetch, callers receive the same error until the cooldown ends.
  */
-import { createPublicKey, type JsonWebKey, KeyObject } from 'node:crypto';
+import { createPublicKey, KeyObject, type webcrypto } from 'node:crypto';
 import {
   type CryptoKey,
   createLocalJWKSet,
@@ -337,7 +337,7 @@ class IssuerKeys {
 
 function publicKeyOf(key: object): KeyObject[] {
   try {
-    return [createPublicKey({ key: key as JsonWebKey, format: 'jwk' })];
+    return [createPublicKey({ key: key as webcrypto.JsonWebKey, format: 'jwk' })];
   } catch {
     // A set may hold keys of unknown types. They verify nothing.
     return [];

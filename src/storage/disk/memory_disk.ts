@@ -475,15 +475,7 @@ function notFound(path: string): DiskError {
 }
 
 export type DiskOperation =
-  | 'create'
-  | 'write'
-  | 'sync'
-  | 'truncate'
-  | 'makeDirectory'
-  | 'rename'
-  | 'link'
-  | 'remove'
-  | 'syncDirectory';
+  'create' | 'write' | 'sync' | 'truncate' | 'makeDirectory' | 'rename' | 'link' | 'remove' | 'syncDirectory';
 
 /** The part of the disk that an open file depends on. */
 interface FileHost {

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { HeldFileRetries } from './held_files.ts';
 
 export async function retryWhileHeld(change: () => Promise<void>): Promise<void> {
-  for (const retries = new HeldFileRetries(); ; ) {
+  for (const retries = new HeldFileRetries(); ;) {
     try {
       return await change();
     } catch (error) {
@@ -15,7 +15,7 @@ export async function retryWhileHeld(change: () => Promise<void>): Promise<void>
 
 /** Removes a path if it exists. Blocks the thread while it waits, so it is only for opening and closing. */
 export function removeWhenFreeSync(path: string, { recursive = false } = {}): void {
-  for (const retries = new HeldFileRetries(); ; ) {
+  for (const retries = new HeldFileRetries(); ;) {
     try {
       rmSync(path, { recursive, force: true });
       return;

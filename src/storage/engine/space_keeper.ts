@@ -163,7 +163,7 @@ export class SpaceKeeper {
       maxBytes: 4 << 20,
     };
     let newer: StoredRecord | undefined;
-    for (let more = true; more && history === this.history; ) {
+    for (let more = true; more && history === this.history;) {
       const page = await this.#tree.versions({ ...request, after: newer });
       for (const record of page.records) {
         const bytes = record.key.length + valueLengthOf(record) + VERSION_OVERHEAD_BYTES;

@@ -126,7 +126,7 @@ class Scan {
     const position = typeof header === 'object' ? header.position : (markedPosition ?? this.#end);
     const reader = new RecordReader(file, name.seed);
     let validEnd = HEADER_BYTES;
-    for (let offset = HEADER_BYTES; offset >= 0 && offset < end; ) {
+    for (let offset = HEADER_BYTES; offset >= 0 && offset < end;) {
       const found = reader.peek(offset) ?? (await reader.at(offset));
       if (found.type !== 'record') {
         // `synced` never decreases, which rules out leftovers of earlier writes.

@@ -57,12 +57,11 @@ const OPTIONS = {
 };
 
 /**
- * Builds the open function from the imported level-rocksdb module.
+ * Builds the open function from the export of level-rocksdb.
  * @throws KvError TREE_UNAVAILABLE if the module has an unexpected shape.
  */
-export function levelOpen(module: unknown): LevelOpen {
-  const factory = isObject(module) ? module['default'] : undefined;
-  if (typeof factory !== 'function') throw wrongVersionError('its default export is not a function');
+export function levelOpen(factory: unknown): LevelOpen {
+  if (typeof factory !== 'function') throw wrongVersionError('its export is not a function');
   return (directory, createIfMissing) =>
     new Promise((resolve, reject) => {
       factory(directory, { ...OPTIONS, createIfMissing }, (error: unknown, database: unknown) => {

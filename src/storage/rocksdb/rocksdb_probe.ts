@@ -1,7 +1,7 @@
 /**
- * Tests in a child process whether level-rocksdb can be loaded. Its prebuilt binary from 2021 aborts the
- * process with an uncatchable `std::bad_alloc` on some Node builds, including official builds of Node 20.12,
- * 22 and 24.
+ * Loads level-rocksdb, after a test in a child process, because its prebuilt binary from 2021 can abort a
+ * process. Node exports parts of a newer C++ library than that binary was built with, so the binary must prefer
+ * its own symbols (`RTLD_DEEPBIND`).
  *
  * Invariant: a failure that may pass never marks the package as unusable, which starts a one-way conversion.
  */
@@ -9,13 +9,17 @@ import { spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 // The package path is passed as an argument, so that bundlers do not try to resolve it.
 import nodeModule from 'node:module';
+import { constants } from 'node:os';
 import { isAbsolute, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
 
-const SCRIPT =
-  "const fs = require('fs'); fs.writeSync(1, 'started'); require(process.argv[1]); fs.writeSync(1, 'loaded');";
+/** Only glibc has the second flag, and Windows neither. */
+const dlopenFlags = (): number => constants.dlopen.RTLD_LAZY | constants.dlopen.RTLD_DEEPBIND;
+const SCRIPT = `const fs = require('fs'), { dlopen } = process;
+process.dlopen = (module, file) => dlopen(module, file, Number(process.argv[2]));
+fs.writeSync(1, 'started'); require(process.argv[1]); fs.writeSync(1, 'loaded');`;
 const CRASH_SIGNAL = /^SIG(ABRT|SEGV|ILL|TRAP|FPE)$/;
 /** Faults of the machine, as Node and the dynamic linker report them. */
 const MACHINE_FAULT =
@@ -45,7 +49,7 @@ export function isUnusablePackage(error: unknown): error is KvError {
 
 /**
  * Tries to load the package in a child process.
- * @returns The URL from which to import the package.
+ * @returns The path for `requireBinding`.
  * @throws KvError TREE_UNAVAILABLE if the package is unusable, or the test was inconclusive.
  */
 export async function probeRocksDb(options: ProbeOptions): Promise<string> {
@@ -53,9 +57,9 @@ export async function probeRocksDb(options: ProbeOptions): Promise<string> {
   try {
     const path = findPackage(name);
     if (path === undefined)
-      throw unusableError(`the package ${name} is not installed`, `npm install ${name}@5`);
+      throw unusableError(`the package ${name} is not installed`, `npm install --ignore-scripts ${name}@5`);
     const problem = await loadInChild(path, options.timers, options.limitMs ?? PROBE_TIMEOUT_MS);
-    if (problem === undefined) return pathToFileURL(path).href;
+    if (problem === undefined) return path;
     throw unusableError(
       `${name} cannot be loaded by Node ${process.version} (${problem})`,
       'run a Node that its binary works on',
@@ -67,6 +71,16 @@ export async function probeRocksDb(options: ProbeOptions): Promise<string> {
       `cannot test whether ${name} loads (${messageOf(cause)}): try again, or uninstall it to use the built-in tables`,
       { cause },
     );
+  }
+}
+
+export function requireBinding(path: string): unknown {
+  const { dlopen } = process;
+  process.dlopen = (module, file) => dlopen(module, file, dlopenFlags());
+  try {
+    return nodeModule.createRequire(path)(path);
+  } finally {
+    process.dlopen = dlopen;
   }
 }
 
@@ -92,7 +106,7 @@ function findPackage(name: string): string | undefined {
 function loadInChild(path: string, timers: Timers, limitMs: number): Promise<string | undefined> {
   return new Promise((resolve, reject) => {
     // Set the input type explicitly, because NODE_OPTIONS may change it.
-    const child = spawn(process.execPath, ['--input-type=commonjs', '-e', SCRIPT, path], {
+    const child = spawn(process.execPath, ['--input-type=commonjs', '-e', SCRIPT, path, `${dlopenFlags()}`], {
       stdio: ['ignore', 'pipe', 'pipe'],
     });
     let stdout = '';

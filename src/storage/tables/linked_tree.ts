@@ -42,7 +42,7 @@ async function copy(disk: Disk, from: string, to: string): Promise<void> {
     const target = await disk.open(to, 'create');
     try {
       const chunk = new Uint8Array(CHUNK_BYTES);
-      for (let at = 0; at < source.sizeBytes(); ) {
+      for (let at = 0; at < source.sizeBytes();) {
         const count = await source.read(chunk, at);
         if (count === 0)
           throw new DiskError('IO', from, `${from}: unexpected end of file at byte ${at} while copying`);

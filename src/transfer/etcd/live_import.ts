@@ -92,7 +92,7 @@ export class LiveImport {
   async follow(until: AbortSignal): Promise<void> {
     const { signal, note } = this.#options;
     const ended = AbortSignal.any([signal, until]);
-    for (let isUnreachable = false; !ended.aborted; ) {
+    for (let isUnreachable = false; !ended.aborted;) {
       try {
         await this.#currentRevision(ended);
         if (isUnreachable) note('etcd is reachable again');

@@ -21,7 +21,7 @@ export async function withUnreadableKeys(error: KvError, view: Store, prefix = '
   const nameOf = (key: Uint8Array): string => quotedKey(Buffer.concat([Buffer.from(prefix), key]));
   let last: Uint8Array | undefined;
   // The pages shrink towards each damaged key, and grow again after it.
-  for (let limit = PAGE_KEYS; names.length < MAX_NAMED_KEYS; ) {
+  for (let limit = PAGE_KEYS; names.length < MAX_NAMED_KEYS;) {
     const from = last === undefined ? {} : { start: keyAfter(last) };
     let page: KeyPage | undefined = await unlessCorrupt(view.range({ ...from, limit }));
     if (page === undefined && limit > 1) {

@@ -24,7 +24,7 @@ function stringEnd(text: string, start: number): number {
 /** Returns the offset after the value at `start`, or -1 if it may go on after `text`. */
 export function valueEnd(text: string, start: number): number {
   let depth = 0;
-  for (let at = start; at < text.length; ) {
+  for (let at = start; at < text.length;) {
     const code = text.charCodeAt(at);
     if (code === QUOTE) {
       at = stringEnd(text, at);
@@ -46,7 +46,7 @@ export const itemsIn = (value: string): number => countJsonParts(Buffer.from(val
 export function* fieldsOf(
   object: string,
 ): Generator<readonly [name: string, value: string, valueAt: number]> {
-  for (let at = skipSpace(object, object.indexOf('{') + 1); object.charCodeAt(at) === QUOTE; ) {
+  for (let at = skipSpace(object, object.indexOf('{') + 1); object.charCodeAt(at) === QUOTE;) {
     const nameEnd = stringEnd(object, at);
     if (nameEnd < 0) return;
     const start = skipSpace(object, skipSpace(object, nameEnd) + 1);

@@ -170,7 +170,7 @@ export class RestApiClient implements ApiClient {
   /** Reads all pages of a range. */
   async #list(keys: KeySelection, query: Query): Promise<ApiResponse> {
     const entries: ApiEntry[] = [];
-    for (let cursor: string | undefined; ; ) {
+    for (let cursor: string | undefined; ;) {
       const page = await this.#json<{ revision: number; entries: Entry[]; cursor?: string }>('GET', 'kv', {
         ...keysToQuery(keys),
         ...query,

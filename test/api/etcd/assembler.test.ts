@@ -23,9 +23,9 @@ function codeOf(run: () => unknown): number {
   return CODE.OK;
 }
 
-test('reassembles gRPC messages in order from any chunking, and releases their memory', () => {
+test('reassembles gRPC messages in order from any chunking, and releases their memory', async () => {
   const messages = fc.array(fc.uint8Array({ maxLength: 40 }), { maxLength: 8 });
-  fc.assert(
+  await fc.assert(
     fc.property(messages, fc.array(fc.nat({ max: 30 }), { minLength: 1, maxLength: 20 }), (sent, sizes) => {
       const assembler = new MessageAssembler(100, false);
       const all = Buffer.concat(sent.map((message) => framed(message)));

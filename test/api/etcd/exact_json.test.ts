@@ -1,5 +1,5 @@
 /** Tests that `parseExactJson` keeps every digit of large integers and otherwise matches `JSON.parse`. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { parseExactJson } from '../../../src/api/etcd/gateway.ts';
 import { test } from '../../support/suite.ts';
@@ -23,8 +23,8 @@ test('parses 64-bit JSON integers as strings to keep their precision', () => {
     assert.throws(() => parseExactJson(wrong));
 });
 
-test('parses JSON like JSON.parse when it contains no large integers', () => {
-  fc.assert(
+test('parses JSON like JSON.parse when it contains no large integers', async () => {
+  await fc.assert(
     fc.property(fc.json(), fc.boolean(), (text, isLong) => {
       const whole = isLong ? `["1234567890123456789",${text}]` : text;
       const large = (value: unknown): unknown =>

@@ -116,8 +116,8 @@ test('drops an oversized header list but keeps the HPACK table consistent', () =
   assert.equal(decoder.decode(hex('82')), [':method', 'GET']);
 });
 
-test('decodes or rejects arbitrary bytes without exceeding the HPACK table size', () => {
-  fc.assert(
+test('decodes or rejects arbitrary bytes without exceeding the HPACK table size', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 200 }), { maxLength: 6 }), (blocks) => {
       const decoder = new HeaderDecoder({ maxTableBytes: 128, maxListBytes: 1_000 });
       try {
@@ -131,7 +131,7 @@ test('decodes or rejects arbitrary bytes without exceeding the HPACK table size'
   );
 });
 
-test('HPACK-encoded header blocks decode correctly in any order', () => {
+test('HPACK-encoded header blocks decode correctly in any order', async () => {
   const block = fc.oneof(
     fc.constant('grpc'),
     fc.constant('ok'),
@@ -143,7 +143,7 @@ test('HPACK-encoded header blocks decode correctly in any order', () => {
       ),
     ),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(block, { maxLength: 12 }), (blocks) => {
       const encoder = new HeaderEncoder();
       const decoder = new HeaderDecoder({ maxTableBytes: 4096, maxListBytes: 1 << 20 });

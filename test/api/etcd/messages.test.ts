@@ -152,8 +152,8 @@ const anyMessageArbitrary = fc
   .constantFrom(...types)
   .chain((type) => arbitrary(type).map((message) => ({ type, message })));
 
-test('protobuf messages round-trip through encode and decode', () => {
-  fc.assert(
+test('protobuf messages round-trip through encode and decode', async () => {
+  await fc.assert(
     fc.property(anyMessageArbitrary, ({ type, message }) => {
       assert.equal(type.decode(encoded(type, message)), type.create(message));
     }),
@@ -161,8 +161,8 @@ test('protobuf messages round-trip through encode and decode', () => {
   );
 });
 
-test('reads and writes the same protobuf bytes as protobufjs', () => {
-  fc.assert(
+test('reads and writes the same protobuf bytes as protobufjs', async () => {
+  await fc.assert(
     fc.property(anyMessageArbitrary, ({ type, message }) => {
       if (
         type.name.startsWith('v3') ||
@@ -178,8 +178,8 @@ test('reads and writes the same protobuf bytes as protobufjs', () => {
   );
 });
 
-test('etcd API messages round-trip through JSON', () => {
-  fc.assert(
+test('etcd API messages round-trip through JSON', async () => {
+  await fc.assert(
     fc.property(anyMessageArbitrary, ({ type, message }) => {
       const text = JSON.stringify(toJson(type, message));
       const out = new ByteOutput();
@@ -256,8 +256,8 @@ test('rejects JSON that is not a valid etcd API message', () => {
   assertThrowsCode(() => fromJson(kv.TxnRequest, deep), 'INVALID_ARGUMENT');
 });
 
-test('decodes arbitrary bytes as protobuf or rejects them as malformed', () => {
-  fc.assert(
+test('decodes arbitrary bytes as protobuf or rejects them as malformed', async () => {
+  await fc.assert(
     fc.property(fc.constantFrom(...types), fc.uint8Array({ maxLength: 100 }), (type, bytes) => {
       try {
         type.decode(bytes);
@@ -270,9 +270,9 @@ test('decodes arbitrary bytes as protobuf or rejects them as malformed', () => {
   );
 });
 
-test('decodes corrupted protobuf messages or rejects them as malformed', () => {
+test('decodes corrupted protobuf messages or rejects them as malformed', async () => {
   const flips = fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { minLength: 1, maxLength: 4 });
-  fc.assert(
+  await fc.assert(
     fc.property(anyMessageArbitrary, flips, fc.nat(), ({ type, message }, damage, cut) => {
       const bytes = encoded(type, message);
       if (bytes.length === 0) return;

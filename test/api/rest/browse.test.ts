@@ -1,5 +1,5 @@
 /** The tree, the search and the history over REST, and `whoami`. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
@@ -22,7 +22,7 @@ const putAll = (store: Store, keys: readonly string[]) =>
 /** Follows all pages, and marks folders with `+`. */
 async function listed(rest: RestClient, path: string, options: RequestInit = {}): Promise<string[]> {
   const names: string[] = [];
-  for (let next: string | undefined = ''; next !== undefined; ) {
+  for (let next: string | undefined = ''; next !== undefined;) {
     const page = await rest.json(`${path}&startBase64=${next}`, options);
     for (const { key, isFolder } of page.items) names.push(isFolder ? `${key}+` : key);
     next = page.nextBase64;
@@ -35,7 +35,7 @@ test(
   withNode(async (rest, store) => {
     const words = (minLength: number, maxLength: number) =>
       fc.string({ unit: fc.constantFrom('a', '/', '0', ':'), minLength, maxLength });
-    const keys = [...new Set(fc.sample(words(1, 6), 400))].sort();
+    const keys = [...new Set(await fc.sample(words(1, 6), { numRuns: 400 }))].sort();
     await putAll(store, keys);
     const lists = async (prefix: string, delimiter: string, limit: number): Promise<void> => {
       const children = keys
@@ -47,7 +47,7 @@ test(
       const path = `tree?prefix=${prefix}&delimiter=${delimiter}&limit=${limit}`;
       assert.equal(await listed(rest, path), [...new Set(children)]);
     };
-    await fc.assert(fc.asyncProperty(words(0, 2), words(0, 2), fc.integer({ min: 5, max: 70 }), lists), {
+    await fc.assert(fc.property(words(0, 2), words(0, 2), fc.integer({ min: 5, max: 70 }), lists), {
       numRuns: 25,
     });
   }),
@@ -91,7 +91,7 @@ test(
     }
     const history = async (limit: number): Promise<string[]> => {
       const found: string[] = [];
-      for (let next: number | undefined = 0; next !== undefined; ) {
+      for (let next: number | undefined = 0; next !== undefined;) {
         const page = await rest.json(`history?key=k&limit=${limit}&revision=${next}`);
         assert.ok(page.versions.length <= limit);
         for (const { revision, type, previewBase64 } of page.versions)

@@ -40,8 +40,8 @@ function compareTuples(a: Tuple, b: Tuple): number {
   return Math.sign(orders.find((order) => order !== 0) ?? a.length - b.length);
 }
 
-test('sorts encoded tuples part by part, and parts by type and then by value', () => {
-  fc.assert(
+test('sorts encoded tuples part by part, and parts by type and then by value', async () => {
+  await fc.assert(
     fc.property(tuple, tuple, tuple, (shared, a, b) => {
       assert.is(
         Buffer.compare(encodeTuple([...shared, ...a]), encodeTuple([...shared, ...b])),
@@ -52,14 +52,14 @@ test('sorts encoded tuples part by part, and parts by type and then by value', (
   );
 });
 
-test('decodes every tuple that it encodes, including -0 and NaN', () => {
-  fc.assert(
+test('decodes every tuple that it encodes, including -0 and NaN', async () => {
+  await fc.assert(
     fc.property(tuple, (parts) => compareTuples(decodeTuple(encodeTuple(parts))!, parts) === 0),
     RUNS,
   );
 });
 
-test('encodes strings, bytes, bigints, booleans and doubles as fdb-tuple does', () => {
+test('encodes strings, bytes, bigints, booleans and doubles as fdb-tuple does', async () => {
   const parts = fc.array(fc.oneof(bytes, string, bigint, fc.boolean(), fc.double({ noNaN: true })), {
     maxLength: 3,
   });
@@ -67,7 +67,7 @@ test('encodes strings, bytes, bigints, booleans and doubles as fdb-tuple does', 
     if (typeof part === 'number') return { type: 'double', value: part } as const;
     return part instanceof Uint8Array ? Buffer.from(part) : part;
   };
-  fc.assert(
+  await fc.assert(
     fc.property(parts, (all) => assert.is(hexOf(all), pack(all.map(foreign)).toString('hex'))),
     RUNS,
   );
@@ -98,10 +98,10 @@ test('decodes nothing when the bytes are cut, unknown or not canonical', () => {
     assert.is(decodeTuple(Buffer.from(hex, 'hex')), undefined, hex);
 });
 
-test('decodes changed bytes only if they are the encoding of the result', () => {
+test('decodes changed bytes only if they are the encoding of the result', async () => {
   const change = fc.tuple(fc.nat(), fc.constantFrom(0, 1, 2, 0x0b, 0x13, 0x15, 0x1d, 0x21, 0x7f, 0x80, 0xff));
   let decodedCount = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(tuple, change, fc.nat(2), (parts, [at, byte], cut) => {
       const changed = Buffer.from(encodeTuple(parts));
       changed[at % Math.max(1, changed.length)] = byte;

@@ -198,7 +198,7 @@ scenario(
       assert.is(value, 'old');
       if (count++ > 0) continue;
       // A node compacts five times a second.
-      for (const endMs = Date.now() + 1_500; Date.now() < endMs; ) await replica.put('a/999', 'new');
+      for (const endMs = Date.now() + 1_500; Date.now() < endMs;) await replica.put('a/999', 'new');
     }
     assert.is(count, keys.length);
   },

@@ -14,12 +14,12 @@ function ring(sizeBytes: number): ByteRing {
   );
 }
 
-test('passes frames through the ring buffer unchanged and rejects them when it is full', () => {
+test('passes frames through the ring buffer unchanged and rejects them when it is full', async () => {
   const step = fc.oneof(
     fc.record({ push: fc.constant(true), bytes: fc.uint8Array({ maxLength: 300 }) }),
     fc.record({ push: fc.constant(false), bytes: fc.constant(new Uint8Array(0)) }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 100 }), (steps) => {
       const subject = ring(1024);
       const model: { kind: number; bytes: Uint8Array }[] = [];
@@ -121,7 +121,7 @@ test('passes frames through the ring buffer while two threads write and read con
     failure = error;
   });
   const subject = new ByteRing(buffer, 0, RING_COUNTERS_BYTES, 4096);
-  for (let i = 0; i < frames; ) {
+  for (let i = 0; i < frames;) {
     if (failure !== undefined) throw failure;
     if (!subject.next()) {
       await new Promise((resolve) => setImmediate(resolve));

@@ -1,5 +1,5 @@
-/** Runs the adapter under Keyv 6, which needs a newer Node. */
-// needs: node24, keyv6
+/** Runs the adapter under Keyv 6. The development dependency is Keyv 5, which its test suite needs. */
+// needs: keyv6
 import { spawnSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../support/binaries.ts';
@@ -8,7 +8,7 @@ import { test } from '../../support/suite.ts';
 const built = (path: string): string => JSON.stringify(new URL(`../../../src/${path}.js`, import.meta.url));
 
 test('clears and lists one namespace when instances of Keyv 6 share an adapter', () => {
-  const found = requireBinaries(['node24', 'keyv6']);
+  const found = requireBinaries(['keyv6']);
   if (found === undefined) return;
   const program = `
     import { deepStrictEqual as equal } from 'node:assert';
@@ -39,7 +39,7 @@ test('clears and lists one namespace when instances of Keyv 6 share an adapter',
     await alone.clear();
     equal([await named.get('key'), await alone.getMany(['fe80::1', '::1'])], [1, [undefined, undefined]]);
     console.log('done');`;
-  const { stdout, stderr } = spawnSync(found.node24, ['--input-type=module', '-e', program], {
+  const { stdout, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program], {
     encoding: 'utf8',
   });
   assert.is(stdout, 'done\n', stderr);

@@ -1,5 +1,5 @@
 /** Compares the linearizability checker with a brute-force checker on thousands of small random histories. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { checkHistory } from '../../../src/sim/history/linearizability.ts';
 import { type HistoryEvent, type Operation, operationsOf } from '../../../src/sim/history/model/history.ts';
@@ -76,9 +76,9 @@ function assertCheckersAgree(
 
 for (const model of [REGISTER, CAS_REGISTER, KV]) {
   for (const values of [1, 2, 3, 6]) {
-    test(`the linearizability checker agrees with brute force (${model.name}, ${values} values)`, () => {
+    test(`the linearizability checker agrees with brute force (${model.name}, ${values} values)`, async () => {
       const seen = { yes: 0, no: 0 };
-      fc.assert(
+      await fc.assert(
         fc.property(fc.integer(), (seed) => {
           assertCheckersAgree(
             operationsOf(randomHistory(seeded(seed), KINDS[model.name]!, values)),
@@ -93,9 +93,9 @@ for (const model of [REGISTER, CAS_REGISTER, KV]) {
   }
 }
 
-test('the checker accepts correct histories, and agrees with brute force on falsified ones', () => {
+test('the checker accepts correct histories, and agrees with brute force on falsified ones', async () => {
   const seen = { yes: 0, no: 0 };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer(), fc.constantFrom(0, 2, 3), fc.boolean(), (seed, values, lies) => {
       const plan = {
         operations: 7,

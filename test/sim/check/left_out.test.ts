@@ -2,7 +2,7 @@
  * Tests that shrinking never makes a linearizable history non-linearizable, which would report a false
  * violation.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { checkHistory } from '../../../src/sim/history/linearizability.ts';
 import { isIrrelevant } from '../../../src/sim/history/model/compiled.ts';
@@ -33,8 +33,8 @@ function correctHistory(seed: number, values: number): Operation[] {
   return operationsOf(simulate(plan, seeded(seed))).filter((operation) => !isIrrelevant(KV, operation));
 }
 
-test('every suffix of a linearizable history is linearizable from some initial value', () => {
-  fc.assert(
+test('every suffix of a linearizable history is linearizable from some initial value', async () => {
+  await fc.assert(
     fc.property(fc.integer(), fc.constantFrom(0, 1, 2, 3), (seed, values) => {
       const operations = correctHistory(seed, values);
       for (const { invokedAt } of operations) {
@@ -47,8 +47,8 @@ test('every suffix of a linearizable history is linearizable from some initial v
   );
 });
 
-test('a history stays linearizable when a write and its possible readers are removed', () => {
-  fc.assert(
+test('a history stays linearizable when a write and its possible readers are removed', async () => {
+  await fc.assert(
     fc.property(fc.integer(), fc.constantFrom(0, 1, 2, 3), (seed, values) => {
       const operations = correctHistory(seed, values);
       const sets = dependents(operations, register);

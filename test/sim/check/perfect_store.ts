@@ -109,7 +109,7 @@ class HistoryGenerator {
       event.revision >= from && event.key >= start && (end === undefined || event.key < end);
     const mine = this.events.filter(inside);
     const batches: BatchSeen[] = [];
-    for (let at = 0; at < mine.length; ) {
+    for (let at = 0; at < mine.length;) {
       const batch: EventSeen[] = [];
       const wanted = 1 + this.int(4);
       for (let revisions = 0; at < mine.length; at++) {

@@ -2,7 +2,7 @@
  * Tests that all checkers accept random correct runs, and that the responsible checker detects a single
  * injected anomaly.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
@@ -12,8 +12,8 @@ import { type PerfectRun, perfectRun } from './perfect_store.ts';
 
 const RUNS = Number(process.env['CHECK_RUNS'] ?? 80);
 
-test('the history checkers accept random runs of a correct store', () => {
-  fc.assert(
+test('the history checkers accept random runs of a correct store', async () => {
+  await fc.assert(
     fc.property(fc.integer(), (seed) => {
       assert.equal(allViolations(perfectRun(seed)), []);
     }),
@@ -21,8 +21,8 @@ test('the history checkers accept random runs of a correct store', () => {
   );
 });
 
-test('the history checkers accept correct runs that have no watch on all keys', () => {
-  fc.assert(
+test('the history checkers accept correct runs that have no watch on all keys', async () => {
+  await fc.assert(
     fc.property(fc.integer(), (seed) => {
       const run = perfectRun(seed);
       run.watchers.shift();

@@ -2,7 +2,7 @@
  * Tests the transaction checker against brute force on small random histories, on a correct store's
  * histories, and on named anomalies.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { checkHistory } from '../../../src/sim/history/linearizability.ts';
 import { type HistoryEvent, type Operation, operationsOf } from '../../../src/sim/history/model/history.ts';
@@ -105,9 +105,9 @@ const smallPlan = { transactions: 6, processes: 3, keys: 2, unknown: 0.2, revisi
 
 for (const append of [true, false])
   for (const values of append ? [0] : [0, 2])
-    test(`the serializability checker agrees with brute force on ${append ? 'appends' : `writes of ${values || 'distinct'} values`}`, () => {
+    test(`the serializability checker agrees with brute force on ${append ? 'appends' : `writes of ${values || 'distinct'} values`}`, async () => {
       const seen = { yes: 0, no: 0 };
-      fc.assert(
+      await fc.assert(
         fc.property(fc.integer(), fc.constantFrom(0, 0.3), (seed, lies) => {
           const operations = operationsOf(simulateTxns({ ...smallPlan, append, values, lies }, seeded(seed)));
           const expected = bruteForce(operations, plainModel(operations));

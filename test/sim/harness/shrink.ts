@@ -137,7 +137,7 @@ class Shrinker {
       return this.#result(false);
     }
     // One reduction can enable another, so repeat all passes until none makes progress.
-    for (let before = ''; before !== keyOf(this.#best) && !this.#budgetExhausted(); ) {
+    for (let before = ''; before !== keyOf(this.#best) && !this.#budgetExhausted();) {
       before = keyOf(this.#best);
       // Reduce calls first. That makes later runs cheaper and ends them before some fault steps start.
       await this.#fewerOps();

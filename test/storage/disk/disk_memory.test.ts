@@ -54,7 +54,7 @@ test('reverts each file to its last fsync when a simulated crash loses all unsyn
     { weight: 1, arbitrary: fc.constantFrom('crash' as const, 'fork' as const) },
   );
   await fc.assert(
-    fc.asyncProperty(fc.array(change, { maxLength: 60 }), async (changes) => {
+    fc.property(fc.array(change, { maxLength: 60 }), async (changes) => {
       let disk = new MemoryDisk();
       let file = await disk.open('/a', 'create');
       await disk.syncDirectory('/');

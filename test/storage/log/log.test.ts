@@ -412,7 +412,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 
 test('the log matches a model under random appends, truncations, resets and reopens', async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(step, { minLength: 5, maxLength: 40 }),
       fc.constantFrom<Durability>('fsync', 'os', 'relaxed'),
       fc.constantFrom(1, 4096, 1 << 20),

@@ -47,10 +47,7 @@ async function recordEnds(disk: MemoryDisk, path: string): Promise<number[]> {
   const bytes = await disk.readFile(path);
   const view = new DataView(bytes.buffer, bytes.byteOffset);
   const ends = [HEADER_BYTES];
-  for (
-    let at = HEADER_BYTES;
-    at + RECORD_HEADER_BYTES <= bytes.length && view.getUint32(at + 8, true) > 0;
-  ) {
+  for (let at = HEADER_BYTES; at + RECORD_HEADER_BYTES <= bytes.length && view.getUint32(at + 8, true) > 0;) {
     at += RECORD_HEADER_BYTES + Math.ceil(view.getUint32(at + 4, true) / 8) * 8;
     ends.push(at);
   }

@@ -64,8 +64,8 @@ for (const build of ['release', 'debug'] as const) {
   // All runs of a property share one memtable, so each run also checks that a reset clears all state.
   const memtable = new Memtable({ sizeBytes: 1 << 20, build, hashSeed: 77n });
 
-  test(`memtable point reads match a model at any revision (${build} build)`, () => {
-    fc.assert(
+  test(`memtable point reads match a model at any revision (${build} build)`, async () => {
+    await fc.assert(
       fc.property(anyWrites, fc.array(anyKey, { maxLength: 5 }), anyRevision, (writes, others, revision) => {
         memtable.reset();
         const model = apply(writes, memtable);
@@ -88,7 +88,7 @@ for (const build of ['release', 'debug'] as const) {
     );
   });
 
-  test(`memtable scans match a model for any range, direction, revision and limit (${build} build)`, () => {
+  test(`memtable scans match a model for any range, direction, revision and limit (${build} build)`, async () => {
     const anyScan = fc.record({
       start: anyBound,
       end: anyEnd,
@@ -99,7 +99,7 @@ for (const build of ['release', 'debug'] as const) {
       keysOnly: fc.boolean(),
       tombstones: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(anyWrites, fc.array(anyScan, { minLength: 1, maxLength: 12 }), (writes, scans) => {
         memtable.reset();
         const model = apply(writes, memtable);
@@ -110,7 +110,7 @@ for (const build of ['release', 'debug'] as const) {
     );
   });
 
-  test(`memtable version listings match a model for any range, filter and cursor (${build} build)`, () => {
+  test(`memtable version listings match a model for any range, filter and cursor (${build} build)`, async () => {
     const anyVersions = fc.record({
       start: anyBound,
       end: anyEnd,
@@ -122,7 +122,7 @@ for (const build of ['release', 'debug'] as const) {
       limit: anyLimit,
       maxBytes: anyMaxBytes,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(
         anyWrites,
         fc.array(anyVersions, { minLength: 1, maxLength: 12 }),
@@ -143,8 +143,8 @@ for (const build of ['release', 'debug'] as const) {
     );
   });
 
-  test(`iterates all memtable versions in order and counts them correctly (${build} build)`, () => {
-    fc.assert(
+  test(`iterates all memtable versions in order and counts them correctly (${build} build)`, async () => {
+    await fc.assert(
       fc.property(anyWrites, (writes) => {
         memtable.reset();
         const model = apply(writes, memtable);
@@ -172,7 +172,7 @@ for (const build of ['release', 'debug'] as const) {
       const seen: string[] = [];
       let start: Uint8Array = EMPTY;
       let end: Uint8Array | undefined;
-      for (let more = true; more; ) {
+      for (let more = true; more;) {
         const page = memtable.scan({
           start,
           end,
@@ -223,7 +223,7 @@ for (const build of ['release', 'debug'] as const) {
     assert.is(memtable.keyCount, 1);
     let after: { key: Uint8Array; modRevision: number } | undefined;
     const seen: number[] = [];
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const page = memtable.versions({
         start: EMPTY,
         end: undefined,

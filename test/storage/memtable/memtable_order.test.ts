@@ -10,7 +10,7 @@ const memtable = (defersOrder: boolean) => new Memtable({ sizeBytes: 1 << 20, bu
 const put = (to: Memtable, key: Uint8Array, revision: number, value = key) =>
   to.put(key, value, revision, 1, 1, 0, 0, 0n, 0);
 
-test('includes all earlier puts in every ordered read of the memtable', () => {
+test('includes all earlier puts in every ordered read of the memtable', async () => {
   const [deferred, eager] = [memtable(true), memtable(false)];
   const key = fc.uint8Array({ minLength: 1, maxLength: 3, max: 7 });
   const page = {
@@ -33,7 +33,7 @@ test('includes all earlier puts in every ordered read of the memtable', () => {
     fc.array(key, { minLength: 1, maxLength: 40, size: 'max' }),
     fc.constantFrom(...reads),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step), (steps) => {
       let revision = 0;
       for (const [keys, read] of steps) {
@@ -51,10 +51,10 @@ test('includes all earlier puts in every ordered read of the memtable', () => {
   );
 });
 
-test('sorts a batch of keys that share a prefix, tie in the next eight bytes, or end in zeros', () => {
+test('sorts a batch of keys that share a prefix, tie in the next eight bytes, or end in zeros', async () => {
   const tail = fc.array(fc.constantFrom([0], [1], [255], Array(8).fill(0)), { maxLength: 4 });
   const prefix = fc.uint8Array({ minLength: 1, maxLength: 20 });
-  fc.assert(
+  await fc.assert(
     fc.property(prefix, fc.array(tail, { maxLength: 200, size: 'max' }), (shared, tails) => {
       const table = memtable(true);
       const keys = tails.map((parts) => Buffer.from([...shared, ...parts.flat()]));

@@ -40,7 +40,7 @@ for (const isOrdered of [true, false])
           .sort(compareRecords);
         const found: StoredRecord[] = [];
         walks = 0;
-        for (let more = true; more; ) {
+        for (let more = true; more;) {
           const [limit, maxBytes] = [1 + random.below(20), 1 + random.below(200)];
           const page = memtable.versions({
             start,

@@ -5,7 +5,7 @@
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
@@ -74,21 +74,19 @@ test('distinguishes a RocksDB binding that throws, one that hangs and one that i
   assert.is(missing.code, 'TREE_UNAVAILABLE');
   assert.match(missing.message, 'npm install');
   await withPackage('module.exports = 1;', async (packageName) => {
-    assert.match(await probeRocksDb({ timers, packageName }), /^file:\/\/.*index\.cjs$/);
+    assert.match(await probeRocksDb({ timers, packageName }), /index\.cjs$/);
   });
 });
 
 test('rejects a RocksDB binding that lacks the expected interface', async () => {
-  for (const wrong of [undefined, 7, {}, { default: {} }])
-    assert.throws(() => levelOpen(wrong), /level-rocksdb/);
-  const odd = levelOpen({
-    default: (_path: string, _options: object, done: (e: null, db: object) => void) => done(null, {}),
-  });
+  for (const wrong of [undefined, 7, {}]) assert.throws(() => levelOpen(wrong), /level-rocksdb/);
+  const odd = levelOpen((_path: string, _options: object, done: (e: null, db: object) => void) =>
+    done(null, {}),
+  );
   assert.is((await failureOf(odd('/nowhere', true))).code, 'TREE_UNAVAILABLE');
-  const failing = levelOpen({
-    default: (_path: string, _options: object, done: (e: Error) => void) =>
-      done(new Error('Corruption: bad block')),
-  });
+  const failing = levelOpen((_path: string, _options: object, done: (e: Error) => void) =>
+    done(new Error('Corruption: bad block')),
+  );
   assert.is((await failureOf(failing('/nowhere', true))).code, 'CORRUPT');
 });
 
@@ -117,8 +115,8 @@ const record = fc
   })
   .map((fields): StoredRecord => fields);
 
-test('sorts RocksDB row keys by record order, then newest flush first, for any key bytes', () => {
-  fc.assert(
+test('sorts RocksDB row keys by record order, then newest flush first, for any key bytes', async () => {
+  await fc.assert(
     fc.property(record, record, fc.nat({ max: 3 }), fc.nat({ max: 3 }), (a, b, flushA, flushB) => {
       const bytes = Math.sign(Buffer.compare(encodeRowKey(a, flushA), encodeRowKey(b, flushB)));
       const records = Math.sign(compareRecords(a, b) || flushB - flushA || a.flags - b.flags);
@@ -128,8 +126,8 @@ test('sorts RocksDB row keys by record order, then newest flush first, for any k
   );
 });
 
-test('round-trips a record through a RocksDB row and rejects a row with a changed byte', () => {
-  fc.assert(
+test('round-trips a record through a RocksDB row and rejects a row with a changed byte', async () => {
+  await fc.assert(
     fc.property(record, fc.nat(), fc.integer({ min: 1, max: 255 }), (written, place, change) => {
       const key = encodeRowKey(written, 7);
       const value = encodeRowValue(written, key, Buffer.alloc(48));

@@ -5,7 +5,6 @@
 // needs: level-rocksdb
 import { spawnSync } from 'node:child_process';
 import { cpSync, readdirSync, statSync, truncateSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
@@ -22,6 +21,7 @@ import { type LevelOpen, levelOpen } from '../../../src/storage/rocksdb/level_bi
 import { readDatabase } from '../../../src/storage/rocksdb/reader/database_files.ts';
 import { Fields, maskedCrc, uncompress } from '../../../src/storage/rocksdb/reader/encoding.ts';
 import { readLiveFiles } from '../../../src/storage/rocksdb/reader/manifest_file.ts';
+import { probeRocksDb, requireBinding } from '../../../src/storage/rocksdb/rocksdb_probe.ts';
 import { RocksDbTree } from '../../../src/storage/rocksdb/rocksdb_tree.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../../src/storage/tree.ts';
@@ -43,11 +43,10 @@ const appliedAt = (index: number) => ({ index, term: 1, state: bytes(`state ${in
 
 /** Flushes and compacts with a small write buffer until there are two levels, then dies inside a flush. */
 async function writeUntilKilled(path: string): Promise<never> {
-  const factory: (...args: unknown[]) => void = createRequire(import.meta.url)('level-rocksdb');
-  const binding = levelOpen({
-    default: (directory: string, options: object, done: unknown) =>
-      factory(directory, { ...options, writeBufferSize: 256 * 1024 }, done),
-  });
+  const factory = requireBinding(await probeRocksDb(ports)) as (...args: unknown[]) => void;
+  const binding = levelOpen((directory: string, options: object, done: unknown) =>
+    factory(directory, { ...options, writeBufferSize: 256 * 1024 }, done),
+  );
   const tree = await RocksDbTree.open({ disk, path, ports, binding });
   await tree.install(appliedAt(1), (async function* () {})());
   const random = seeded(7);

@@ -2,7 +2,7 @@
  * Tests compaction on a nearly full disk. A compaction that does not fit runs in parts and reaches the same
  * state.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { Compaction, Merge } from '../../../src/storage/tables/compaction/compaction_picker.ts';
 import { fitToFreeSpace } from '../../../src/storage/tables/compaction/compaction_picker.ts';
@@ -25,8 +25,8 @@ function fitWithin(store: SimulatedStore, freeBytes: number): (picked: Compactio
   return (picked) => (picked.kind === 'move' ? picked : fitToFreeSpace(store.levels, picked, OPTIONS, fits));
 }
 
-test('compacts a simulated LSM tree fully when the free space fits only two tables', () => {
-  fc.assert(
+test('compacts a simulated LSM tree fully when the free space fits only two tables', async () => {
+  await fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 50, max: 3_000 }), (seed, keys) => {
       const random = seeded(seed);
       const store = new SimulatedStore();

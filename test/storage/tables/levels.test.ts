@@ -1,5 +1,5 @@
 /** Tests `Levels`, an immutable value that rejects invalid table layouts. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareKeys } from '../../../src/foundation/record.ts';
 import {
@@ -106,9 +106,9 @@ test('includes both end keys when finding overlapping tables', () => {
   assert.equal([hull.smallestKey, hull.largestKey], [bytes('b'), bytes('m')]);
 });
 
-test('finds the same overlapping tables by binary search as by a linear scan', () => {
+test('finds the same overlapping tables by binary search as by a linear scan', async () => {
   const number = fc.integer({ min: 0, max: 200 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(number, { minLength: 2, maxLength: 40 }), number, number, (cuts, a, b) => {
       const name = (at: number): string => String(at).padStart(4, '0');
       const sortedCuts = [...cuts].sort((x, y) => x - y);

@@ -83,8 +83,8 @@ const repetitive = fc
   )
   .map((parts) => new Uint8Array(Buffer.concat(parts)));
 
-test('round-trips data through LZ4 into a buffer of exactly the original size', () => {
-  fc.assert(
+test('round-trips data through LZ4 into a buffer of exactly the original size', async () => {
+  await fc.assert(
     fc.property(repetitive, (bytes) => void roundTrip(bytes)),
     { numRuns: 300 },
   );
@@ -138,13 +138,13 @@ test('rejects malformed LZ4 blocks', () => {
       assert.is(decompress(build, Uint8Array.from(bytes), 300), undefined, name);
 });
 
-test('keeps the LZ4 decompressor within its buffers for any input', () => {
+test('keeps the LZ4 decompressor within its buffers for any input', async () => {
   const token = fc.constantFrom(0x00, 0x0f, 0x10, 0x1f, 0x4f, 0xf0, 0xff, 0x80);
   const hostile = fc.array(
     fc.oneof(token, fc.constantFrom(0, 1, 2, 3, 7, 8, 9, 255), fc.integer({ min: 0, max: 255 })),
     { minLength: 1, maxLength: 60 },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(hostile, fc.integer({ min: 0, max: 600 }), fc.boolean(), (bytes, capacity, debug) => {
       decompress(debug ? 'debug' : 'release', Uint8Array.from(bytes), capacity);
     }),

@@ -2,7 +2,7 @@
  * Tests the manifest file: it round-trips, invalid bytes are rejected with their offset, and updates are
  * atomic across crashes.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
@@ -107,7 +107,7 @@ test('copies keys and state out of the input buffer when decoding a manifest', (
   assert.equal(read, SAMPLE);
 });
 
-test('round-trips a manifest with any set of tables', () => {
+test('round-trips a manifest with any set of tables', async () => {
   const count = fc.nat(2 ** 32);
   const fact = fc.record({
     records: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
@@ -115,7 +115,7 @@ test('round-trips a manifest with any set of tables', () => {
     b: count,
     level: fc.nat(6),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fact, { maxLength: 20 }), (facts) => {
       const lists: PlacedTable[][] = Array.from({ length: LEVEL_COUNT }, () => []);
       facts.forEach(({ records, a, b, level }, i) => {

@@ -2,7 +2,7 @@
  * Tests table memory. The allocator returns disjoint ranges and coalesces freed ones. No memory is reused
  * while a reader may access it.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { ExtentAllocator } from '../../../src/storage/tables/lookup/extent_allocator.ts';
@@ -17,9 +17,9 @@ import { test } from '../../support/suite.ts';
 
 const MIB = 1024 * 1024;
 
-test('never overlaps random arena allocations and coalesces them when they are freed', () => {
+test('never overlaps random arena allocations and coalesces them when they are freed', async () => {
   const step = fc.record({ kind: fc.integer({ min: 0, max: 9 }), size: fc.integer({ min: 1, max: 70 }) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 20, maxLength: 200 }), fc.nat(), (steps, seed) => {
       const units = new ExtentAllocator();
       const owner: number[] = [];

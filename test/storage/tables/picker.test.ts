@@ -2,7 +2,7 @@
  * Tests the compaction picker: each trigger in isolation, then all together in a simulation that must
  * terminate.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import {
   type Compaction,
@@ -244,8 +244,8 @@ test('picks no compaction that needs a corrupt table', () => {
   assert.equal(expectMerge(only).inputs[0], [level1[29]]);
 });
 
-test('compaction of a simulated LSM tree preserves reads, terminates and drops garbage', () => {
-  fc.assert(
+test('compaction of a simulated LSM tree preserves reads, terminates and drops garbage', async () => {
+  await fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 50, max: 3_000 }), (seed, keys) => {
       const random = seeded(seed);
       const store = new SimulatedStore();

@@ -82,7 +82,7 @@ async function pagesOf(
   next: (page: ScanPage, request: ScanRequest) => ScanRequest,
 ): Promise<{ pages: ScanPage[]; records: StoredRecord[] }> {
   const pages: ScanPage[] = [];
-  for (let at = request; ; ) {
+  for (let at = request; ;) {
     const page = await scanner.scan(at);
     pages.push(page);
     if (!page.more) break;
@@ -162,7 +162,7 @@ test('does not restart a scan when the next record is peeked between two pages',
   for (const reverse of [false, true]) {
     const shown: StoredRecord[] = [];
     const before = lab.read.bytes;
-    for (let at: ScanRequest = { ...FULL_SCAN, reverse, limit: 5 }; ; ) {
+    for (let at: ScanRequest = { ...FULL_SCAN, reverse, limit: 5 }; ;) {
       const page = await scanner.scan(at);
       shown.push(...page.records);
       if (!page.more) break;
@@ -185,7 +185,7 @@ test('continues a scan without rereading blocks when a page starts inside the pr
       const request = { ...FULL_SCAN, reverse, limit: 2 + Math.floor(random() * 20) };
       const shown: StoredRecord[] = [];
       const before = lab.read.bytes;
-      for (let at: ScanRequest = request; ; ) {
+      for (let at: ScanRequest = request; ;) {
         const page = await scanner.scan(at);
         // Consume a random prefix of every page but the last.
         const used = page.more
@@ -208,7 +208,7 @@ test('continues a version listing without rereading blocks when a page was partl
   for (const limit of [1, 5, 40]) {
     const shown: StoredRecord[] = [];
     const before = lab.read.bytes;
-    for (let request: VersionsRequest = { ...ALL_VERSIONS, limit }; ; ) {
+    for (let request: VersionsRequest = { ...ALL_VERSIONS, limit }; ;) {
       const page = await scanner.versions(request);
       const used = page.more
         ? page.records.slice(0, 1 + Math.floor(random() * page.records.length))

@@ -122,7 +122,7 @@ export async function buildLevels(
 function splitByKey(records: StoredRecord[], parts: number): StoredRecord[][] {
   const pieces: StoredRecord[][] = [];
   const size = Math.ceil(records.length / parts);
-  for (let at = 0; at < records.length; ) {
+  for (let at = 0; at < records.length;) {
     let end = Math.min(records.length, at + size);
     while (end < records.length && compareKeys(records[end]!.key, records[end - 1]!.key) === 0) end++;
     pieces.push(records.slice(at, end));

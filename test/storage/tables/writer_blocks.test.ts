@@ -194,7 +194,7 @@ function assertStaysInBounds(payload: Uint8Array): void {
     for (let i = 0; i < 64; i++) assert.is(u8[guard + i], 0xa7, `written at ${guard + i}`);
 }
 
-test('rejects a corrupt or crafted block, or reads it without leaving its bounds', () => {
+test('rejects a corrupt or crafted block, or reads it without leaving its bounds', async () => {
   const records = edgeCaseRecords(seeded(5), { keys: 60, versions: 3, valueBytes: 20 });
   const { payload } = packBlock(records, 2000, 'debug');
   const random = seeded(6);
@@ -218,7 +218,7 @@ test('rejects a corrupt or crafted block, or reads it without leaving its bounds
     [255, 255, 255, 255],
   );
   const byte = fc.oneof(fc.constantFrom(0, 1, 2, 0x7f, 0x80, 0xff, 0xc0), fc.nat(255));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(byte, { maxLength: 120 }), tail, (bytes, end) =>
       assertStaysInBounds(Uint8Array.from([...bytes, ...end])),
     ),

@@ -97,14 +97,14 @@ test('rejects an epoch buffer that is too small for its readers', () => {
   );
 });
 
-test('frees retired memory exactly when all readers that could see it have left', () => {
+test('frees retired memory exactly when all readers that could see it have left', async () => {
   const step = fc.oneof(
     fc.record({ kind: fc.constant('enter' as const), reader: fc.nat(2) }),
     fc.record({ kind: fc.constant('leave' as const), reader: fc.nat(2) }),
     fc.record({ kind: fc.constant('retire' as const), reader: fc.nat(2) }),
     fc.record({ kind: fc.constant('collect' as const), reader: fc.nat(2) }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const { retired, readers } = createEpochs(3);
       const sees: Set<number>[] = [new Set(), new Set(), new Set()];

@@ -74,7 +74,7 @@ async function writeBatches(): Promise<void> {
     if (batch % (passBatches / 2) === 0) report(`after batch ${batch} of ${lastBatch}`);
   }
   await store.close();
-  process.disconnect();
+  process.disconnect!();
 }
 
 function diskBytes(): number {

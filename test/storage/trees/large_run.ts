@@ -173,7 +173,7 @@ class LargeRun {
       for (; next !== id && next >= 0 && next < this.keys; next += step) this.#verify(next, undefined);
     };
     let [start, end]: [Uint8Array, Uint8Array | undefined] = [new Uint8Array(0), undefined];
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const request = {
         start,
         end,

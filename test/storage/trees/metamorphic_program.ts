@@ -94,9 +94,9 @@ export async function shrink(
 ): Promise<Operation[]> {
   let best = [...program];
   let left = attempts;
-  for (let length = Math.ceil(best.length / 2); length >= 1 && left > 0; ) {
+  for (let length = Math.ceil(best.length / 2); length >= 1 && left > 0;) {
     let smaller = false;
-    for (let at = 0; at < best.length && left > 0; ) {
+    for (let at = 0; at < best.length && left > 0;) {
       const candidate = best.toSpliced(at, length);
       left--;
       if (await fails(candidate)) {

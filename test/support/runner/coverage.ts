@@ -25,7 +25,7 @@ const NO_COVERAGE: readonly RegExp[] = [
   /^(raft|kv|embedded\/threads|storage\/trees|sim\/check)\//,
   /^system\/(chaos|operator|months|end_to_end|fuzz|largest_requests)\//,
   /^embedded\/(processes\/faults|replica\/processes)\./,
-  /^(sim\/node_versions|api\/large_responses|transfer\/round_trip)\./,
+  /^(api\/large_responses|transfer\/round_trip)\./,
   /^node\/.*(crash|repair|disk|room|space|account|small_store|large_)/,
   /^storage\/(log|tables)\/.*_crash\./,
 ];

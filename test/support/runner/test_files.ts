@@ -65,7 +65,6 @@ export const LONG_FILES: readonly string[] = [
   'system/platforms/arm.slow.test.js',
   'system/platforms/moving.slow.test.js',
   'system/platforms/windows.slow.test.js',
-  'sim/node_versions.slow.test.js',
   // Long random runs.
   'system/chaos/chaos.slow.test.js',
   'system/operator/operator.slow.test.js',

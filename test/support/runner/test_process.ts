@@ -9,7 +9,6 @@ import { resolve as resolvePath } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { stripVTControlCharacters } from 'node:util';
-import { OPTIMIZE_LATER } from './node_flags.ts';
 import { projectRoot, type TestFile } from './test_files.ts';
 
 const HOST = fileURLToPath(new URL('./host.js', import.meta.url));
@@ -57,7 +56,7 @@ export function stopTestProcesses(): void {
  */
 export function runInOneProcess(files: readonly TestFile[], options: ProcessOptions): Promise<TestFile[]> {
   // A young generation that starts large saves about a tenth of the processor time.
-  const flags = ['--expose-gc', '--min-semi-space-size=32', '--max-semi-space-size=32', ...OPTIMIZE_LATER];
+  const flags = ['--expose-gc', '--min-semi-space-size=32', '--max-semi-space-size=32'];
   if (files.some(({ source }) => source.includes("'fast-check'"))) flags.push('--import', FIXED_SEED);
   // Use a separate process group, so that killing a stuck test also kills its children.
   const child = spawn(

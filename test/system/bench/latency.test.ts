@@ -4,12 +4,12 @@ import * as assert from 'uvu/assert';
 import { LatencyHistogram, median } from '../../../bench/harness/latency.ts';
 import { test } from '../../support/suite.ts';
 
-test('estimates latency percentiles within 1.6% or 0.1 µs of the exact value', () => {
+test('estimates latency percentiles within 1.6% or 0.1 µs of the exact value', async () => {
   const samples = fc.array(fc.double({ min: 0.0001, max: 100_000, noNaN: true }), {
     minLength: 1,
     maxLength: 300,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(samples, fc.double({ min: 0, max: 1, noNaN: true }), (milliseconds, fraction) => {
       const histogram = new LatencyHistogram();
       for (const sample of milliseconds) histogram.recordMs(sample);

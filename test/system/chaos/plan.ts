@@ -134,7 +134,7 @@ export function drawPlan(options: PlanOptions): Plan {
   const pace = random.pick([0.6, 1, 2]);
   const steps: Step[] = [];
   let membershipSteps = 0;
-  for (let atMs = 500 + random.below(1000); atMs < faultsMs - 500; ) {
+  for (let atMs = 500 + random.below(1000); atMs < faultsMs - 500;) {
     const fault = drawFault(random, nodes, kinds);
     const membership = fault.kind === 'addNode' || fault.kind === 'removeNode';
     // Advance time even for a skipped step, so that a plan with only membership faults terminates.

@@ -34,7 +34,7 @@ export function fillDisk(path: string): number {
   const file = openSync(join(path, FILLER_FILE), 'w');
   let filledBytes = 0;
   try {
-    for (let sizeBytes = MIB; sizeBytes >= 4096; ) {
+    for (let sizeBytes = MIB; sizeBytes >= 4096;) {
       const block = Buffer.alloc(sizeBytes);
       try {
         const written = writeSync(file, block);

@@ -65,7 +65,7 @@ export class Watchers {
     this.#latest[number] = 0;
     const prefix = PREFIXES[number % PREFIXES.length]!;
     const slow = number % PREFIXES.length === 2;
-    for (let fromRevision = 1; !this.#stop.signal.aborted; ) {
+    for (let fromRevision = 1; !this.#stop.signal.aborted;) {
       const record: WatcherRecord = {
         name: `watcher-${number + 1}/${fromRevision}`,
         start: prefix,

@@ -52,12 +52,12 @@ test('a plain run has the checks, npm test and the core files', () => {
   ]);
 });
 
-test('the full run has every test file, Node 26 and the gate, and a part runs alone', () => {
+test('the full run has every test file and the gate, and a part runs alone', () => {
   if (skipUnlessLinux('the tools of .ci/run')) return;
   assert.equal(stepsOf(['--full']), [
     ...CHECKS,
     ...['coverage --all --coverage', 'long --long', 'planted-bugs', 'seeds-twice', 'seeds', 'gate'],
-    ...['programs --all', 'node26 --all', 'nodes', 'npm-test-node22', 'npm-test-node24', 'platforms'],
+    'platforms',
   ]);
   assert.equal(stepsOf(['--full', 'coverage']), ['install', 'coverage --all --coverage']);
 });

@@ -94,7 +94,7 @@ export class PagePrograms {
   async #runProgram({ page, line, text }: Block): Promise<void> {
     const { code } = await transform(`${prelude(text)}\n${text}\nawait store.close();`, {
       loader: 'ts',
-      target: 'node20',
+      target: 'node26',
       format: 'esm',
     });
     const file = join(this.#directory, `program-${line}.mjs`);
@@ -107,9 +107,7 @@ export class PagePrograms {
     // A program may keep its store in the home directory.
     const home = { HOME: this.#directory, USERPROFILE: this.#directory };
     const options = { cwd: this.#directory, env: { ...env, ...home }, timeout: LIMIT_MS };
-    // Node 20 calls its mock timers experimental.
-    const flags = text.includes('mock.timers') ? ['--disable-warning=ExperimentalWarning'] : [];
-    const { stderr } = await promisify(execFile)(process.execPath, [...flags, file], options);
+    const { stderr } = await promisify(execFile)(process.execPath, [file], options);
     assert.is(stderr, '', `${page}:${line}`);
   }
 }

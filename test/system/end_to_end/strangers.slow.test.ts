@@ -125,7 +125,7 @@ async function captureHello(port: number): Promise<Buffer> {
   const { createServer } = await import('node:net');
   return new Promise((resolve, reject) => {
     const server = createServer((socket) => {
-      socket.once('data', (chunk) => {
+      socket.once('data', (chunk: Buffer) => {
         socket.destroy();
         server.close();
         resolve(chunk);

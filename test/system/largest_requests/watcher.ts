@@ -52,7 +52,7 @@ export class Watcher {
         const { key, value, createRevision, modRevision, version } = event.entry;
         return { ...event, entry: { key, value, createRevision, modRevision, version } };
       });
-    for (let reconnects = 0; this.#received.length < expected.length; ) {
+    for (let reconnects = 0; this.#received.length < expected.length;) {
       if (this.#end === undefined) {
         await new Promise<void>((resolve) => (this.#wake = resolve));
         continue;

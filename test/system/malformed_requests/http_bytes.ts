@@ -12,7 +12,7 @@ export function sendRawHttp(address: string, bytes: string | Uint8Array, half = 
     const [host, port] = address.split(':') as [string, string];
     const socket = connect(Number(port), host);
     const parts: Buffer[] = [];
-    socket.on('data', (part) => parts.push(part));
+    socket.on('data', (part: Buffer) => parts.push(part));
     // A reset is expected: the OS rejects bytes that the node no longer reads.
     socket.on('error', () => undefined);
     socket.on('close', () => resolve(summarizeResponse(Buffer.concat(parts).toString('latin1'))));

@@ -111,7 +111,7 @@ class RoundRun {
     const staying = this.running.filter(({ load }) => RECIPES.get(load.name)!.staysOpen);
     // Kvorum's client retries a refused watch in silence, so this also ends when no more are accepted.
     const lastStartMs = performance.now() + TIMEOUT_MS;
-    for (let before = -1, now = 0; now !== before && staying.some((one) => one.unanswered > 0); ) {
+    for (let before = -1, now = 0; now !== before && staying.some((one) => one.unanswered > 0);) {
       // The first answers of thousands of watchers may be many gigabytes.
       if (performance.now() > lastStartMs) break;
       const endMs = performance.now() + 2_000;

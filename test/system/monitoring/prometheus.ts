@@ -13,8 +13,7 @@ interface Sample {
 }
 
 type ApiResponse<Data> =
-  | { readonly status: 'success'; readonly data: Data }
-  | { readonly status: 'error'; readonly error: string };
+  { readonly status: 'success'; readonly data: Data } | { readonly status: 'error'; readonly error: string };
 
 export interface RuleState {
   readonly name: string;

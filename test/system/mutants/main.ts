@@ -10,7 +10,6 @@ import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import { OPTIMIZE_LATER } from '../../support/runner/node_flags.ts';
 import type { MutantResult, MutantTask } from './hunt.ts';
 import { removeMutant } from './plant.ts';
 import { OPS, PLANTED_BUGS, type PlantedBug, SEEDS } from './planted.ts';
@@ -30,7 +29,7 @@ Example: npm run harness -- mutants --only lease`;
 /** Time limit per bug. It only ends a run that hangs. */
 const BUG_TIMEOUT_MS = 20 * 60_000;
 /** Tunes the heap for many short-lived objects, as in run_many.ts. */
-const NODE_FLAGS = ['--max-semi-space-size=32', '--initial-old-space-size=256', ...OPTIMIZE_LATER];
+const NODE_FLAGS = ['--max-semi-space-size=32', '--initial-old-space-size=256'];
 
 /** Tests bugs sequentially in a child process, and replaces the process if a bug kills it. */
 class MutantRunner {

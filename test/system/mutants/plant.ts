@@ -23,7 +23,7 @@ export async function mutatedModule(bug: PlantedBug): Promise<{ file: string; te
   const { path, code } = mutatedSource(bug);
   const tsconfigRaw = await readFile(new URL('../../../../tsconfig.json', import.meta.url), 'utf8');
   const sourcefile = `${path} with ${bug.name}`;
-  const compiled = await transform(code, { loader: 'ts', target: 'es2023', tsconfigRaw, sourcefile });
+  const compiled = await transform(code, { loader: 'ts', target: 'node26', tsconfigRaw, sourcefile });
   return { file: moduleOf(path), text: compiled.code };
 }
 

@@ -129,8 +129,7 @@ function install(which: 'original' | 'counting'): void {
 }
 
 export type Outcome<T> =
-  | { readonly ok: true; readonly value: T }
-  | { readonly ok: false; readonly error: KvError };
+  { readonly ok: true; readonly value: T } | { readonly ok: false; readonly error: KvError };
 
 /** Input counts per name, as [accepted, rejected]. */
 const tally = new Map<string, [number, number]>();

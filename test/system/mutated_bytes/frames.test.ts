@@ -47,7 +47,7 @@ interface ParseResult {
 function referenceParse(stream: Uint8Array, headerBytes: number): ParseResult {
   const view = new DataView(stream.buffer, stream.byteOffset, stream.byteLength);
   const frames: string[] = [];
-  for (let at = 0; at + 4 <= stream.length; ) {
+  for (let at = 0; at + 4 <= stream.length;) {
     const length = view.getUint32(at, true);
     if (length > LIMIT) return { frames, error: 'FRAME_TOO_LARGE' };
     if (length < headerBytes) return { frames, error: 'PROTOCOL' };
@@ -87,8 +87,8 @@ function parseWithDecoder(stream: Uint8Array, chunks: readonly Uint8Array[]): Pa
   return { frames, error: outcome.ok ? undefined : outcome.error.code };
 }
 
-test('the client frame parser handles corrupted streams in any chunking', () => {
-  fc.assert(
+test('the client frame parser handles corrupted streams in any chunking', async () => {
+  await fc.assert(
     fc.property(payloads, steps, noise, chunkSizes, (list, how, other, sizes) => {
       const valid = Buffer.concat(list.map((one, i) => frame(i, i, (writer) => void writer.raw(one))));
       const stream = mutate(valid, other, how);
@@ -99,8 +99,8 @@ test('the client frame parser handles corrupted streams in any chunking', () => 
   );
 });
 
-test('the peer frame parser handles corrupted streams in any chunking', () => {
-  fc.assert(
+test('the peer frame parser handles corrupted streams in any chunking', async () => {
+  await fc.assert(
     fc.property(payloads, steps, noise, chunkSizes, (list, how, other, sizes) => {
       const stream = mutate(Buffer.concat(list.map(framed)), other, how);
       const said = parseWithDecoder(stream, chunksOf(stream, sizes));
@@ -110,8 +110,8 @@ test('the peer frame parser handles corrupted streams in any chunking', () => {
   );
 });
 
-test('frame parsers handle random bytes in any chunking', () => {
-  fc.assert(
+test('frame parsers handle random bytes in any chunking', async () => {
+  await fc.assert(
     fc.property(noise, chunkSizes, (stream, sizes) => {
       assert.equal(
         parseWithReader(stream, chunksOf(stream, sizes)),

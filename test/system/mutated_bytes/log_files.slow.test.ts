@@ -158,7 +158,7 @@ async function openMutated(
 
 test('a corrupted log segment yields a prefix of its entries, or CORRUPT with the location', async () => {
   await fc.assert(
-    fc.asyncProperty(damage, async (how) => {
+    fc.property(damage, async (how) => {
       const now = mutateFiles(how, false);
       const said = await openMutated('log', now);
       if (said === undefined) return;
@@ -175,7 +175,7 @@ test('a corrupted log segment yields a prefix of its entries, or CORRUPT with th
 
 test('safely reads corrupted log segments that have valid checksums', async () => {
   await fc.assert(
-    fc.asyncProperty(damage, async (how) => {
+    fc.property(damage, async (how) => {
       await openMutated('sealed log', mutateFiles(how, true));
     }),
     edgeParameters(RUNS),
@@ -187,7 +187,7 @@ test('the checksum of a byte range equals the checksum computed directly from it
   for (const size of [0, 1, 4095, 4096, 4097, 8192, bytes.length]) {
     const disk = await diskOf([{ name: 'x', bytes: bytes.subarray(0, size) }]);
     const ranges = await RangeChecksums.read(await disk.open(`${LOG_PATH}/x`, 'read'));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(size), fc.nat(size), fc.nat(0xffff_ffff), (a, b, seed) => {
         const [start, end] = [Math.min(a, b), Math.max(a, b)];
         assert.is(ranges.of(start, end, seed), crc32(bytes.subarray(start, end), seed));
@@ -255,7 +255,7 @@ test('detects lost acknowledged data when a long log record follows the corrupti
 
 test('safely handles log segment files that contain random bytes', async () => {
   await fc.assert(
-    fc.asyncProperty(noise, fc.nat(files.length - 1), async (bytes, at) => {
+    fc.property(noise, fc.nat(files.length - 1), async (bytes, at) => {
       const now = files.map((file, i) => (i === at ? { name: file.name, bytes } : file));
       const said = await openMutated('log of noise', now);
       if (said !== undefined) assert.equal(said.entries, whole.entries.slice(0, said.entries.length));

@@ -27,7 +27,7 @@ export function resealSegment(bytes: Bytes, name: string): Bytes {
   const view = viewOf(bytes);
   view.setUint32(12, 0, true);
   view.setUint32(12, crc32(bytes.subarray(0, HEADER_BYTES), seed), true);
-  for (let at = HEADER_BYTES; at + RECORD_HEADER_BYTES <= bytes.length; ) {
+  for (let at = HEADER_BYTES; at + RECORD_HEADER_BYTES <= bytes.length;) {
     const size = recordBytes(view.getUint32(at + 4, true));
     const record = bytes.subarray(at, at + size);
     if (record.length < size || record.every((byte) => byte === 0)) break;

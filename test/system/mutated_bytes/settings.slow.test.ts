@@ -144,8 +144,8 @@ const oddConfig = fc.oneof(
     .map(withOwnProperties),
 );
 
-test('accepts and freezes arbitrary settings, or throws CONFIG_INVALID with the path', () => {
-  fc.assert(
+test('accepts and freezes arbitrary settings, or throws CONFIG_INVALID with the path', async () => {
+  await fc.assert(
     fc.property(oddConfig, (input) => {
       const config = tryParse(
         'config',
@@ -168,8 +168,8 @@ test('accepts and freezes arbitrary settings, or throws CONFIG_INVALID with the 
   );
 });
 
-test('names an invalid setting in each config section', () => {
-  fc.assert(
+test('names an invalid setting in each config section', async () => {
+  await fc.assert(
     fc.property(fc.constantFrom(...sections), anyName, oddValue, (section, name, value) => {
       const input = withOwnProperties([[section, withOwnProperties([[name, value]])]]);
       try {
@@ -284,9 +284,9 @@ const oddText = fc.oneof(
   ),
 );
 
-test('parses arbitrary command-line arguments or throws INVALID_ARGUMENT', () => {
+test('parses arbitrary command-line arguments or throws INVALID_ARGUMENT', async () => {
   const codes = ['INVALID_ARGUMENT'] as const;
-  fc.assert(
+  await fc.assert(
     fc.property(oddText, (text) => {
       const input = () => describe(text);
       const words = tryParse('words', codes, input, () => splitWords(text));
@@ -347,7 +347,7 @@ test('a corrupted node.json yields the original content or CORRUPT', async () =>
   const written = await readBack('node.json', bytes);
   assert.ok(written !== undefined);
   await fc.assert(
-    fc.asyncProperty(steps, noise, async (how, other) => {
+    fc.property(steps, noise, async (how, other) => {
       const said = await readBack('node.json', mutate(bytes, other, how));
       if (said !== undefined) assert.equal(said, written);
       await readBack('node.json of noise', other);
@@ -361,7 +361,7 @@ test('accepts node.json with arbitrary fields and a valid checksum, or throws CO
   delete document['checksum'];
   const paths = ['formatVersion', 'clusterId', 'nodeId', 'tree', 'configuration', 'promote', ...NAMES];
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.constantFrom(...paths),
       fc.oneof(
         fc.jsonValue(),

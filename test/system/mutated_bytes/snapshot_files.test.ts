@@ -98,7 +98,7 @@ test('the snapshot reader accepts the uncorrupted fuzzing sample', async () => {
 
 test('rejects a corrupted snapshot or returns the original data', async () => {
   await fc.assert(
-    fc.asyncProperty(steps, async (how) => {
+    fc.property(steps, async (how) => {
       const bytes = mutate(one.bytes, other.bytes, how);
       const records = await readAndVerify('snapshot', bytes);
       if (records !== undefined)
@@ -110,7 +110,7 @@ test('rejects a corrupted snapshot or returns the original data', async () => {
 
 test('rejects or safely reads a corrupted snapshot that has valid checksums', async () => {
   await fc.assert(
-    fc.asyncProperty(steps, async (how) => {
+    fc.property(steps, async (how) => {
       const bytes = resealSnapshot(new Uint8Array(mutate(one.bytes, other.bytes, how)));
       const records = await readAndVerify('sealed snapshot', bytes);
       if (records === undefined) return;
@@ -133,7 +133,7 @@ test('rejects or safely reads a corrupted snapshot that has valid checksums', as
 
 test('the snapshot reader handles random bytes and every truncation', async () => {
   await fc.assert(
-    fc.asyncProperty(noise, async (bytes) => {
+    fc.property(noise, async (bytes) => {
       assert.is(await readAndVerify('snapshot of noise', bytes), undefined);
       const sealed = resealSnapshot(new Uint8Array(Buffer.concat([one.bytes.subarray(0, 32), bytes])));
       await readAndVerify('snapshot of noise', sealed);

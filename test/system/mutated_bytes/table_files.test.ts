@@ -187,7 +187,7 @@ function resolveFileChoice(
 for (const suffix of ['.kvt', 'MANIFEST']) {
   test(`never returns wrong data from a corrupted ${suffix} file`, async () => {
     await fc.assert(
-      fc.asyncProperty(fileChoice, steps, async (at, how) => {
+      fc.property(fileChoice, steps, async (at, how) => {
         const { bytes, other, ...rest } = resolveFileChoice(at, suffix);
         await exerciseTree(`tree, ${suffix}`, { ...rest, bytes: mutate(bytes, other, how) }, true);
       }),
@@ -198,7 +198,7 @@ for (const suffix of ['.kvt', 'MANIFEST']) {
 
 test('safely opens, reads, merges and checks a corrupted SSTable that has valid checksums', async () => {
   await fc.assert(
-    fc.asyncProperty(fileChoice, steps, async (at, how) => {
+    fc.property(fileChoice, steps, async (at, how) => {
       const { bytes, other, ...rest } = resolveFileChoice(at, '.kvt');
       await exerciseTree(
         'sealed table',
@@ -212,7 +212,7 @@ test('safely opens, reads, merges and checks a corrupted SSTable that has valid 
 
 test('safely reads a corrupted manifest that has a valid checksum', async () => {
   await fc.assert(
-    fc.asyncProperty(fileChoice, steps, async (at, how) => {
+    fc.property(fileChoice, steps, async (at, how) => {
       const { bytes, other, ...rest } = resolveFileChoice(at, 'MANIFEST');
       const sealed = resealManifest(new Uint8Array(mutate(bytes, other, how)));
       await exerciseTree('sealed manifest', { ...rest, bytes: sealed }, false);
@@ -221,13 +221,13 @@ test('safely reads a corrupted manifest that has a valid checksum', async () => 
   );
 });
 
-test('the manifest decoder handles corruption, with or without a valid checksum, and truncation', () => {
+test('the manifest decoder handles corruption, with or without a valid checksum, and truncation', async () => {
   const manifests = specimens.map((specimen) => specimen.files.get(MANIFEST)!);
   const decode = (bytes: Uint8Array) => {
     const outcome = guarded('manifest', bytes, CODES, () => decodeManifest(bytes, MANIFEST));
     if (!outcome.ok) assert.is(outcome.error.details['file'], MANIFEST);
   };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat(1), steps, fc.boolean(), noise, (which, how, seal, garbage) => {
       const bytes = new Uint8Array(mutate(manifests[which]!, manifests[1 - which]!, how));
       decode(seal ? resealManifest(bytes) : bytes);

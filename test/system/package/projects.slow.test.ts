@@ -164,7 +164,7 @@ test('the package runs without node_modules when bundled by esbuild or webpack',
   await tool('esbuild', 'bundled.cjs', ...flags, '--minify', '--format=cjs', '--outfile=bundles/esbuild.cjs');
   file(
     'webpack.config.js',
-    `module.exports = { target: 'node20', mode: 'production', entry: './bundled.mjs',
+    `module.exports = { target: 'node26', mode: 'production', entry: './bundled.mjs',
       output: { filename: 'webpack.cjs', path: __dirname + '/bundles' } };`,
   );
   const said = await tool('webpack', '--no-color');

@@ -69,7 +69,7 @@ test('runs the cluster for tests and the conformance cases under node --test, wi
   ] as const) {
     writeFileSync(
       join(project, file),
-      transformSync(clusterTest('node:test'), { target: 'node20', format }).code,
+      transformSync(clusterTest('node:test'), { target: 'node26', format }).code,
     );
     assert.match(await run(`node --test --test-reporter tap ${file}`), /^# pass 12\n# fail 0$/m);
   }

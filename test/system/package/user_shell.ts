@@ -25,7 +25,7 @@ export class UserShell {
   readonly env: NodeJS.ProcessEnv;
   readonly #compilerLog: string;
 
-  constructor(node = process.execPath) {
+  constructor() {
     const folder = temporaryDirectory();
     // npm hides the failure of an optional package, so a compiler also leaves a trace.
     this.#compilerLog = join(folder, 'started');
@@ -34,7 +34,7 @@ export class UserShell {
     const path = process.env['PATH']!.split(delimiter).filter((one) => !one.includes('node_modules'));
     this.env = {
       ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !SET_FOR_OUR_SCRIPTS.test(name))),
-      PATH: [folder, dirname(node), ...path].join(delimiter),
+      PATH: [folder, dirname(process.execPath), ...path].join(delimiter),
     };
   }
 

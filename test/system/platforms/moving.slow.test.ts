@@ -1,11 +1,11 @@
 /** Tests that a data directory can move between systems. */
-// needs: wine, node-windows, qemu-aarch64, mmdebstrap, node-arm64
+// needs: wine, node-windows, qemu-aarch64, mmdebstrap, libraries-arm64, node-arm64
 import { requireBinaries } from '../../support/binaries.ts';
 import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 import { armOf, run, SCENARIOS, windowsOf } from './systems.ts';
 
-const found = requireBinaries(['wine', 'node-windows', 'qemu-aarch64', 'node-arm64']);
+const found = requireBinaries(['wine', 'node-windows', 'qemu-aarch64', 'libraries-arm64', 'node-arm64']);
 const systems = found && [
   { name: 'this system', node: [process.execPath], env: {} },
   windowsOf(found),

@@ -33,15 +33,9 @@ export function windowsOf(found: Record<'wine' | 'node-windows', string>): Syste
   return { name: 'Windows', node: [found.wine, found['node-windows']], env };
 }
 
-export function armOf(found: Record<'qemu-aarch64' | 'node-arm64', string>): System {
+export function armOf(found: Record<'qemu-aarch64' | 'libraries-arm64' | 'node-arm64', string>): System {
   // QEMU's default processor has pointer authentication, which is slow to emulate.
-  const emulator = [
-    found['qemu-aarch64'],
-    '-cpu',
-    'neoverse-n1',
-    '-L',
-    join(found['node-arm64'], '../../..'),
-  ];
+  const emulator = [found['qemu-aarch64'], '-cpu', 'neoverse-n1', '-L', join(found['libraries-arm64'], '..')];
   const env = { SCENARIO_EMULATOR: JSON.stringify(emulator) };
   return { name: 'ARM', node: [...emulator, found['node-arm64']], env };
 }

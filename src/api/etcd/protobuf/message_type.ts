@@ -28,16 +28,7 @@ import {
 export const MAX_NESTING = 64;
 
 type ScalarKind =
-  | 'bytes'
-  | 'string'
-  | 'bool'
-  | 'int32'
-  | 'uint32'
-  | 'int64'
-  | 'uint64'
-  | 'bigInt64'
-  | 'bigUint64'
-  | 'enum';
+  'bytes' | 'string' | 'bool' | 'int32' | 'uint32' | 'int64' | 'uint64' | 'bigInt64' | 'bigUint64' | 'enum';
 export type FieldKind = ScalarKind | 'message';
 
 export interface EnumType {

@@ -402,7 +402,7 @@ async function deleteLongRange(
 ): Promise<{ readonly deleted: number; readonly revision: number }> {
   const size = new BatchSize(MAX_KEYS_PER_COMMAND);
   let deleted = 0;
-  for (let remaining: KeyRange | undefined = range; ; ) {
+  for (let remaining: KeyRange | undefined = range; ;) {
     try {
       const [first, rest]: readonly [KeyRange, KeyRange | undefined] = await splitRange(
         remaining,
@@ -426,7 +426,7 @@ async function splitRange(
   { service, ports, call }: LongDeleteOptions,
 ): Promise<readonly [KeyRange, KeyRange | undefined]> {
   let remaining = range;
-  for (let keys = 0; ; ) {
+  for (let keys = 0; ;) {
     const page = await service.rangePage(
       {
         ...KEYS_ONLY,

@@ -57,7 +57,7 @@ async function retryUntilDeadline<T>(
   deadlineMs: number,
   ports: Ports,
 ): Promise<T> {
-  for (let error = firstError; ; ) {
+  for (let error = firstError; ;) {
     if (!hadNoLeader(error) || ports.clock.monotonicMs() >= deadlineMs) throw error;
     await backoffOrThrow(error, signal, ports);
     if (signal.aborted) throw error;

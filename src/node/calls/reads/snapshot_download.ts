@@ -108,7 +108,7 @@ async function* chunksOf(
   end: () => void,
 ): AsyncGenerator<Uint8Array, void, void> {
   try {
-    for (let at = 0; at < sizeBytes; ) {
+    for (let at = 0; at < sizeBytes;) {
       checkOpen();
       const chunk = await claim.read(at, CHUNK_BYTES);
       if (chunk === undefined || chunk.length === 0)

@@ -262,7 +262,7 @@ export class Watches {
       const lagging = this.#hub.lagging();
       if (lagging.length === 0) return;
       lagging.sort((a, b) => compareReads(a, b) || a.fromRevision - b.fromRevision);
-      for (let at = 0; at < lagging.length; ) {
+      for (let at = 0; at < lagging.length;) {
         if (this.#closed) return;
         const { id } = lagging[at]!;
         try {
@@ -335,7 +335,7 @@ export class Watches {
         : open.passRevisions && open.passRevisions * PASS_GROWTH;
     const batches = new SharedBatches();
     const bytes = Math.max(DELIVERY_BYTES, batches.of(completeUpTo, events, watcher.prevKv).bytes);
-    for (let at = first; ; ) {
+    for (let at = first; ;) {
       // Deliver nothing more if a snapshot was installed since the read of past events began. The events may
       // mix the old and the new store, or lack history that the snapshot had compacted. The watchers stay
       // lagging, so their events are read again.
@@ -391,7 +391,7 @@ export class Watches {
     if (!prevKv) return collector.finish();
     const maxPreviousBytes = Math.max(MIN_PREVIOUS_BYTES, config.maxRangeBytes);
     const lookups = withPreviousVersions(collector.finish(), maxBytes, maxPreviousBytes);
-    for (let step = lookups.next(); ; ) {
+    for (let step = lookups.next(); ;) {
       if (step.done) return step.value;
       const { key, modRevision } = step.value;
       await this.#spend(DELIVERY_BYTES);

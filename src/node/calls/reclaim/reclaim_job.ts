@@ -89,7 +89,7 @@ export async function waitUpTo(
   position = (): number => 0,
 ): Promise<boolean> {
   const timeout = new KvError('TIMEOUT', 'no progress');
-  for (let last: number | undefined; !isDone() && position() !== last; ) {
+  for (let last: number | undefined; !isDone() && position() !== last;) {
     last = position();
     await waiters
       .until(isDone, clock.monotonicMs() + limitMs, () => timeout)

@@ -78,7 +78,7 @@ function parseEvents(text: string): { events: HistoryEvent[]; lines: number[] } 
   const events: HistoryEvent[] = [];
   const lines: number[] = [];
   let line = 0;
-  for (let start = 0; start < text.length; ) {
+  for (let start = 0; start < text.length;) {
     const found = text.indexOf('\n', start);
     const end = found < 0 ? text.length : found;
     line++;

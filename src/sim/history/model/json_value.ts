@@ -10,12 +10,7 @@
 
 /** A JSON value, as in the events of a history and the states of a `Model`. */
 export type JsonValue =
-  | null
-  | boolean
-  | number
-  | string
-  | readonly JsonValue[]
-  | { readonly [name: string]: JsonValue };
+  null | boolean | number | string | readonly JsonValue[] | { readonly [name: string]: JsonValue };
 
 export const MAX_DEPTH = 64;
 

@@ -119,7 +119,7 @@ function addBlock(compiled: Compiled, links: Links, root: number, rootValue: num
   let last = root === NONE ? -1 : invokedAt[root]!;
   let members = root === NONE ? 0 : 1;
   // An unobserved root value may have other writers. Each of them starts its own block.
-  for (let value = rootValue; ; ) {
+  for (let value = rootValue; ;) {
     let latest = last;
     for (const read of links.readsOf.get(value) ?? []) {
       if (returnedAt[read]! < last) return -1;

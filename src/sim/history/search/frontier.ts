@@ -251,7 +251,7 @@ class Search {
    */
   #retire(op: number, at: number): number[] {
     const leaving = [op];
-    for (let last = this.#retirements.at(-1); last !== undefined && last.at <= at; ) {
+    for (let last = this.#retirements.at(-1); last !== undefined && last.at <= at;) {
       leaving.push(last.op);
       this.#retirements.pop();
       last = this.#retirements.at(-1);

@@ -121,7 +121,7 @@ class Shrinker {
     let remaining = operations;
     // Never remove `stuck`: it is the first failing return, so the rest is linearizable without it.
     let rest = units.filter((unit) => !unit.includes(stuck));
-    for (let size = Math.ceil(rest.length / 2); size >= 1 && rest.length > 0; ) {
+    for (let size = Math.ceil(rest.length / 2); size >= 1 && rest.length > 0;) {
       const kept: (readonly Operation[])[] = [];
       for (let i = 0; i < rest.length; i += size) {
         const piece = rest.slice(i, i + size);
@@ -274,7 +274,7 @@ function minimize(
   shrinker: Shrinker,
 ): readonly Operation[] {
   let operations = from;
-  for (let before = -1; before !== operations.length && shrinker.shortest; ) {
+  for (let before = -1; before !== operations.length && shrinker.shortest;) {
     before = operations.length;
     const sets = shrinker.valueSets(operations);
     if (sets !== undefined) operations = shrinker.removeUnits(operations, stuck, sets);

@@ -152,7 +152,7 @@ export class TxnGraph {
     const kinds: EdgeKind[] = [];
     const because: string[] = [];
     const count = this.#edges.length;
-    for (let state = end; state !== start; ) {
+    for (let state = end; state !== start;) {
       const { from, edge } = cameFrom.get(state)!;
       const node = from % count;
       if (node < this.#transactions) {

@@ -75,7 +75,7 @@ async function checkSegment(segment: SegmentFile, end: number, found: LogDamage[
   if (header === 'damaged') report(0, 'damaged segment header');
   else if (header === 'blank' && (await reader.nextValid(HEADER_BYTES, -1)) >= 0)
     report(0, 'blank segment header');
-  for (let offset = HEADER_BYTES; offset !== end; ) {
+  for (let offset = HEADER_BYTES; offset !== end;) {
     const record = reader.peek(offset) ?? (await reader.at(offset));
     if (record.type === 'record') {
       offset += record.sizeBytes;

@@ -141,7 +141,7 @@ export class RecordReader {
 
   /** Returns true if the file is all zeros from `offset` to its end. */
   async isBlankFrom(offset: number): Promise<boolean> {
-    for (let at = offset; at < this.#sizeBytes; ) {
+    for (let at = offset; at < this.#sizeBytes;) {
       if (!this.#covers(at, 1)) await this.#load(at, 1);
       if (!this.#covers(at, 1)) return true;
       if (!isZero(this.#window.subarray(at - this.#windowOffset))) return false;

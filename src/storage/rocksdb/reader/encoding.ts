@@ -141,7 +141,7 @@ export function uncompress(input: Fields): Buffer {
     if (length > size - at) throw input.corrupt('invalid Snappy length');
     // Bytewise, because a copy may overlap its own output.
     const source = kind === 0 ? input.bytes : output;
-    for (const end = at + length; at < end; ) output[at++] = source[from++]!;
+    for (const end = at + length; at < end;) output[at++] = source[from++]!;
   }
   if (at !== size) throw input.corrupt('invalid Snappy length');
   return output;

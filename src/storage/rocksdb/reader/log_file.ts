@@ -38,7 +38,7 @@ export async function* readLogFile(disk: Disk, path: string): AsyncGenerator<Fie
     for (let start = 0; start < file.sizeBytes(); start += BLOCK_BYTES) {
       const block = Buffer.alloc(BLOCK_BYTES);
       const size = await file.read(block, start);
-      for (let at = 0; at < size && at + HEADER_BYTES <= BLOCK_BYTES; ) {
+      for (let at = 0; at < size && at + HEADER_BYTES <= BLOCK_BYTES;) {
         const offset = start + at;
         const length = block.readUInt16LE(at + 4);
         const type = block[at + 6]!;

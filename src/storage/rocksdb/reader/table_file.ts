@@ -131,7 +131,7 @@ async function readBlock(read: ReadRange, handle: Fields): Promise<Fields> {
 
 function entriesOf(block: Fields): [key: Buffer, value: Buffer][] {
   const entries: [Buffer, Buffer][] = [];
-  for (let key = Buffer.alloc(0); block.hasMore; ) {
+  for (let key = Buffer.alloc(0); block.hasMore;) {
     const sharedLength = block.varint();
     const restLength = block.varint();
     const valueLength = block.varint();

@@ -146,7 +146,7 @@ async function* frozenRecords(
   let bytes = 0;
   for (let node = nextNode(view, HEAD_NODE); node !== 0; node = nextNode(view, node)) {
     const key = new Uint8Array(view.buffer, node + NODE_KEY, view.getUint32(node + NODE_KEY_LENGTH, true));
-    for (let version = view.getUint32(node + NODE_VERSIONS, true); version !== 0; ) {
+    for (let version = view.getUint32(node + NODE_VERSIONS, true); version !== 0;) {
       const record = recordAt(view, key, version);
       page.push(record);
       bytes += key.length + record.value.length;

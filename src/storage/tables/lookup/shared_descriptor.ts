@@ -23,7 +23,7 @@ export function lendDescriptor(words: Int32Array, table: number, descriptor = NO
 export function recallDescriptor(words: Int32Array, table: number): void {
   const at = table >>> 2;
   Atomics.store(words, at + DESCRIPTOR, NONE);
-  for (let ms = 0; ms < MAX_WAIT_MS; ) {
+  for (let ms = 0; ms < MAX_WAIT_MS;) {
     const borrowers = Atomics.load(words, at + BORROWERS);
     if (borrowers === 0) return;
     if (Atomics.wait(words, at + BORROWERS, borrowers, 1) === 'timed-out') ms++;

@@ -102,7 +102,7 @@ export class DamagedTable {
     let last: StoredRecord | undefined;
     let left = this.#info.recordCount;
     let end = 0;
-    for (let at = 0, futileBytes = 0; left > 0 && at < bytes.length && futileBytes < MAX_FUTILE_BYTES; ) {
+    for (let at = 0, futileBytes = 0; left > 0 && at < bytes.length && futileBytes < MAX_FUTILE_BYTES;) {
       const maxBytes = Math.min(at === end ? MAX_PAYLOAD_BYTES : possibleBytes(bytes, at), bytes.length - at);
       const found = maxBytes === 0 ? undefined : this.#blockAt(at, maxBytes, last);
       if (found === undefined) {
@@ -188,7 +188,7 @@ async function readAround(
 /** Returns the first item that is not `isEarlier`. REQUIRES: the earlier items come first. */
 export function firstNotEarlier<T>(items: readonly T[], isEarlier: (item: T) => boolean): T | undefined {
   let low = 0;
-  for (let high = items.length; low < high; ) {
+  for (let high = items.length; low < high;) {
     const middle = (low + high) >>> 1;
     if (isEarlier(items[middle]!)) low = middle + 1;
     else high = middle;

@@ -12,8 +12,7 @@ const UNKNOWN_FIELD = '"a_field_of_a_later_release":{"list":[1,2.5,null]}';
 const ROUTES = new Map(Object.entries(GATEWAY_PATHS).map(([route, method]) => [method, route]));
 
 export type JsonResponse =
-  | { readonly message: GenericMessage }
-  | { readonly code: number; readonly text: string };
+  { readonly message: GenericMessage } | { readonly code: number; readonly text: string };
 
 export function hasRoute(call: string): boolean {
   // etcd 3.4 serves a different method on the HashKV route.

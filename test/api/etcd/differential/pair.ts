@@ -132,7 +132,7 @@ export class ServerPair {
   async shrink(asks: readonly ApiRequest[], kind: Kind): Promise<readonly ApiRequest[]> {
     let best = asks;
     let attempts = 0;
-    for (let size = Math.ceil(asks.length / 2); size >= 1 && attempts < MAX_ATTEMPTS; ) {
+    for (let size = Math.ceil(asks.length / 2); size >= 1 && attempts < MAX_ATTEMPTS;) {
       let shorter: readonly ApiRequest[] | undefined;
       for (let at = 0; at < best.length && attempts < MAX_ATTEMPTS; at += size) {
         const without = [...best.slice(0, at), ...best.slice(at + size)];

@@ -316,7 +316,7 @@ function framed(method: Method, message: GenericMessage): Buffer {
 /** Returns the complete gRPC messages at the start of `body`. */
 function messagesIn(body: Buffer): Buffer[] {
   const messages: Buffer[] = [];
-  for (let at = 0; at + PREFIX_BYTES <= body.length; ) {
+  for (let at = 0; at + PREFIX_BYTES <= body.length;) {
     const end = at + PREFIX_BYTES + body.readUInt32BE(at + 1);
     if (end > body.length) break;
     messages.push(body.subarray(at + PREFIX_BYTES, end));

@@ -465,8 +465,7 @@ export class Faults {
 }
 
 type RestartStep =
-  | DamageStep
-  | Extract<FaultStep, { kind: 'stop' | 'lostLogEnd' | 'emptyDisk' | 'oldCopy' | 'newSettings' }>;
+  DamageStep | Extract<FaultStep, { kind: 'stop' | 'lostLogEnd' | 'emptyDisk' | 'oldCopy' | 'newSettings' }>;
 
 /** A function that lets the node restart, or the reason why the step was skipped. */
 type Outcome = (() => void) | string;

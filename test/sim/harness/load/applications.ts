@@ -91,7 +91,7 @@ export class Applications {
     const { jobs, counted } = workers;
     const deadlineMs = this.#nowMs() + DRAIN_TIMEOUT_MS;
     let isBlocked = false;
-    for (let state = ''; this.record.end === undefined; ) {
+    for (let state = ''; this.record.end === undefined;) {
       if (this.#nowMs() > deadlineMs) throw new Error(`the applications did not settle: ${state}`);
       try {
         const claimed = isBlocked ? undefined : await this.#claim(workers, 200);

@@ -63,7 +63,7 @@ export function throughOpenWatch(): Call {
     const { revision } = await store.put(prefix + name, 'value');
     const open = events ?? store.watch({ prefix, fromRevision: revision })[Symbol.asyncIterator]();
     events = undefined;
-    for (let seen = 0; seen < revision; ) {
+    for (let seen = 0; seen < revision;) {
       const next = await open.next();
       if (next.done === true) throw new Error('a watch has ended although its store is open');
       seen = next.value.revision;

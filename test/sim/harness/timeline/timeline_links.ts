@@ -60,7 +60,7 @@ export class LinkHistory {
     const spans: CutSpan[] = [];
     const open = new Map<Lane, CutSpan>();
     const cut = new Set<string>();
-    for (let i = 0; i < this.#changes.length; ) {
+    for (let i = 0; i < this.#changes.length;) {
       const { atMs } = this.#changes[i]!;
       for (; i < this.#changes.length && this.#changes[i]!.atMs === atMs; i++) {
         const { from, to, cut: isCut } = this.#changes[i]!;
