@@ -51,6 +51,8 @@ export class RedisConnection {
       host,
       port,
       ...(tls && { tls }),
+      // Version 3 begins with HELLO, which fails before the login, and changes the shapes of answers.
+      protocol: 2,
       lazyConnect: true,
       retryStrategy: null,
       enableOfflineQueue: false,
