@@ -14,6 +14,7 @@ import { writeGot } from '../../wire/client/client_codec.ts';
 import type { GetManyRequest, GetResponse } from '../../wire/messages/messages.ts';
 
 const MAX_RESPONSE_BYTES = 256 * 1024;
+const RECORD_HEADER_BYTES = 24;
 
 /** REQUIRES: the request has a key. Returns the function that writes the response, within this turn. */
 export async function serveGetMany(
@@ -28,7 +29,8 @@ export async function serveGetMany(
   let last: GetResponse | undefined = await get(0, { ...call, responseMemory: answers });
   const later = { ...call, responseMemory: answers, isLaterKey: true };
   const maxBytes = Math.min(MAX_RESPONSE_BYTES, maxFrameBytes / 4);
-  const earlier = new ByteWriter();
+  const guessedBytes = (keys.length - 1) * ((last.record?.value.length ?? 0) + RECORD_HEADER_BYTES);
+  const earlier = new ByteWriter(Math.min(guessedBytes, maxBytes));
   // One read index can unblock many of these calls before the first is written.
   const hold = answers.begin();
   try {
