@@ -1,6 +1,6 @@
 /** Tests the record cache: the engine with it against a model, and for which gets it takes memory. */
 import * as assert from 'uvu/assert';
-import { isBorrowed, liveRecord, type StoredRecord } from '../../src/foundation/record.ts';
+import { isBorrowed, liveRecord, type ScanPage, type StoredRecord } from '../../src/foundation/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { RecordCache } from '../../src/storage/engine/record_cache.ts';
@@ -67,6 +67,20 @@ for (const compression of ['none', 'lz4'] as const)
             pending.push(found.then((one) => assert.is(formatRecord(one), wanted)));
           else views.push([found, wanted]);
           assert.is(formatRecord(liveRecord(engine.latest(key))), expected(key, NEWEST));
+          if (step % 5 !== 0) continue;
+          const range = {
+            start: key,
+            end: undefined,
+            reverse: false,
+            keysOnly: false,
+            limit: 5,
+            maxBytes: MIB,
+          };
+          const shown = ({ records }: ScanPage) => records.map(formatRecord);
+          const wantedPage = shown(model.scan({ ...range, revision }));
+          const page = engine.scan({ ...range, revision });
+          if (page instanceof Promise) pending.push(page.then((one) => assert.equal(shown(one), wantedPage)));
+          else assert.equal(shown(page), wantedPage);
         }
         for (const [found, wanted] of views)
           assert.is(formatRecord(found), wanted, 'a view lasts for its turn');
@@ -116,6 +130,35 @@ test('does not cache a slow read whose key was written and flushed meanwhile', a
   };
   assert.is((await engine.get(key, NEWEST))?.modRevision, 1);
   assert.is((await engine.get(key, NEWEST))?.modRevision, 2);
+  await engine.close();
+});
+
+test('gives a range the cached value of the same version only, as a copy', async () => {
+  const ports = new SteppedPorts();
+  const tree = await openTestTree({ disk: new MemoryDisk(), ports, settings: { minSeparatedBytes: 300 } });
+  const config = { memtableSizeBytes: MIB, maxFrozenMemtables: 2 };
+  const recordCache = { limitBytes: MIB, mayGrow: () => true };
+  const engine = new StorageEngine({ config, tree, ports, recordCache });
+  const key = Buffer.from('\u0001key');
+  for (const revision of [1, 2]) {
+    engine.put(key, Buffer.alloc(KIB, revision), revision, 1, revision, 0, 0, 0n, 0);
+    await engine.checkpoint(revision, 1, NO_STATE);
+  }
+  await engine.get(key, NEWEST);
+  const { cachedValue } = tree;
+  const served: number[] = [];
+  tree.cachedValue = (record) => {
+    const value = cachedValue?.(record);
+    if (value !== undefined) served.push(record.modRevision);
+    return value;
+  };
+  for (const revision of [1, 2, 2]) {
+    const range = { start: key, end: undefined, reverse: false, keysOnly: false, limit: 10, maxBytes: MIB };
+    const { value } = (await engine.scan({ ...range, revision })).records[0]!;
+    assert.equal([...value], [...Buffer.alloc(KIB, revision)]);
+    value.fill(0);
+  }
+  assert.equal(served, [2, 2]);
   await engine.close();
 });
 
