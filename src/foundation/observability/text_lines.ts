@@ -22,6 +22,7 @@ const LEVEL_WIDTH = 5;
 const UNSAFE_CHARS =
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
   /[\0-\x1f\x7f-\x9f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/g;
+const UNSAFE_IN_JSON = new RegExp(`[${UNSAFE_CHARS.source}--\\n]`, 'gv');
 /** Matches values that need no quoting. */
 const BARE_VALUE = /^[^\s"=]+$/;
 
@@ -63,8 +64,7 @@ export const oneLine = (text: string): string =>
   });
 
 /** Escapes the unsafe characters that JSON allows in strings. The document keeps its value. */
-export const escapeJson = (json: string): string =>
-  json.replaceAll(UNSAFE_CHARS, (char) => (char === '\n' ? char : unicodeEscape(char)));
+export const escapeJson = (json: string): string => json.replaceAll(UNSAFE_IN_JSON, unicodeEscape);
 
 const unicodeEscape = (char: string): string => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`;
 
