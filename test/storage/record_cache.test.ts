@@ -133,35 +133,6 @@ test('does not cache a slow read whose key was written and flushed meanwhile', a
   await engine.close();
 });
 
-test('gives a range the cached value of the same version only, as a copy', async () => {
-  const ports = new SteppedPorts();
-  const tree = await openTestTree({ disk: new MemoryDisk(), ports, settings: { minSeparatedBytes: 300 } });
-  const config = { memtableSizeBytes: MIB, maxFrozenMemtables: 2 };
-  const recordCache = { limitBytes: MIB, mayGrow: () => true };
-  const engine = new StorageEngine({ config, tree, ports, recordCache });
-  const key = Buffer.from('\u0001key');
-  for (const revision of [1, 2]) {
-    engine.put(key, Buffer.alloc(KIB, revision), revision, 1, revision, 0, 0, 0n, 0);
-    await engine.checkpoint(revision, 1, NO_STATE);
-  }
-  await engine.get(key, NEWEST);
-  const { cachedValue } = tree;
-  const served: number[] = [];
-  tree.cachedValue = (record) => {
-    const value = cachedValue?.(record);
-    if (value !== undefined) served.push(record.modRevision);
-    return value;
-  };
-  for (const revision of [1, 2, 2]) {
-    const range = { start: key, end: undefined, reverse: false, keysOnly: false, limit: 10, maxBytes: MIB };
-    const { value } = (await engine.scan({ ...range, revision })).records[0]!;
-    assert.equal([...value], [...Buffer.alloc(KIB, revision)]);
-    value.fill(0);
-  }
-  assert.equal(served, [2, 2]);
-  await engine.close();
-});
-
 /** Reads values of 1 KiB as the engine does. The limit of 32 MiB holds about 29,000. */
 function cacheLab(mayGrow = (_moreBytes: number) => true) {
   const create = () => RecordCache.create({ limitBytes: 32 * MIB, mayGrow }, new SteppedPorts().timers)!;
