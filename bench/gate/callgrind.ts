@@ -28,7 +28,12 @@ const CALLGRIND = [
   ...['--collect-atstart=yes', '--compress-strings=no', '--dump-line=no'],
 ];
 /** V8 then optimizes early, on the main thread, and at the same points in every run. */
-const NODE_FLAGS = ['--predictable', '--no-maglev', '--invocation-count-for-turbofan=300', '--disable-wasm-trap-handler'];
+const NODE_FLAGS = [
+  '--predictable',
+  '--no-maglev',
+  '--invocation-count-for-turbofan=300',
+  '--disable-wasm-trap-handler',
+];
 
 /** The system calls that count, by their functions in libc. Waits depend on timing, and are left out. */
 const SYSTEM_CALLS = {
