@@ -31,10 +31,8 @@ export function cutLongValue(message: Uint8Array): { rest: Buffer; value: Buffer
 function hasControlByte(bytes: Buffer): boolean {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   const last = bytes.length - 4;
-  let found = 0;
-  for (let at = 0; at < bytes.length; at += 4) {
-    const word = view.getInt32(Math.min(at, last), true);
-    found |= (word - 0x20202020) & ~word;
-  }
+  const below = (word: number): number => (word - 0x20202020) & ~word;
+  let found = below(view.getInt32(last, true));
+  for (let at = 0; at < last; at += 4) found |= below(view.getInt32(at, true));
   return (found & 0x80808080) !== 0;
 }
