@@ -55,6 +55,15 @@ async function createFixture(memtableSizeBytes: number, publisher?: MemtablePubl
   return { engine, pool, seen, write, wait, shed };
 }
 
+test('drops the spare memtables of a load when gets begin a record cache', async () => {
+  const { engine, pool, write } = await createFixture(MIB);
+  await write(3, 2);
+  assert.ok(pool.pooled > 0);
+  await engine.get(keyOf(1), 48);
+  assert.equal([pool.pooled, engine.cachedRecordBytes > 0], [0, true]);
+  await engine.close();
+});
+
 test('prefaults the unused part of each new memtable once when writes are fast', async () => {
   const { engine, seen, write } = await createFixture(8 * MIB);
   await write(5, 2);
