@@ -38,7 +38,7 @@ export function onServiceSignals(stop: (signal: TerminationSignal) => void, onIg
   process.on('SIGUSR2', () => undefined);
 }
 
-/** At exit, Node.js 20 aborts if it cannot restore the modes of a terminal. It skips closed descriptors. */
+/** At exit, Node.js aborts if it cannot restore the modes of a terminal. It skips closed descriptors. */
 export function exitCleanlyAfterHangup(): void {
   for (const fd of [0, 1, 2].filter(isatty)) process.on('exit', () => isatty(fd) || closeSync(fd));
 }
