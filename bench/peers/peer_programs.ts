@@ -1,4 +1,4 @@
-/** Chooses the programs that run the peers: the newest version of a server, and RocksDB if it is installed. */
+/** Chooses the programs that run the peers: the newest version of a server, and RocksDB if installed. */
 import { execFileSync } from 'node:child_process';
 import { type BinaryName, findBinary, skippedLine } from '../../test/support/binaries.ts';
 import type { BenchOptions } from '../harness/result.ts';

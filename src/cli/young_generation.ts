@@ -8,7 +8,7 @@ import { memoryLimit } from '../storage/memory_limit.ts';
 
 const MAX_SEMI_SPACE_MIB = 8;
 const BYTES_PER_SEMI_SPACE_MIB = 256 * 1024 * 1024;
-/** The operator has sized the heap, or a second start would disturb a debugger or a profiler, or lack the permission. */
+/** The operator has sized the heap, or a restart would disturb a debugger or profiler, or be denied. */
 const OWN_FLAGS = /semi.space|heap.size|--inspect|-prof|--permission/;
 /** Only the three standard descriptors survive, so `--config <(command)` would find no file. */
 const INHERITED_FILE = /\/(dev|proc\/self)\/fd\//;

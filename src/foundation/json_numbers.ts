@@ -1,6 +1,6 @@
 /**
  * Finds the numbers in JSON text that `JSON.parse` would change, and keeps their digits. A rounded id would
- * name another record, lease or key. A reviver is told a number's source, but makes parsing several times slower.
+ * name another record, lease or key. A reviver gets a number's source, but makes parsing much slower.
  *
  * A number counts as rounded if JavaScript would write a different number back: 9007199254740993, 1e400 and
  * 0.1000000000000000055 are rounded, and 0.1, 1.10 and 1e3 are not. It also runs in the web console.

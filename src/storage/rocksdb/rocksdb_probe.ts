@@ -1,7 +1,7 @@
 /**
  * Loads level-rocksdb, after a test in a child process, because its prebuilt binary from 2021 can abort a
- * process. Node exports parts of a newer C++ library than that binary was built with, so the binary must prefer
- * its own symbols (`RTLD_DEEPBIND`).
+ * process. Node exports parts of a newer C++ library than that binary was built with, so the binary must
+ * prefer its own symbols (`RTLD_DEEPBIND`).
  *
  * Invariant: a failure that may pass never marks the package as unusable, which starts a one-way conversion.
  */
