@@ -3,6 +3,7 @@
  *
  *     node build/test/sim/life.js SEED ...     prints the hash for each seed
  */
+import { fileURLToPath } from 'node:url';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { TraceEvent } from '../../src/sim/core/trace.ts';
 import { World } from '../../src/sim/world.ts';
@@ -75,4 +76,8 @@ export async function scenarioEvents(seed: number): Promise<readonly TraceEvent[
   await world.run(() => runMixedScenario(world), { deadlineMs: 120_000 });
   world.close();
   return world.trace.events;
+}
+
+if (process.argv[1] === fileURLToPath(import.meta.url)) {
+  for (const seed of process.argv.slice(2)) console.log(await scenarioHash(Number(seed)));
 }

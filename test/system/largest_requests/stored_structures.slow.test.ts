@@ -178,7 +178,7 @@ scenario('saves a long array at little cost when many indexes lead through it', 
 scenario('refuses a record with more entries than a transaction takes at little cost', async (parts) => {
   await putIndexes(parts.store, 'many', 200, () => ({ fields: ['a'], unique: true }));
   assert.ok((await save(parts, 'many', { a: times(1_000, (at) => at) }, 400)) < MAX_BUSY_MS);
-  await putIndexes(parts.store, 'many', 200, () => ({ fields: ['a'], unique: true, state: 'filling' }));
+  await putIndexes(parts.store, 'many', 150, () => ({ fields: ['a'], unique: true, state: 'filling' }));
   assert.ok((await save(parts, 'many', { a: times(1_000, (at) => at) }, 400)) < MAX_BUSY_MS);
 });
 

@@ -179,7 +179,8 @@ export const oneAccount: Rule = (file) =>
 const OF_THE_COMMAND = ['src/cli/', 'src/sim/', 'src/console/', 'src/transfer/', 'src/node/offline/'];
 const ARCHIVE_READERS = ['archive_health', 'clock_record', 'archive/restore_plan'];
 /** A flag of a whole command, of `spelled`, or of Node and other programs. */
-const MAY_NAME_A_FLAG = /kvorum [a-z-]|spelled\(|\$\{command\}|Node with|aws configure|npm install|input-type/;
+const MAY_NAME_A_FLAG =
+  /kvorum [a-z-]|spelled\(|\$\{command\}|Node with|aws configure|npm install|input-type/;
 
 /** A program that gets an error can set options, and no flags. */
 export const optionsNotFlags: Rule = ({ path, text }) => {
