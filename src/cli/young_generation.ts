@@ -23,5 +23,11 @@ export function restartWithSmallYoungGeneration(): void {
   if (execve === undefined || !isNode || process.platform === 'win32' || 'send' in process) return;
   if (OWN_FLAGS.test(`${env['NODE_OPTIONS']} ${execArgv}`)) return;
   if (INHERITED_FILE.test(`${argv} ${execArgv} ${Object.values(env)}`)) return;
-  execve(execPath, [execPath, semiSpaceFlag(memoryLimit().limitBytes), ...execArgv, ...argv.slice(1)], env);
+  const flag = semiSpaceFlag(memoryLimit().limitBytes);
+  try {
+    execve(execPath, [execPath, flag, ...execArgv, ...argv.slice(1)], env);
+  } catch (error) {
+    // Under an emulator, the kernel cannot start this binary. The node then only takes more memory.
+    if ((error as NodeJS.ErrnoException).code !== 'ENOEXEC') throw error;
+  }
 }
