@@ -10,7 +10,8 @@
 /** Below this share of the limit, V8 decides alone. */
 const START_SHARE = 1 / 5;
 const STEP_SHARE = 1 / 16;
-const YOUNG_STEP_BYTES = 4 * 1024 * 1024;
+/** With less, the buffers of running requests survive two collections, and only a full one frees them. */
+const YOUNG_STEP_BYTES = 8 * 1024 * 1024;
 const BUSY_CHECK_MS = 5;
 const IDLE_CHECK_MS = 200;
 

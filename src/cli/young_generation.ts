@@ -2,7 +2,8 @@
  * Bounds the young generation of a process that runs a node and nothing else. Node lets each of its halves
  * reach 64 MiB, and dead buffers wait as long for their collection.
  *
- * V8 reads that limit only when it starts, so the process replaces itself and keeps its ID.
+ * V8 reads that limit only when it starts, so the process replaces itself and keeps its ID. The new one
+ * also shares one arena of glibc among its threads, each of which would keep its own free memory.
  */
 import { memoryLimit } from '../storage/memory_limit.ts';
 
@@ -25,7 +26,7 @@ export function restartWithSmallYoungGeneration(): void {
   if (INHERITED_FILE.test(`${argv} ${execArgv} ${Object.values(env)}`)) return;
   const flag = semiSpaceFlag(memoryLimit().limitBytes);
   try {
-    execve(execPath, [execPath, flag, ...execArgv, ...argv.slice(1)], env);
+    execve(execPath, [execPath, flag, ...execArgv, ...argv.slice(1)], { MALLOC_ARENA_MAX: '1', ...env });
   } catch (error) {
     // Under an emulator, the kernel cannot start this binary. The node then only takes more memory.
     if ((error as NodeJS.ErrnoException).code !== 'ENOEXEC') throw error;

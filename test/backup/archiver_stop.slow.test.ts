@@ -97,6 +97,16 @@ test('takes its first snapshot and fetches new entries without a pause when it i
   });
 });
 
+test('gets the answer to a poll without waiting for a tick of the node', () =>
+  withLab(1, async (lab) => {
+    const { node } = await lab.leader();
+    const { applier, clock } = node.parts.replication;
+    const startMs = clock.monotonicMs();
+    const request = { from: applier.appliedIndex + 1, archived: 0, maxBytes: 1, waitMs: 0, reader: 'poll' };
+    const { entries } = await node.service.archiveLog(request);
+    assert.equal([entries, Math.floor(clock.monotonicMs() - startMs)], [[], 0]);
+  }));
+
 test('fails when it stops while the location is unwritable and it has nothing to archive', async () => {
   await withLab(1, async (lab) => {
     const target = new MemoryTarget();

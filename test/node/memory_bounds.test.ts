@@ -44,7 +44,7 @@ test('collects when buffers exceed a fifth of the limit, but not again for those
   }
 });
 
-test('collects the young generation for each 4 MiB of new buffers, and polls often only while they grow', () => {
+test('collects the young generation for each 8 MiB of new buffers, and polls often only while they grow', () => {
   let [bytes, collections, delayMs] = [0, 0, 0];
   let check = (): void => undefined;
   const collect = (): void => {
@@ -53,7 +53,7 @@ test('collects the young generation for each 4 MiB of new buffers, and polls oft
   };
   collectYoungBuffers({ bufferBytes: () => bytes, collect }, (ms, run) => ([delayMs, check] = [ms, run]));
   for (let step = 0; step < 30; step++) {
-    bytes += 1.5 * 2 ** 20;
+    bytes += 3 * 2 ** 20;
     check();
   }
   assert.equal([collections, delayMs], [10, 5]);

@@ -10,6 +10,7 @@ import { InlineRunner } from '../../src/storage/tables/jobs/job_runner.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { MemtablePublisher } from '../../src/storage/threads/memtable_publisher.ts';
 import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { SteppedPorts } from './stepped_ports.ts';
 
 const MIB = 1024 * 1024;
@@ -61,6 +62,21 @@ test('drops the spare memtables of a load when gets begin a record cache', async
   assert.ok(pool.pooled > 0);
   await engine.get(keyOf(1), 48);
   assert.equal([pool.pooled, engine.cachedRecordBytes > 0], [0, true]);
+  await engine.close();
+});
+
+test('keeps one spare memtable beside a record cache when several flushes end together', async () => {
+  const { engine, pool, write, wait } = await createFixture(MIB);
+  await write(3, 2);
+  await engine.get(keyOf(1), 48);
+  for (let revision = 49; revision < 49 + 40; revision++) {
+    engine.put(keyOf(revision), VALUE, revision, revision, 1, 0, 0, 0n, 0);
+    engine.afterEntry(revision, 1, NO_STATE);
+  }
+  assert.ok(engine.stats().frozenMemtables > 1);
+  await until(() => wait(1).then(() => engine.stats().frozenMemtables === 0));
+  await wait(1);
+  assert.is(pool.pooled, 1);
   await engine.close();
 });
 

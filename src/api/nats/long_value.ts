@@ -29,10 +29,10 @@ export function cutLongValue(message: Uint8Array): { rest: Buffer; value: Buffer
 
 /** Tests four bytes at once: subtracting 0x20 from a smaller byte sets its top bit. REQUIRES: four bytes. */
 function hasControlByte(bytes: Buffer): boolean {
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-  const last = bytes.length - 4;
+  const skipped = -bytes.byteOffset & 3;
+  const words = new Int32Array(bytes.buffer, bytes.byteOffset + skipped, (bytes.length - skipped) >>> 2);
   const below = (word: number): number => (word - 0x20202020) & ~word;
-  let found = below(view.getInt32(last, true));
-  for (let at = 0; at < last; at += 4) found |= below(view.getInt32(at, true));
+  let found = below(bytes.readInt32LE(0)) | below(bytes.readInt32LE(bytes.length - 4));
+  for (let at = 0; at < words.length; at++) found |= below(words[at]!);
   return (found & 0x80808080) !== 0;
 }

@@ -116,6 +116,14 @@ test('rejects a lock or election name that far exceeds the key size limit', asyn
     assert.match((await etcd(path, { name })).message ?? '', /too large|bytes/, path);
 });
 
+test('checks the name of a lock once while a lease takes it repeatedly', async () => {
+  using lease = await store.leases.keepAlive(await store.leases.grant({ ttlMs: 60_000 }));
+  await (await store.lock('repeated', { lease })).release();
+  await store.batch(['repeated', 'other'].map((key) => ({ type: 'put', key, value: 'data' })));
+  await (await store.lock('repeated', { lease })).release();
+  for (const _ of ['first', 'again']) await rejects(store.lock('other', { lease }), 'INVALID_ARGUMENT');
+});
+
 test('refuses a name that is a key, except over the API of etcd', async () => {
   await store.put('user/1', 'Ada');
   await store.put(['user', 1], 'Ada');
