@@ -99,7 +99,8 @@ test('takes its first snapshot and fetches new entries without a pause when it i
 
 test('gets the answer to a poll without waiting for a tick of the node', () =>
   withLab(1, async (lab) => {
-    const { node } = await lab.leader();
+    const { node, store } = await lab.leader();
+    await store.put('a', 'b');
     const { applier, clock } = node.parts.replication;
     const startMs = clock.monotonicMs();
     const request = { from: applier.appliedIndex + 1, archived: 0, maxBytes: 1, waitMs: 0, reader: 'poll' };
