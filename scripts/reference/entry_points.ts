@@ -8,6 +8,7 @@ export const ENTRY_POINTS: Readonly<Record<string, string>> = {
   'kvorum/collections': 'layers/collections',
   'kvorum/queue': 'layers/queue',
   'kvorum/limiter': 'layers/limiter',
+  'kvorum/log': 'layers/log',
   'kvorum/mirror': 'layers/mirror',
   'kvorum/level': 'layers/adapters/level',
   'kvorum/keyv': 'layers/adapters/keyv',
@@ -129,6 +130,7 @@ export const API_PAGES: readonly ApiPage[] = [
   entryPage('collections', guide('collections', 'guide/collections')),
   entryPage('queue', guide('queues', 'guide/queues')),
   entryPage('limiter', guide('rate limits', 'guide/rate_limits')),
+  entryPage('log', guide('the log', 'guide/log')),
   entryPage('mirror', guide('mirrors', 'guide/mirror')),
   {
     path: pathOf('adapters'),

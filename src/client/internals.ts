@@ -54,7 +54,7 @@ export interface TransactionInternals {
   orderPrefix: string | undefined;
   /** @throws KvError CLOSED */
   checkOpen(): void;
-  readonly writes: { find(key: Uint8Array): PutOp | DeleteOp | undefined };
+  readonly writes: { find(key: Uint8Array): PutOp | DeleteOp | undefined; readonly appendedCount: number };
   readonly snapshot: { readonly at: { readonly revision: number } | undefined };
   /** Refuses JSON that holds a number which this transaction has read rounded. */
   readonly roundedNumbers: { check(json: Uint8Array): void };

@@ -103,7 +103,6 @@ test('reads, writes, watches and deletes the keys of a program when given --tupl
   await until(() => watch.stdout.includes('put\t["users", 9, 7n, 0x00ff]\tnine'), 'the event', 30_000);
 
   assert.match(await run(1, 'del', '[]', '--prefix'), 'the prefix is empty');
-  assert.match(await run(1, 'put', '["a"]', 'x', '--append-revision'), 'cannot extend a tuple');
   assert.match(await run(0, 'del', '["users", 10]'), /^deleted,/);
   assert.match(await run(0, 'del', '["users"]', '--prefix'), /^deleted 1,/);
   assert.is(await run(0, 'ls'), '["users"]\nplain\n');

@@ -7,19 +7,21 @@
  * Invariants:
  * - The file says nothing about the format of the stored data, so a corrupt file is treated as missing.
  * - `release` never decreases.
+ * - `firstLevel` is the feature level of the release that created the directory, and at least `BASE_LEVEL`.
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import { isLater, VERSION } from '../../foundation/version.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
-import { BASE_LEVEL } from '../upgrade/features.ts';
+import { BASE_LEVEL, SUPPORTED_LEVEL } from '../upgrade/features.ts';
 import { writeChecksummedJson } from './checksummed_json.ts';
 
 const FILE = 'release.json';
 const schema = lazy(() =>
   z.looseObject({
     release: z.string().regex(/^\d{1,6}\.\d{1,6}\.\d{1,6}$/),
+    firstLevel: z.int().default(0),
   }),
 );
 
@@ -40,19 +42,20 @@ async function readReleaseFile(
 
 /**
  * Records in `release.json` that this release of Kvorum has opened the directory, unless the file names a
- * later one.
+ * later one. Returns the directory's `firstLevel`.
  * @throws DiskError
  */
-export async function recordRelease(disk: Disk, path: string): Promise<void> {
+export async function recordRelease(disk: Disk, path: string, isNew: boolean): Promise<number> {
   const last = await readReleaseFile(disk, path);
-  if (last !== undefined && !isLater(VERSION, last.release)) return;
+  const firstLevel = isNew ? SUPPORTED_LEVEL : Math.max(BASE_LEVEL, last?.firstLevel ?? 0);
+  if (!isNew && last !== undefined && !isLater(VERSION, last.release)) return firstLevel;
   try {
-    // After a downgrade, release 0.8.0 reads from `firstLevel` which features it may enable.
-    await writeChecksummedJson(disk, path, FILE, { release: VERSION, firstLevel: BASE_LEVEL });
+    await writeChecksummedJson(disk, path, FILE, { release: VERSION, firstLevel });
   } catch (error) {
     // Skip the update of `release.json` on a full disk, so that the node can still start.
     if (!(error instanceof DiskError && error.code === 'NO_SPACE')) throw error;
   }
+  return firstLevel;
 }
 
 /**

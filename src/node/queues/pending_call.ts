@@ -27,6 +27,8 @@ export class PendingCall {
   readonly applied: (boolean | undefined)[];
   /** The indexes in `request.changes` of the reported failures that made their job a dead letter. */
   dead: number[] | undefined;
+  /** The indexes of the acks whose result found no room. */
+  withoutResult: number[] | undefined;
   readonly jobs: ClaimedJob[] = [];
   /**
    * The queue's settings for this call, such as its concurrency limit: those of the request, overridden by

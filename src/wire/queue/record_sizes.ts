@@ -1,5 +1,6 @@
 /** Tells, without parsing it, whether a stored value can be a record that a queue has written. */
 import { countJsonParts } from '../bytes/json_outline.ts';
+import { MAX_GROUP_CONCURRENCY, MAX_ID_LENGTH } from './job_keys.ts';
 
 /** The largest is a dead job's, whose texts have 6,000 characters of up to 6 bytes. */
 export const MAX_STATE_BYTES = 40 * 1024;
@@ -8,7 +9,9 @@ const BRIEF_SECTIONS: readonly unknown[] = [
   'active',
   'delayed',
   'due',
+  'line',
   'place',
+  'rate',
   'ready',
   'rules',
   'schedule',
@@ -16,8 +19,16 @@ const BRIEF_SECTIONS: readonly unknown[] = [
 ];
 const MAX_BRIEF_BYTES = 4 * 1024;
 const MAX_PARTS = 100;
+/** A character of an id takes up to three bytes. */
+const MAX_SEATS_BYTES = MAX_GROUP_CONCURRENCY * (3 * MAX_ID_LENGTH + 4);
+
+const maxBytesOf = (section: unknown): number =>
+  BRIEF_SECTIONS.includes(section)
+    ? MAX_BRIEF_BYTES
+    : section === 'group'
+      ? MAX_SEATS_BYTES
+      : MAX_STATE_BYTES;
 
 /** REQUIRES: the record has no payload. */
 export const fitsSection = (record: Uint8Array, section: unknown): boolean =>
-  record.length <= (BRIEF_SECTIONS.includes(section) ? MAX_BRIEF_BYTES : MAX_STATE_BYTES) &&
-  countJsonParts(record) <= MAX_PARTS;
+  record.length <= maxBytesOf(section) && countJsonParts(record) <= MAX_PARTS;

@@ -58,7 +58,8 @@ export class LogPages {
     if (reader === REPLICA_READER) hold.recordReplica();
     else hold.recordProgress(reader, archived);
     // A deadline is noticed only at the node's next tick, so a poll must not set one.
-    if (applier.appliedIndex === from - 1 && request.waitMs > 0) await this.#awaitNextEntry(request, options?.timeoutMs);
+    if (applier.appliedIndex === from - 1 && request.waitMs > 0)
+      await this.#awaitNextEntry(request, options?.timeoutMs);
     // A page without entries tells the backup or replica that the cluster had no new entry up to `timeMs`.
     // That would be false if this node merely lagged. So read the time first, and then pass a read barrier
     // before returning an empty page.

@@ -33,7 +33,7 @@ import type { ApplyContext, Command, CommandResult, Compare, Operation } from '.
 import { equalKeys, hashKey, SPACE_USER, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
 import { keyOfLeaseRow, leaseRowKey } from '../../../kv/model/lease_rows.ts';
 import { EMPTY_BYTES } from '../../../kv/model/limits.ts';
-import { keyWithRevision } from '../../../kv/model/revision_keys.ts';
+import { resolvePut } from '../../../kv/model/revision_keys.ts';
 import { walkRange } from '../../../kv/ranges/txn_ranges.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { KvEngine } from '../../../storage/engine/engine_port.ts';
@@ -218,7 +218,7 @@ export class LossyReplay implements Replay {
     const { key } = operation;
     if (operation.type === 'delete') this.#someLive(key, operation.end ?? keyAfter(key), add);
     else if (operation.type === 'put' && operation.appendRevision)
-      add({ key: keyWithRevision(key, this.#machine().revision + 1) });
+      add(resolvePut(operation, this.#machine().revision + 1));
     else add(operation);
   }
 

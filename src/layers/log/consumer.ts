@@ -1,0 +1,173 @@
+/**
+ * Runs a named consumer of a log. A batch's transaction compares and stores the consumer's progress, so each
+ * entry's effects commit once. The lock only keeps other processes from doing the same work in vain.
+ *
+ * Invariant: no error ends a consumer. Only `close` and the closing of the store do.
+ */
+import { type AnyStore, internalsOf } from '../../client/internals.ts';
+import { LeaseClient } from '../../client/store_leases.ts';
+import { BatchSize } from '../../foundation/batch_size.ts';
+import { hasCode, KvError, messageOf } from '../../foundation/errors.ts';
+import { fieldsOf } from '../../foundation/is_object.ts';
+import { sleep } from '../../foundation/sleep.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
+import { textIn, wholeIn } from '../../wire/queue/job_keys.ts';
+import { COUNT_KEY, type LogEntries, PAGE_ENTRIES, START } from './entries.ts';
+import type { ConsumeOptions, LogConsumer, LogHandler } from './types.ts';
+
+const RETRY_MS = 1_000;
+/** Another process takes over this long after a crash. */
+const LOCK_TTL_MS = 10_000;
+
+interface Progress {
+  /** That of the last entry which the consumer has handled. */
+  readonly position: string;
+  /** How many of the log's entries it has handled or missed. */
+  readonly count: number;
+}
+
+function progressOf(value: unknown): Progress | undefined {
+  const { position, count } = fieldsOf(value);
+  return value === undefined
+    ? undefined
+    : { position: textIn(position) ?? START, count: wholeIn(count, 0) ?? 0 };
+}
+
+export async function lagOf(entries: LogEntries, name: string): Promise<number> {
+  const [appended, stored] = await entries.view.getMany([COUNT_KEY, ['consumer', name]]);
+  const progress = progressOf(stored);
+  return progress ? Math.max(0, Number(appended ?? 0) - progress.count) : entries.countAfter(START);
+}
+
+export class Consumer implements LogConsumer {
+  readonly #store: AnyStore;
+  readonly #entries: LogEntries;
+  readonly #name: string;
+  readonly #handler: LogHandler<unknown>;
+  readonly #options: ConsumeOptions;
+  readonly #closing = new AbortController();
+  readonly #batchSize = new BatchSize(PAGE_ENTRIES);
+  readonly #ended: Promise<void>;
+
+  constructor(
+    store: AnyStore,
+    entries: LogEntries,
+    name: string,
+    handler: LogHandler<unknown>,
+    options: ConsumeOptions,
+  ) {
+    this.#store = store;
+    this.#entries = entries;
+    this.#name = name;
+    this.#handler = handler;
+    this.#options = options;
+    this.#ended = this.#run();
+  }
+
+  readonly close = (): Promise<void> => {
+    this.#closing.abort();
+    return this.#ended;
+  };
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #run(): Promise<void> {
+    const { core } = internalsOf(this.#store);
+    const stop = AbortSignal.any([this.#closing.signal, core.closeController.signal]);
+    while (!stop.aborted)
+      try {
+        await this.#consumeWithLock(stop);
+      } catch (error) {
+        if (core.closeController.signal.aborted) return;
+        this.#report(error);
+        await sleep(core.ports, RETRY_MS, stop);
+      }
+  }
+
+  /** The lock is one leased key, because the entries of `store.lock` are no tuples. */
+  async #consumeWithLock(stop: AbortSignal): Promise<void> {
+    const { view } = this.#entries;
+    const key = ['lock', this.#name];
+    const { entries, revision } = await view.range({ gte: key, lte: key });
+    const [held] = entries;
+    // An import may have left the key without its lease.
+    if (held?.lease) return this.#awaitChange(key, revision, stop);
+    const leases = new LeaseClient(internalsOf(view).core);
+    const lease = await leases.grantAndKeepAlive({ ttlMs: LOCK_TTL_MS });
+    try {
+      const { succeeded } = await view.txn({
+        compare: [{ key, modRevision: held?.modRevision ?? 0 }],
+        then: [{ type: 'put', key, value: true, lease }],
+      });
+      const signal = AbortSignal.any([stop, lease.signal]);
+      while (succeeded && !signal.aborted) await this.#step(signal);
+    } finally {
+      lease.close();
+      if (!lease.signal.aborted) await leases.revoke(lease);
+    }
+  }
+
+  async #awaitChange(key: string[], revision: number, signal: AbortSignal): Promise<void> {
+    try {
+      for await (const _ of this.#entries.view.watch({ key, fromRevision: revision + 1, signal })) break;
+    } catch (error) {
+      if (!hasCode(error, 'COMPACTED')) throw error;
+    }
+  }
+
+  /** Handles one batch, or waits for an entry. */
+  async #step(signal: AbortSignal): Promise<void> {
+    const log = this.#entries;
+    const { view } = log;
+    const key = ['consumer', this.#name];
+    const stored = await view.getEntry(key);
+    const before = progressOf(stored?.value);
+    const after = before?.position ?? START;
+    const { entries, more, revision, isJoined } = await log.page(after, this.#batchSize.items);
+    const position = entries.at(-1)?.position ?? after;
+    let count = (before?.count ?? 0) + entries.length;
+    // The log's own count shows what has expired unread, also in its middle if `keepMs` was lowered.
+    if (!isJoined || entries.length === 0) {
+      const left = more ? await log.countAfter(position, revision) : 0;
+      count = Number((await view.get(COUNT_KEY, { revision })) ?? 0) - left;
+    }
+    if (entries.length === 0 && count === before?.count) {
+      for await (const _ of log.appendedAfter(revision, signal)) break;
+      return;
+    }
+    const missed = before === undefined ? 0 : count - entries.length - before.count;
+    try {
+      const isOwn = await this.#store.transaction(async (tx) => {
+        if ((await tx.join(view).getEntry(key))?.modRevision !== stored?.modRevision) return false;
+        if (entries.length > 0) await this.#handler([...entries], tx);
+        tx.join(view).put(key, { position, count } satisfies Progress);
+        return true;
+      });
+      this.#batchSize.grow(1.25);
+      if (isOwn && missed > 0) this.#report(missedError(this.#name, missed));
+    } catch (error) {
+      if (!this.#batchSize.halveFor(error, entries.length)) throw error;
+    }
+  }
+
+  #report(error: unknown): void {
+    const warn = (cause: unknown): void =>
+      emitWarning(
+        `the log's consumer ${JSON.stringify(this.#name)}: ${messageOf(cause)}`,
+        'KVORUM_QUEUE_ERROR',
+      );
+    const { onError = warn } = this.#options;
+    (async () => onError(error))().catch(warn);
+  }
+}
+
+const missedError = (name: string, missed: number): KvError =>
+  new KvError(
+    'COMPACTED',
+    `${missed} entries expired before ${JSON.stringify(name)} read them: raise keepMs`,
+    {
+      details: { missed },
+    },
+  );

@@ -1,0 +1,192 @@
+/** Tests the log: the order of its entries, its readers and consumers, and what expiry does to them. */
+import * as assert from 'uvu/assert';
+import type { KvError } from '../../src/foundation/errors.ts';
+import { richCodec } from '../../src/index.ts';
+import { type LogEntry, log } from '../../src/layers/log.ts';
+import { withLab } from '../node/cluster_lab.ts';
+import { rejects } from '../support/outcomes.ts';
+import { test } from '../support/suite.ts';
+import { useVirtualTime } from '../support/virtual_time.ts';
+import { sleep, until } from '../support/waiting.ts';
+import { failNext, quiet, scenario } from './queue/queue_lab.ts';
+
+useVirtualTime();
+
+const FOR_EVER = { keepMs: Number.POSITIVE_INFINITY };
+const upTo = (end: number): number[] => Array.from({ length: end }, (_, n) => n);
+const valuesOf = <T>(entries: readonly LogEntry<T>[]): T[] => entries.map(({ value }) => value);
+
+scenario(
+  'keeps the order of calls that nobody awaits, and of two handles in a transaction',
+  async (store) => {
+    const [events, same] = [log<number>(store, 'events', FOR_EVER), log<number>(store, 'events', FOR_EVER)];
+    await Promise.all(upTo(5).map((n) => events.append(n)));
+    await store.transaction((tx) => {
+      for (let n = 5; n < 20; n++) (n % 2 ? events : same).in(tx).append(n);
+    });
+    const entries = await events.read();
+    assert.equal(valuesOf(entries), upTo(20));
+    assert.equal(valuesOf(await events.read({ after: entries[6]!.position, limit: 2 })), [7, 8]);
+    assert.equal([await events.read({ after: entries[19]!.position }), await events.lag('new')], [[], 20]);
+  },
+);
+
+scenario('follows over pages of large entries, and through a compaction', async (store) => {
+  const events = log<string>(store, 'events', FOR_EVER);
+  const large = 'x'.repeat(300_000);
+  for (const n of upTo(250)) await events.append(n < 40 ? large : `${n}`);
+  const [stop, followed] = [new AbortController(), [] as string[]];
+  for await (const { value } of events.follow({ signal: stop.signal })) {
+    if (followed.push(value) === 230) {
+      for (const late of ['late', 'last']) await events.append(late);
+      await store.maintenance.compact((await store.put('other', 'key')).revision);
+    }
+    if (value === 'last') stop.abort();
+  }
+  assert.equal(followed.slice(39), [large, ...upTo(250).slice(40).map(String), 'late', 'last']);
+});
+
+scenario('tells a reader whose position has expired', async (store) => {
+  const events = log<number>(store, 'events', { keepMs: 1_000 });
+  await events.append(1);
+  const after = (await events.read())[0]!.position;
+  await sleep(2_000);
+  await rejects(events.read({ after }), 'COMPACTED');
+  await rejects(Array.fromAsync(events.follow({ after })), 'COMPACTED');
+});
+
+scenario('commits the effects of each entry once, through errors and lost answers', async (store, client) => {
+  const events = log<number>(store, 'events', FOR_EVER);
+  for (const n of upTo(250)) await events.append(n);
+  const [own, errors] = [client(), [] as string[]];
+  let calls = 0;
+  await using _ = log<number>(own, 'events', FOR_EVER).consume(
+    'sum',
+    (entries, tx) => {
+      for (const { value } of entries) tx.add('sum', { by: value });
+      if (++calls === 1) throw new Error('once');
+      if (calls < 4) failNext(own, calls === 2 ? 'after' : 'before');
+    },
+    { onError: (error) => errors.push((error as Error).message) },
+  );
+  await until(async () => (await events.lag('sum')) === 0, 'the consumer', 20_000);
+  assert.equal([String(await store.get('sum')), errors], ['31125', ['once', 'injected', 'injected']]);
+});
+
+scenario('runs a consumer in one process at a time, with only tuples as keys', async (store, client) => {
+  const events = log<number>(store, 'events', FOR_EVER);
+  // As after an import, the lock has no lease.
+  await store.put(['log', 'events', 'lock', 'c'], 'true');
+  const handled: number[][] = [[], []];
+  const start = (at: number) =>
+    log<number>(client(), 'events', FOR_EVER).consume('c', (entries) =>
+      handled[at]!.push(...valuesOf(entries)),
+    );
+  const first = start(0);
+  await sleep(100);
+  const second = start(1);
+  for (const n of upTo(6)) {
+    if (n === 3) await first.close();
+    await events.append(n);
+    await sleep(100);
+  }
+  assert.equal(handled, [
+    [0, 1, 2],
+    [3, 4, 5],
+  ]);
+  assert.is((await store.withTupleKeys().range({ prefix: ['log'] })).entries.length, 9);
+  await second.close();
+  assert.equal(
+    [await store.count({ prefix: ['log', 'events', 'lock'] }), await store.leases.list()],
+    [0, []],
+  );
+});
+
+scenario('reports entries that expired unread, also in the middle of the log', async (store) => {
+  const [events, brief] = [
+    log<number>(store, 'events', FOR_EVER),
+    log<number>(store, 'events', { keepMs: 100 }),
+  ];
+  const [handled, missed] = [[] as number[], [] as unknown[]];
+  const run = async (): Promise<void> => {
+    await using _ = events.consume('c', (entries) => handled.push(...valuesOf(entries)), {
+      onError: (error) => missed.push((error as KvError).details?.['missed']),
+    });
+    await sleep(500);
+  };
+  await run();
+  for (const values of [
+    [-1, -1, ...upTo(150)],
+    [150, -1, -1, -1, 151],
+  ]) {
+    for (const value of values) await (value < 0 ? brief : events).append(value);
+    await sleep(1_000);
+    await run();
+  }
+  assert.equal([handled, missed, await events.lag('c')], [upTo(152), [2, 3], 0]);
+});
+
+scenario('halves a batch whose effects exceed a transaction', async (store) => {
+  const events = log<number>(store, 'events', FOR_EVER);
+  for (const n of upTo(100)) await events.append(n);
+  await using _ = events.consume('c', (entries, tx) => {
+    for (const { value } of entries) for (const n of upTo(150)) tx.join(store).put(['copy', value, n], '');
+  });
+  await until(async () => (await events.lag('c')) === 0);
+  assert.is(await store.count({ prefix: ['copy'] }), 15_000);
+});
+
+scenario('keeps rich values, and refuses wrong arguments and a codec that it would skip', async (store) => {
+  const events = log(store.withCodec(richCodec()), 'events', FOR_EVER);
+  await events.append(new Date(5));
+  assert.equal(valuesOf(await events.read()), [new Date(5)]);
+  const custom = store.withCodec({ encode: (text: string) => Buffer.from(text), decode: String });
+  for (const call of [
+    () => log(store, 'events', undefined as never),
+    () => log(store, 'events', { keepMs: 0 }),
+    () => log(store, 'events', { keepMs: Date.now() }),
+    () => log(store, '', FOR_EVER),
+    () => log(custom, 'events', FOR_EVER),
+    () => events.append(undefined),
+    () => Reflect.apply(events.append, undefined, [1, { ttlMs: 1 }]),
+    () => events.read({ after: '5' }),
+    () => events.read({ limit: 0 }),
+    () => events.follow({ from: '' } as never),
+    () => events.consume('c', undefined as never),
+    () => events.consume('', () => 0),
+    () => events.lag(5 as never),
+  ])
+    await rejects(call, 'INVALID_ARGUMENT');
+});
+
+scenario('ends its readers when the store closes', async (_store, client) => {
+  const own = client();
+  const events = log(own, 'events', FOR_EVER);
+  const errors: unknown[] = [];
+  const consumer = events.consume('c', () => 0, { onError: (error) => errors.push(error) });
+  const following = Array.fromAsync(events.follow());
+  await sleep(100);
+  await own.close();
+  await consumer.close();
+  assert.equal([await following, errors], [[], []]);
+});
+
+test('continues to follow and to consume under a new leader', () =>
+  withLab(3, async (lab) => {
+    const leader = await lab.leader();
+    const { store } = lab.follower(leader);
+    const events = log<number>(store, 'events', FOR_EVER);
+    await using _ = events.consume('c', (entries, tx) => tx.add('count', { by: entries.length }), quiet);
+    const follower = events.follow()[Symbol.asyncIterator]();
+    await events.append(0);
+    assert.is((await follower.next()).value.value, 0);
+    await lab.stopNode(leader.id);
+    await lab.leader();
+    await events.append(1);
+    assert.is((await follower.next()).value.value, 1);
+    await follower.return!();
+    await until(async () => (await events.lag('c')) === 0, 'the consumer', 30_000);
+    assert.is(String(await store.get('count')), '2');
+  }));
+
+test.run();
