@@ -151,6 +151,13 @@ export const BARS: readonly Bar[] = [
   over('jobs', 'bullmq', 0.55),
   over('job pickup', 'bullmq', 0.6),
   { of: kvorum('jobs later'), over: kvorum('jobs'), metric: 'opsPerSecond', is: 'at least', required: 0.75 },
+  {
+    of: kvorum('job beside many blocked groups'),
+    over: { peer: 'ten groups', case: 'job beside many blocked groups' },
+    metric: 'opsPerSecond',
+    is: 'at least',
+    required: 1 / 1.5,
+  },
   noMoreThan('page of a list', 'etcd', 'cpuMs'),
   ...[
     ...['memtable put', 'memtable hit', 'memtable miss'],

@@ -2,7 +2,8 @@
  * Jobs through one node beside BullMQ on Redis, both syncing every write.
  *
  * A round enqueues jobs one by one from several callers, while 8 workers, each with its own connection, run
- * one job at a time. It ends when every job has run. Both systems delete finished jobs.
+ * one job at a time. It ends when every job has run. Both systems delete finished jobs, except
+ * in `jobs with results`. BullMQ has no groups, so the cases with groups stand beside its plain jobs.
  * A round of `job pickup` times single jobs, from the call that adds one to the start of an idle handler.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -29,15 +30,19 @@ const PICKUPS_PER_SECOND = 100;
 const IDLE_MS = 5;
 const PAYLOAD = { to: 'ann@example.com', text: 'x'.repeat(64) };
 
+const KEEP_DONE_SECONDS = 3_600;
+const RESULT = { status: 200 };
+
 /** Counts the jobs that have run. */
-class Progress {
+export class Progress {
   lastRunMs = 0;
   #left = 0;
   #end = { resolve: (): void => undefined, reject: (_: unknown): void => undefined };
 
-  readonly handler = async (): Promise<void> => {
+  readonly handler = async (_work: unknown): Promise<unknown> => {
     this.lastRunMs = performance.now();
     if (--this.#left === 0) this.#end.resolve();
+    return RESULT;
   };
   readonly onError = (error: unknown): void => this.#end.reject(error);
 
@@ -77,7 +82,13 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     const stores = await Promise.all(Array.from({ length: WORKERS }, () => connect(node.options)));
     cleanUps.push(() => Promise.all(stores.map((store) => store.close())));
     const startWorkers = () => stores.map((store) => queue(store, 'mails').work(handler, { onError }));
-    const peers: [string, Operation][] = [['kvorum', () => mails.enqueue(PAYLOAD)]];
+    let [groups, added, keepsResults] = [0, 0, false];
+    const peers: [string, Operation][] = [
+      [
+        'kvorum',
+        () => mails.enqueue(PAYLOAD, groups > 0 ? { group: `tenant ${added++ % groups}` } : undefined),
+      ],
+    ];
 
     const redis = await startRedis(options, 'fsync');
     if (redis !== undefined) {
@@ -86,7 +97,8 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
       const bull = new BullQueue('mails', { connection, defaultJobOptions: { removeOnComplete: true } });
       const workers = stores.map(() => new BullWorker('mails', handler, { connection }).on('error', onError));
       cleanUps.push(() => Promise.all([bull, ...workers].map((one) => one.close())));
-      peers.push(['bullmq', () => bull.add('mail', PAYLOAD)]);
+      const keeping = { removeOnComplete: { age: KEEP_DONE_SECONDS } };
+      peers.push(['bullmq', () => bull.add('mail', PAYLOAD, keepsResults ? keeping : undefined)]);
     }
     const measure = async (name: string, note: string, roundOf = round): Promise<void> => {
       const turns = peers.map(([peer, enqueue]) => [peer, roundOf(enqueue)] as const);
@@ -97,6 +109,12 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     };
     await measure('jobs', '');
     await measure('job pickup', '; the rate is that of the median job', pickups);
+    for (groups of [10, 20_000]) await measure(`jobs in ${groups} groups`, "; beside BullMQ's plain jobs");
+    [groups, keepsResults] = [0, true];
+    await mails.setRules({ keepDoneMs: KEEP_DONE_SECONDS * 1_000 });
+    await measure('jobs with results', '');
+    keepsResults = false;
+    await mails.setRules({});
 
     const aging = mails.work(handler, { concurrency: AGING_CONCURRENCY, onError });
     for (let left = options.largeKeys; left > 0; left -= AGING_BATCH) {

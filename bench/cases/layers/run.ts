@@ -8,7 +8,9 @@ import type { BenchOptions, BenchRun, Emit } from '../../harness/result.ts';
 import { warmUpTurns } from '../../harness/warm_up.ts';
 import { kvorumConfig } from '../../peers/engines/kvorum.ts';
 import { takeTurns } from '../applications/turns.ts';
+import { measureBlockedGroups } from './blocked_groups.ts';
 import { measureJobs } from './jobs.ts';
+import { measureLog } from './log.ts';
 import { measureSchedules } from './schedules.ts';
 
 const KEYS = Array.from({ length: 1_000 }, (_, n) => `key/${String(n).padStart(8, '0')}`);
@@ -17,6 +19,8 @@ const SECTIONS: Readonly<Record<string, BenchRun>> = {
   transaction: measureTransaction,
   mirror: measureMirror,
   jobs: measureJobs,
+  groups: measureBlockedGroups,
+  log: measureLog,
   schedules: measureSchedules,
 };
 export const LAYER_SECTIONS = Object.keys(SECTIONS);
