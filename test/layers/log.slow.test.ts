@@ -33,7 +33,7 @@ scenario(
 
 scenario('follows over pages of large entries, and through a compaction', async (store) => {
   const events = log<string>(store, 'events', FOR_EVER);
-  const large = 'x'.repeat(300_000);
+  const large = 'x'.repeat(1_800_000);
   for (const n of upTo(250)) await events.append(n < 40 ? large : `${n}`);
   const [stop, followed] = [new AbortController(), [] as string[]];
   for await (const { value } of events.follow({ signal: stop.signal })) {

@@ -14,6 +14,7 @@ import { incrementOperation, valueBytes } from '../../client/requests/operations
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { PLAIN, scopeOf } from '../../client/transactions/write_scope.ts';
 import type { Store } from '../../client/types/store_types.ts';
+import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { PutOp } from '../../kv/model/command.ts';
 import { withRevisionPart } from '../../kv/model/revision_keys.ts';
@@ -78,7 +79,17 @@ export class LogEntries {
     joined.add(COUNT_KEY);
   }
 
+  /** Returns fewer entries than `limit` if they exceed the size of a response. */
   async page(after: string, limit: number): Promise<EntryPage> {
+    for (const size = new BatchSize(limit); ;)
+      try {
+        return await this.#page(after, size.items);
+      } catch (error) {
+        if (!size.halveFor(error)) throw error;
+      }
+  }
+
+  async #page(after: string, limit: number): Promise<EntryPage> {
     const read = await this.view.range({ gte: keyOf(after), lt: END_KEY, limit: limit + 1 });
     const all = read.entries.map(({ key, value }) => ({ position: positionOf(key), value }));
     const isJoined = all[0]?.position === after;

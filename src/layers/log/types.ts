@@ -16,7 +16,7 @@ export interface LogEntry<T> {
 export interface LogReadOptions {
   /** The position of the last entry that the caller has. Default: begins with the oldest entry. */
   readonly after?: string | undefined;
-  /** From 1 to 1,000. Defaults to 100. */
+  /** From 1 to 1,000, by default 100. Large entries come in smaller pages, so read until one is empty. */
   readonly limit?: number | undefined;
 }
 /** The options of `Log.follow`. */

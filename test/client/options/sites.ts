@@ -240,6 +240,7 @@ export const SITES: readonly Site[] = [
   buffered('batch', (tx, ...rest) => Reflect.apply(tx.batch, tx, [[PUT], ...rest])),
   buffered('touch', (tx, ...rest) => tx.touch('a', ...rest), { base: { ttlMs: 0 } }),
   buffered('increment', (tx, ...rest) => tx.increment('a', ...rest), { pairs: keeping({}) }),
+  buffered('add', (tx, ...rest) => tx.add('a', ...rest), { pairs: keeping({}) }),
   buffered('update', (tx, ...rest) => tx.update('a', () => 'w', ...rest)),
   site(
     'Store.snapshot',

@@ -62,7 +62,7 @@ scenario('backs off and then keeps a dead letter when a job keeps failing', asyn
     await job.fail(Object.create(null));
     job = await claimed(jobs);
     // The store's clock and the test's round to different milliseconds.
-    assert.ok(now() - failedMs >= delayMs - 1 && now() - failedMs < delayMs + 50);
+    assert.ok(now() - failedMs >= 0.75 * delayMs - 1 && now() - failedMs < delayMs + 50);
   }
   const buriedMs = now();
   await job.fail('boom');

@@ -42,6 +42,15 @@ scenario(
   },
 );
 
+scenario('answers a claim at the rate without seating all groups first', async (store) => {
+  const jobs = queue<number>(store, 'jobs');
+  await jobs.setRules({ rate: { limit: 1, windowMs: 3_600_000 } });
+  await jobs.enqueueMany(numbers(1_000).map(({ payload }) => ({ payload, group: `${payload}` })));
+  await claimed(jobs);
+  assert.is(await jobs.claim(), undefined);
+  assert.ok((await store.count({ prefix: ['queue', 'jobs', 'group'] })) <= 256);
+});
+
 scenario('delays only the group that has spent its rate', async (store) => {
   const jobs = queue<number>(store, 'jobs');
   await jobs.setRules({ groupRate: { limit: 2, windowMs: 1_000 }, groupConcurrency: 2 });

@@ -155,7 +155,8 @@ scenario('binds every worker to the stored rules, and a job to its own', async (
   }, quiet);
   await sleep(60_000);
   await worker.close();
-  assert.equal(seen, ['usual 0', 'own 4', 'usual 4', 'own 9', 'own 19']);
+  // The backoffs of 5 and 10 s may each be a quarter shorter.
+  assert.match(seen.join(), /^usual 0,own 4,usual 4,own [89],own 1[5-9]$/);
   assert.is((await jobs.rules()).concurrency, 1);
   await rejects(jobs.setRules({ maxAtempts: 1 } as never), 'INVALID_ARGUMENT');
   await jobs.setRules({});
