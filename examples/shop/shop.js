@@ -102,8 +102,8 @@ export async function openShop(store, { ordersPerMinute, reportCron }) {
 
   /** A mail may be sent twice, but it is counted once: the count and the end of its job commit together. */
   const countMail = (job) =>
-    json.transaction(async (tx) => {
-      await tx.update(['mailed', job.payload.to], (count = 0) => count + 1);
+    json.transaction((tx) => {
+      tx.add(['mailed', job.payload.to]);
       mails.in(tx).ack(job);
     });
 
