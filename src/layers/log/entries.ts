@@ -108,7 +108,7 @@ export class LogEntries {
     if (page.isJoined || after === START) return page;
     throw new KvError(
       'COMPACTED',
-      `the log has no entry ${after}: it has expired, and later ones may have too; omit after to begin with the oldest`,
+      `the log has no entry ${after}: if it has expired, later ones may have too; omit after to begin with the oldest`,
     );
   }
 

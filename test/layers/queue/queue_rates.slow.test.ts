@@ -96,7 +96,9 @@ scenario('refuses rules that are incomplete, misspelt or given to the wrong call
     { keepDoneMs: 0 },
   ])
     await rejects(jobs.setRules(rules as never), 'INVALID_ARGUMENT');
-  await rejects(() => queue(store, 'jobs', { keepDoneMs: 1 } as never), 'INVALID_ARGUMENT');
+  await rejects(Reflect.apply(jobs.setRules, jobs, [{}, { timeoutMs: 1 }]), 'INVALID_ARGUMENT');
+  const misplaced = await rejects(() => queue(store, 'jobs', { keepDoneMs: 1 } as never), 'INVALID_ARGUMENT');
+  assert.match(misplaced.message, 'setRules');
 });
 
 scenario('spreads backoffs over 75 to 100 %, and takes the delay of a failure exactly', async (store) => {
@@ -115,7 +117,9 @@ scenario('spreads backoffs over 75 to 100 %, and takes the delay of a failure ex
   const [least, most] = [Math.min(...delays), Math.max(...delays)];
   assert.ok(least >= 75_000 && least < 85_000 && most > 90_000 && most <= 100_000, `${delays}`);
   await jobs.enqueue(0);
-  await rejects((await claimed(jobs)).fail('x', { retry: false, delayMs: 1 }), 'INVALID_ARGUMENT');
+  const job = await claimed(jobs);
+  for (const options of [{ retry: false, delayMs: 1 }, 5_000])
+    await rejects(job.fail('x', options as never), 'INVALID_ARGUMENT');
 });
 
 test.run();
