@@ -16,14 +16,15 @@ import { copyWithValue, type MaybePromise, type StoredRecord } from '../foundati
 import type { TurnShare } from '../foundation/turns.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { spanOfField } from '../wire/bytes/json_scanner.ts';
+import { STATE_SECTIONS } from '../wire/queue/job_keys.ts';
 import { fitsSection, MAX_STATE_BYTES } from '../wire/queue/record_sizes.ts';
 import { MAX_SCHEDULE_BYTES } from '../wire/queue/schedule_rule.ts';
 import { MAX_PAYLOAD_LENGTH } from './queue_names.ts';
 
 /** Enough of each end of a payload for the shortened text, at up to 3 bytes a character. */
 const PREVIEW_END_BYTES = 2 * MAX_PAYLOAD_LENGTH;
-/** A damaged record of these spoils one job or schedule, and not its queue. */
-const ITEM_SECTIONS: readonly unknown[] = ['active', 'dead', 'delayed', 'notes', 'ran', 'ready', 'schedule'];
+/** A damaged record of these spoils one job, group or schedule, and not its queue. */
+const ITEM_SECTIONS: readonly unknown[] = [...STATE_SECTIONS, 'done', 'group', 'notes', 'ran', 'schedule'];
 const NULL = Buffer.from('null');
 const TYPES_START = ',"meta":{"values":';
 const TYPES_END = ',"v":1}}';

@@ -226,7 +226,32 @@ test('refuses a write, and names the flags, when its key may be text or a tuple'
   assert.match(await run(0, 'txn', '--then', `get ${onlyTuple}`), 'paid');
   await run(0, 'collection', 'check', 'c', '--prefix', '["shop"]');
   await run(0, 'put', '[draft]', '5');
-  await run(0, 'put', neither, '5', '--append-revision');
+  assert.match(await run(1, 'put', neither, '5', '--append-revision'), /--tuple.*--no-tuple/);
+});
+
+test('prints the key that a put with an appended revision has written', async () => {
+  const path = `${temporaryDirectory()}/store`;
+  const run = async (...args: string[]): Promise<string> => {
+    const { status, stdout, stderr } = await kvorum(['--data', path, ...args]);
+    assert.is(status, 0, stderr);
+    return stdout;
+  };
+  const put = ['put', '["log", 7]', 'x', '--append-revision', '--tuple'];
+  const nested = [
+    '--if',
+    'exists ["no"]',
+    '--else',
+    `txn then 'put ["log", 7] x append-revision'`,
+    '--tuple',
+  ];
+  const keys = [
+    /^OK revision \d+, key (.*)\n$/.exec(await run(...put))?.[1],
+    JSON.parse(await run(...put, '--json')).key,
+    /\nput\t(.*)\n$/.exec(await run('txn', '--then', 'put ["log", 7] x append-revision', '--tuple'))?.[1],
+    JSON.parse((await kvorum(['--data', path, 'txn', ...nested, '--json'])).stdout).results[0].results[0].key,
+  ];
+  assert.match(keys[0], /^\["log", 7, "\d{16}"\]$/);
+  assert.is(await run('scan', '["log"]', '--tuple'), keys.map((key) => `${key}\tx\n`).join(''));
 });
 
 test('grants and revokes on tuples as it prints them', async () => {

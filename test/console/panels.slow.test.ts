@@ -65,6 +65,32 @@ test('marks a damaged queue, schedule and dead letter beside the others', () =>
     });
   }));
 
+test('shows groups, progress, rates and waiting workers, with the text of users as text', () =>
+  withNode(async ({ store, url }) => {
+    const [jobs, group] = [queue(store, 'hooks'), '<i>acme</i>'];
+    const rate = { limit: 100, windowMs: 1_000 };
+    await jobs.setRules({ groupConcurrency: 2, rate, groupRate: rate, keepDoneMs: 3_600_000 });
+    for (const id of ['a', 'b', 'c']) await jobs.enqueue({ event: id }, { id, group });
+    for (let at = 0; at < 20; at++) await jobs.enqueue({ at }, { group: `tenant ${at}` });
+    await (await jobs.claim())!.progress('<b>half</b>');
+    await using _worker = queue(store, 'idle').work(() => undefined);
+    await visit(url, async ({ page, go, see, press, check }) => {
+      const rowsOf = (name: string) => page.getByRole('table', { name }).getByRole('row');
+      await go('queues');
+      await rowsOf('Queues').filter({ hasText: 'idle 1 waiting worker' }).waitFor();
+      await go('queues?queue=hooks');
+      await see('group concurrency 2, rate 100 per 1 s, group rate 100 per 1 s, done jobs kept for 1 h');
+      await press('Active 1');
+      await rowsOf('Jobs').filter({ hasText: group }).getByText('<b>half</b>').waitFor();
+      const cells = rowsOf('Groups').filter({ hasText: group }).getByRole('cell');
+      await cells.first().waitFor();
+      assert.equal(await cells.allTextContents(), [group, 'a, b', '1']);
+      await check('groups');
+      await page.getByLabel('Pages of groups').getByText('Next').click();
+      await rowsOf('Groups').filter({ hasText: 'tenant 9' }).waitFor();
+    });
+  }));
+
 test('offers no change when the console is read-only', () =>
   withNode(
     async (node) => {

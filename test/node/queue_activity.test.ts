@@ -56,6 +56,16 @@ test("a follower with a wrong clock sets a pattern by the leader's, and by its o
     assert.is(Math.round((wallMs - storeMs) / HOUR_MS), 5);
   }));
 
+test('a follower counts the workers that wait on any node', () =>
+  withLab(3, async (lab) => {
+    const leader = await lab.leader();
+    const follower = lab.follower(leader);
+    const claims = [leader, follower].map(({ store }) => queue(store, 'q').claim({ waitMs: 5_000 }));
+    await until(async () => (await activityAt(follower))?.[0]?.waitingWorkers === 2);
+    await Promise.all(claims);
+    assert.equal(await activityAt(follower), []);
+  }));
+
 test('a leader reports no error of its earlier term', () =>
   withLab(3, async (lab) => {
     const first = await lab.leader();

@@ -5,14 +5,21 @@ import { isTuple } from '../../client/requests/tuples.ts';
 import type { AnyKey, Store, WatchOptions } from '../../client/types/store_types.ts';
 import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
-import { revisionSuffix } from '../../kv/model/revision_keys.ts';
 import { deletePrefix } from '../../layers/delete_prefix.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { standardInput } from '../terminal/input.ts';
 import { deleteAliases, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
 import { confirmDeleting, YES_OPTION } from './deleting_everything.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
-import { type KeyFlags, keyIn, keysToWatch, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
+import {
+  appendedKey,
+  type KeyFlags,
+  keyIn,
+  keysToWatch,
+  shownKey,
+  TEXT_OPTION,
+  TUPLE_OPTION,
+} from './key_syntax.ts';
 import { parseLeaseId } from './lease_commands.ts';
 import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
 import { RAW_OPTION, writeRecord } from './record_writes.ts';
@@ -43,7 +50,7 @@ export function addDataCommands(program: Command): void {
     .argument('<value>')
     .option('--ttl <time>', 'time to live of the key: 5s, 10m, 2h')
     .option('--keep-ttl', 'an existing key keeps its expiry; --ttl applies only to a new one')
-    .option('--append-revision', 'append the revision of the write to the key, as 16 digits')
+    .option('--append-revision', 'append the revision of the write as 16 digits; a tuple gets a further part')
     .option('--lease <id>', 'attach the key to a lease (see kvorum lease grant)')
     .option('--raw', 'store exactly these bytes, without the types of a rich value that they replace')
     .option(...TUPLE_OPTION)
@@ -61,20 +68,15 @@ export function addDataCommands(program: Command): void {
           const given = value === '-' ? await standardInput() : value;
           const { keepTtl, appendRevision, raw } = flags;
           const options = { ttlMs, lease, keepTtl, appendRevision, raw };
-          const name = await keyIn(
-            store,
-            key,
-            appendRevision ? { tuple: false, ...flags } : flags,
-            'creates',
-          );
+          const name = await keyIn(store, key, flags, 'creates');
           const data = raw || appendRevision ? given : await withKeptTypes(store, name, given);
           const record = appendRevision
             ? undefined
             : await writeRecord(store, name, data, { ttlMs, lease, keepsTtl: keepTtl });
           const { revision } = record ?? (await store.put(name, data, options));
-          const written = appendRevision ? key + revisionSuffix(revision) : key;
+          const written = appendRevision ? shownKey(appendedKey(name, revision), flags) : key;
           if (globals().json) printJson({ key: written, revision });
-          else print(`OK revision ${revision}`);
+          else print(`OK revision ${revision}${appendRevision && isTuple(name) ? `, key ${written}` : ''}`);
           reportExpiry(ttlMs, flags);
         },
         { creates: true },

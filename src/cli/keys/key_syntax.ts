@@ -10,11 +10,15 @@
  * - Without `--tuple`, a pipe gets a tuple as base64, which programs may rely on.
  */
 
+import { flatKey } from '../../client/requests/key_range.ts';
+import { withAppendedRevision } from '../../client/requests/operations.ts';
 import { parseTuple, tupleIfAny } from '../../client/requests/tuple_syntax.ts';
 import { decodeTuple, tupleText } from '../../client/requests/tuples.ts';
 import type { AnyKey, ReadCallOptions, Store, Tuple } from '../../client/types/store_types.ts';
 import { hasCode, invalidArgument } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
+import { resolvePut } from '../../kv/model/revision_keys.ts';
+import { plainPut } from '../../kv/model/steps.ts';
 import { displayKey, note, parseKeyArgument } from '../terminal/output.ts';
 
 export interface KeyFlags {
@@ -140,6 +144,12 @@ export async function keysToWatch(
 export function shownTuple(key: Uint8Array, { tuple }: KeyFlags): string | undefined {
   const parts = tuple ? decodeTuple(key) : undefined;
   return parts && escapeJson(tupleText(parts));
+}
+
+/** Returns the key that a put with `appendRevision` has written at this revision. */
+export function appendedKey(key: AnyKey, revision: number): Uint8Array {
+  const put = plainPut(Buffer.from(flatKey(key)), Buffer.of(), 0, undefined);
+  return resolvePut(withAppendedRevision(put, key), revision).key;
 }
 
 /** Formats a key for a table, which only people read. */

@@ -1,4 +1,4 @@
-/** The view of the job queues: their counts and rates, and the rules, schedules and jobs of one. */
+/** The view of the job queues: their counts and rates, and the rules, schedules, jobs and groups of one. */
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { counted, formatCount, formatRelative, formatSpan, formatTime } from '../format.ts';
 import { href, useKept, type ViewProps } from '../hooks.tsx';
@@ -39,6 +39,7 @@ type State = (typeof STATES)[number][0];
 interface Activity {
   readonly lastMinute: Readonly<Record<'done' | 'failed', number>>;
   readonly newestFailure?: { readonly id: string; readonly error: string; readonly atMs: number };
+  readonly waitingWorkers?: number;
 }
 interface Counts extends Readonly<Record<State | 'lagMs' | 'overdueSchedules', number>> {
   readonly name: string;
@@ -56,13 +57,23 @@ interface Unreadable {
   readonly name: string;
   readonly problem: string;
 }
-type Rules = Partial<Readonly<Record<'visibilityMs' | 'maxAttempts' | 'backoffMs' | 'concurrency', number>>>;
+type Rate = Readonly<Record<'limit' | 'windowMs', number>>;
+type NumericRule =
+  'visibilityMs' | 'maxAttempts' | 'backoffMs' | 'concurrency' | 'groupConcurrency' | 'keepDoneMs';
+type Rules = Partial<Readonly<Record<NumericRule, number> & Record<'rate' | 'groupRate', Rate>>>;
+interface Group {
+  readonly name: string;
+  readonly seated: readonly string[];
+  readonly waiting: number;
+}
 interface Job extends Partial<Readonly<Record<'runAtMs' | 'claimedUntilMs' | 'failedAtMs', number>>> {
   readonly id: string;
   readonly attempts: number;
   readonly maxAttempts?: number;
   readonly priority: number;
   readonly payload: string;
+  readonly group?: string;
+  readonly progress?: number | string;
   readonly error?: string;
   readonly stack?: string;
   readonly cause?: string;
@@ -141,12 +152,15 @@ function QueueList() {
   const columns: Column<Counts>[] = [
     {
       title: 'Queue',
-      cell: ({ name, paused }) => (
+      cell: ({ name, paused, activity }) => (
         <>
           <a class="key" href={href('queues', { queue: name })}>
             {nameText(name)}
           </a>{' '}
-          {paused && <Badge tone="warn">paused</Badge>}
+          {paused && <Badge tone="warn">paused</Badge>}{' '}
+          {activity?.waitingWorkers && (
+            <span class="muted">{counted(activity.waitingWorkers, 'waiting worker')}</span>
+          )}
         </>
       ),
     },
@@ -275,6 +289,16 @@ function Jobs({ name, state, changes, ask }: JobsProps) {
         </span>
       ),
     },
+    data?.jobs.some(({ group }) => group !== undefined) === true && {
+      title: 'Group',
+      kind: 'brief',
+      cell: ({ group = '' }) => <OneLine text={nameText(group)} />,
+    },
+    data?.jobs.some(({ progress }) => progress !== undefined) === true && {
+      title: 'Progress',
+      kind: 'brief',
+      cell: ({ progress = '' }) => <OneLine text={String(progress)} />,
+    },
     data?.jobs.some(({ priority }) => priority !== 0) === true && {
       title: 'Priority',
       kind: 'number',
@@ -374,12 +398,53 @@ function Schedules({ name }: { readonly name: string }) {
   );
 }
 
-function rulesText({ visibilityMs, maxAttempts, backoffMs, concurrency }: Rules): string {
+function Groups({ name }: { readonly name: string }) {
+  const { cursor, pager } = usePages<string>('groups');
+  const query = { limit: PAGE_ROWS, cursor };
+  const { data, error } = useCurrent(
+    (signal) =>
+      rest<{ groups: Group[]; cursor?: string }>('GET', pathOf('queues', name, 'groups'), { query, signal }),
+    [cursor],
+    POLL_MS,
+  );
+  const columns: Column<Group>[] = [
+    { title: 'Group', kind: 'text', cell: ({ name }) => <OneLine text={nameText(name)} /> },
+    {
+      title: 'Seated jobs',
+      kind: 'text',
+      cell: ({ seated }) => <OneLine text={seated.map(nameText).join(', ') || UNKNOWN} />,
+    },
+    { title: 'Waiting', kind: 'number', cell: ({ waiting }) => formatCount(waiting) },
+  ];
+  if (!data?.groups.length && cursor === undefined) return <ErrorLine error={error} />;
+  return (
+    <Section title="Groups">
+      <ErrorLine error={error} />
+      <Table
+        label="Groups"
+        columns={columns}
+        rows={data?.groups}
+        id={({ name }) => name}
+        empty="No more groups."
+      />
+      {pager(data?.cursor)}
+    </Section>
+  );
+}
+
+function rulesText(rules: Rules): string {
+  const { visibilityMs, maxAttempts, backoffMs, concurrency, groupConcurrency, rate, groupRate, keepDoneMs } =
+    rules;
+  const perWindow = ({ limit, windowMs }: Rate): string => `${formatCount(limit)} per ${spanText(windowMs)}`;
   const parts = [
     visibilityMs !== undefined && `visibility ${spanText(visibilityMs)}`,
     maxAttempts !== undefined && counted(maxAttempts, 'attempt'),
     backoffMs !== undefined && `backoff ${spanText(backoffMs)}`,
     concurrency !== undefined && `concurrency ${formatCount(concurrency)}`,
+    groupConcurrency !== undefined && `group concurrency ${groupConcurrency}`,
+    rate && `rate ${perWindow(rate)}`,
+    groupRate && `group rate ${perWindow(groupRate)}`,
+    keepDoneMs !== undefined && `done jobs kept for ${spanText(keepDoneMs)}`,
   ];
   return parts.filter(Boolean).join(', ') || 'none, so each worker uses its own';
 }
@@ -469,6 +534,7 @@ function OneQueue({ name }: { readonly name: string }) {
             </div>
             <Jobs key={state} {...{ name, state, changes, ask }} />
           </Section>
+          <Groups name={name} />
         </>
       )}
       {dialog}

@@ -2,7 +2,6 @@
 import * as assert from 'uvu/assert';
 import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import { collection } from '../../../src/layers/collections.ts';
-import { rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
@@ -69,25 +68,26 @@ test('bypasses the indexes when the request says that it is raw', async () => {
   assert.equal(await rest.post('increment', { key: keyOf('raw', 'record', 'n'), raw: true }), { value: 1 });
 });
 
-test('refuses to append a revision to a tuple, in the store and over REST', async () => {
+test('names the new key when REST appends a revision to a tuple or a text', async () => {
   const { store } = testServer.server;
-  const put = { type: 'put', key: ['events', 'acme'], value: 'v', appendRevision: true } as const;
-  const options = { appendRevision: true };
-  for (const write of [
-    () => store.put(put.key, 'v', options),
-    () => store.put(encodeTuple(put.key), 'v', options),
-    () => store.withPrefix('app/').put([true], 'v', options),
-    () => store.batch([put]),
-    () => store.txn({ then: [{ type: 'txn', then: [put] }] }),
-    () => store.transaction((tx) => tx.put(put.key, 'v', options)),
-  ])
-    assert.match((await rejects(write, 'INVALID_ARGUMENT')).message, 'tuple');
-  const key = Buffer.from(encodeTuple(put.key)).toString();
-  await rest.json(`kv?key=${encodeURIComponent(key)}&appendRevision`, putOf('new'), 400);
-  await rest.post('batch', { operations: [{ ...put, key }] }, 400);
-  assert.is(await store.count(['events']), 0);
+  const digits = (revision: number): string => String(revision).padStart(16, '0');
+  const textOf = (...parts: string[]): string => Buffer.from(encodeTuple(parts)).toString();
+  const put = { type: 'put', key: textOf('events', 'acme'), value: 'v', appendRevision: true };
+  const plain = { type: 'put', key: 'plain', value: 'v' };
+  const one = await rest.json(`kv?key=${encodeURIComponent(put.key)}&appendRevision`, putOf('v'));
+  const batch = await rest.post('batch', { operations: [plain, put, { ...put, key: 'mail/' }] });
+  const compare = [{ key: 'absent', exists: true }];
+  const txn = await rest.post('txn', { compare, then: [plain], else: [{ type: 'txn', then: [put] }] });
+  const keys = [one.key, batch.results[1].key, txn.results[0].results[0].key];
+  assert.equal(
+    keys,
+    [one, batch, txn].map(({ revision }) => textOf('events', 'acme', digits(revision))),
+  );
+  for (const key of keys) assert.is((await store.getEntry(key))?.version, 1);
+  assert.equal([batch.results[0], batch.results[2].key], [{ type: 'put' }, `mail/${digits(batch.revision)}`]);
   // These bytes are also the tuple of one number.
-  await store.put('!mailbox/', 'v', options);
+  const { key, revision } = await rest.json('kv/!mailbox/?appendRevision', putOf('v'));
+  assert.is(key, `!mailbox/${digits(revision)}`);
 });
 
 test.run();

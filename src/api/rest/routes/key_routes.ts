@@ -27,6 +27,9 @@ import { byteLengthOf, type JsonText, jsonText } from '../../http/packed_text.ts
 import { keyReused, write } from '../../write.ts';
 import { storeAs } from '../routing/caller_store.ts';
 import {
+  APPENDED_KEY,
+  APPENDS_REVISION,
+  appendedKeyJson,
   component,
   Entry,
   entryJson,
@@ -113,6 +116,8 @@ function keepsIndexes({ raw, keepIndexes }: ParsedParams<typeof RULES_QUERY>): b
     throw invalidArgument('specify either raw or keepIndexes, not both');
   return keepIndexes ?? !raw;
 }
+
+const KeyWritten = component('KeyWritten', WriteResponse.extend(APPENDED_KEY));
 
 const Page = component(
   'Page',
@@ -348,7 +353,7 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
         ...inQuery,
         ttl: duration('ttl').optional().describe('Time to live of the key.'),
         keepTtl: flag.describe('An existing key keeps its expiry; ttl applies only to a new one.'),
-        appendRevision: flag.describe('Appends the revision of the write to the key, as 16 digits.'),
+        appendRevision: flag.describe(APPENDS_REVISION),
         lease: leaseId.optional().describe('The lease to attach the key to.'),
         keepTypes: flag.describe(
           'The body is plain JSON, which takes the types of the rich value that it replaces.',
@@ -357,7 +362,7 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
       },
       headers: CONDITIONS,
       bytes: 'The value',
-      answer: WriteResponse,
+      answer: KeyWritten,
       answerHeaders: ({ revision }) => ({ etag: formatEtag(revision) }),
       async handle(call) {
         const { api, request, options, id, query, headers } = call;
@@ -384,7 +389,7 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
         const { revision } = await (condition === undefined && lease === undefined
           ? write(api.service, { type: 'write', id, operation }, 'put', options)
           : writeIf(call, condition, operation));
-        return { revision };
+        return { revision, ...appendedKeyJson(operation, revision) };
       },
     }),
     jsonRoute({

@@ -8,8 +8,9 @@
 import * as z from 'zod';
 import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
 import type { StoredRecord } from '../../../foundation/record.ts';
-import type { KvEvent } from '../../../kv/model/command.ts';
+import type { KvEvent, Operation } from '../../../kv/model/command.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
+import { resolvePut } from '../../../kv/model/revision_keys.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
 
 export const COMPONENTS = z.registry<{ readonly id: string }>();
@@ -44,6 +45,14 @@ export const leaseText = z.string().describe('Hexadecimal.');
 export const WriteResponse = component('Written', z.object({ revision }));
 
 export const KeyName = component('KeyName', z.object({ key: z.string(), keyEncoding: encoding }));
+
+export const APPENDS_REVISION =
+  'Appends the revision of the write to the key, as 16 digits; a tuple gets them as a further string part.';
+/** The fields in which the answer to a put with `appendRevision` names its key. */
+export const APPENDED_KEY = {
+  key: z.string().optional().describe('With appendRevision: the new key.'),
+  keyEncoding: encoding,
+};
 
 export const Entry = component(
   'Entry',
@@ -84,6 +93,15 @@ const base64Of = (bytes: Uint8Array): string =>
 export function keyJson(key: Uint8Array): z.input<typeof KeyName> {
   const text = tryDecodeUtf8(key);
   return text === undefined ? { key: base64Of(key), keyEncoding: 'base64' } : { key: text };
+}
+
+/** Returns the fields of `APPENDED_KEY` for an operation that has run at `revision`. */
+export function appendedKeyJson(
+  operation: Operation | undefined,
+  revision: number,
+): z.input<typeof KeyName> | undefined {
+  if (operation?.type !== 'put' || !operation.appendRevision) return undefined;
+  return keyJson(userKey(resolvePut(operation, revision).key));
 }
 
 /** JSON omits the undefined fields. Object spreads would make a large response several times slower. */

@@ -16,6 +16,7 @@ const OTHER_RESULTS = [
   ['lease', 'key', 'revision'],
   ['lease', 'ttlMs'],
   ['id', 'fence', 'attempt', 'payload'],
+  ['id', 'fence', 'attempt', 'payload', 'group'],
 ];
 const MAX_SHOWN_LENGTH = 64;
 const LOGIN_FIELD = /^(user(name)?|pass(word)?|token)$/;
