@@ -75,7 +75,7 @@ test('shows groups, progress, rates and waiting workers, with the text of users 
     await (await jobs.claim())!.progress('<b>half</b>');
     await using _worker = queue(store, 'idle').work(() => undefined);
     await visit(url, async ({ page, go, see, press, check }) => {
-      const rowsOf = (name: string) => page.getByRole('table', { name }).getByRole('row');
+      const rowsOf = (name: string) => page.getByLabel(name, { exact: true }).getByRole('row');
       await go('queues');
       await rowsOf('Queues').filter({ hasText: 'idle 1 waiting worker' }).waitFor();
       await go('queues?queue=hooks');

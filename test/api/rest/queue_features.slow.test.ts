@@ -156,6 +156,9 @@ test('REST tells a worker when a quota has left no room for its result', async (
   await setRules('keepDone=1h');
   const path = await begin('a');
   await store.maintenance.setQuota(['queue', 'q'], { maxBytes: 1_000 });
+  // A new quota binds once the node has measured its keys.
+  const large = { method: 'POST', body: JSON.stringify('x'.repeat(5_000)) };
+  await until(async () => (await (await rest.request('queues/q/jobs', large)).text()).includes('QUOTA_EXCEEDED'));
   assert.equal(await send(path('ack'), JSON.stringify('x'.repeat(5_000))), { id: 'a', withoutResult: true });
   const { state, result } = await rest.json('queues/q/done/a');
   assert.equal([state, result], ['done', undefined]);
@@ -223,14 +226,17 @@ test('a reader of a queue gets its groups and done jobs and nothing more, and th
       .filter((name) => name.endsWith('.jsonl'))
       .map((name) => readFileSync(`${auditDirectory}/${name}`, 'utf8'))
       .join('');
-  const has = (...parts: RegExp[]): boolean =>
-    log()
-      .split('\n')
-      .some((line) => parts.every((part) => part.test(line)));
-  await until(() => has(/"ann"/, /"txn"/, /rules/, /PERMISSION_DENIED/), 'the last record');
-  assert.ok(has(/"ann"/, /"get"/, /done/));
-  assert.ok(has(/"ann"/, /"range"/, /group/));
-  assert.ok(has(/"ann"/, /"work"/, /PERMISSION_DENIED/));
+  const has = (operation: string, result: string, ...parts: string[]): boolean => {
+    const key = Buffer.from(encodeTuple(['queue', ...parts])).toString('base64');
+    const fields = ['"user":"ann"', `"operation":"${operation}"`, `"result":"${result}"`, `"base64:${key}"`];
+    return log().split('\n').some((line) => fields.every((field) => line.includes(field)));
+  };
+  await until(() => has('txn', 'PERMISSION_DENIED', 'q', 'rules'), 'the last record');
+  assert.ok(has('get', 'OK', 'q', 'group', 'g'));
+  assert.ok(has('get', 'OK', 'q', 'done', 'a'));
+  assert.ok(has('watch', 'OK', 'q', 'dead', 'b'));
+  assert.ok(has('get', 'PERMISSION_DENIED', 'p', 'done', 'a'));
+  assert.ok(has('work', 'PERMISSION_DENIED', 'q'));
   assert.not.match(log(), 'secret result');
 });
 
