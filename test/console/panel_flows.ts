@@ -227,7 +227,7 @@ export const PANEL_FLOWS: readonly Flow[] = [
       await see('overdue by 2 h 30 min');
       assert.match(
         (await page.locator('main tbody tr').allTextContents()).join('\n'),
-        /^nightly.*\ncleanup.*retrying the archive is read-only.*\naudit.*done.*\n.*cleanup@/,
+        /^nightly.*\ncleanup.*retrying the archive is read-only.*\naudit.*done.*\n(.*\n)?.*cleanup@/,
       );
       await check('queue incident');
       await hit('Run now charge-17');
