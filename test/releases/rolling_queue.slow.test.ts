@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
 import { type Job, queue } from '../../src/layers/queue.ts';
-import { killAll } from '../support/processes.ts';
+import { killAll, kvorum } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { sleep, until } from '../support/waiting.ts';
 import { previousLibrary, unpackProgram } from './kept_program.ts';
@@ -66,6 +66,26 @@ test('runs every job when workers, producers and leaders of both releases take t
   await Promise.all(workers.map((worker) => worker.close()));
   assert.equal([faults, (await queues[1]!.length()).dead], [[], 0]);
   await Promise.all(stores.map((store) => store.close()));
+  await cluster.close();
+});
+
+test('lists queues through a follower of the previous release when its leader counts waiting workers', async () => {
+  const cluster = await RollingCluster.start(3, unpackProgram().main);
+  const [upgraded, old] = cluster.members;
+  await cluster.restartWith(upgraded!, undefined);
+  await cluster.leader();
+  await cluster.admin.moveLeader(upgraded!.id);
+  const store = await connect({ endpoints: cluster.endpoints });
+  await queue(store, 'full').enqueue(1);
+  const worker = queue(store, 'idle').work(() => undefined);
+  const listAt = async (at: number) => (await fetch(`http://${cluster.endpoints[at]}/v1/queues`)).text();
+  await until(async () => (await listAt(0)).includes('"waitingWorkers":1'), 'the waiting worker', LIMIT_MS);
+  assert.equal(JSON.parse(await listAt(1)).queues[0].activity, { lastMinute: { done: 0, failed: 0 } });
+  await cluster.admin.moveLeader(old!.id);
+  const { status, stdout } = await kvorum(['queue', 'list', '--endpoints', cluster.endpoints[1]!]);
+  assert.equal([status, /^full +1 /m.test(stdout)], [0, true]);
+  await worker.close();
+  await store.close();
   await cluster.close();
 });
 

@@ -158,7 +158,9 @@ test('REST tells a worker when a quota has left no room for its result', async (
   await store.maintenance.setQuota(['queue', 'q'], { maxBytes: 1_000 });
   // A new quota binds once the node has measured its keys.
   const large = { method: 'POST', body: JSON.stringify('x'.repeat(5_000)) };
-  await until(async () => (await (await rest.request('queues/q/jobs', large)).text()).includes('QUOTA_EXCEEDED'));
+  await until(async () =>
+    (await (await rest.request('queues/q/jobs', large)).text()).includes('QUOTA_EXCEEDED'),
+  );
   assert.equal(await send(path('ack'), JSON.stringify('x'.repeat(5_000))), { id: 'a', withoutResult: true });
   const { state, result } = await rest.json('queues/q/done/a');
   assert.equal([state, result], ['done', undefined]);
@@ -229,7 +231,9 @@ test('a reader of a queue gets its groups and done jobs and nothing more, and th
   const has = (operation: string, result: string, ...parts: string[]): boolean => {
     const key = Buffer.from(encodeTuple(['queue', ...parts])).toString('base64');
     const fields = ['"user":"ann"', `"operation":"${operation}"`, `"result":"${result}"`, `"base64:${key}"`];
-    return log().split('\n').some((line) => fields.every((field) => line.includes(field)));
+    return log()
+      .split('\n')
+      .some((line) => fields.every((field) => line.includes(field)));
   };
   await until(() => has('txn', 'PERMISSION_DENIED', 'q', 'rules'), 'the last record');
   assert.ok(has('get', 'OK', 'q', 'group', 'g'));
