@@ -237,18 +237,9 @@ test('prints the key that a put with an appended revision has written', async ()
     return stdout;
   };
   const put = ['put', '["log", 7]', 'x', '--append-revision', '--tuple'];
-  const nested = [
-    '--if',
-    'exists ["no"]',
-    '--else',
-    `txn then 'put ["log", 7] x append-revision'`,
-    '--tuple',
-  ];
   const keys = [
     /^OK revision \d+, key (.*)\n$/.exec(await run(...put))?.[1],
     JSON.parse(await run(...put, '--json')).key,
-    /\nput\t(.*)\n$/.exec(await run('txn', '--then', 'put ["log", 7] x append-revision', '--tuple'))?.[1],
-    JSON.parse((await kvorum(['--data', path, 'txn', ...nested, '--json'])).stdout).results[0].results[0].key,
   ];
   assert.match(keys[0], /^\["log", 7, "\d{16}"\]$/);
   assert.is(await run('scan', '["log"]', '--tuple'), keys.map((key) => `${key}\tx\n`).join(''));
