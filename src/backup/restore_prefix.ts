@@ -30,6 +30,7 @@ import { compareKeys } from '../foundation/record.ts';
 import { collectionKeyOf } from '../layers/collections/keys.ts';
 import { type Item, Loader } from '../layers/collections/loader.ts';
 import { jobKeyOf, STATE_SECTIONS } from '../wire/queue/job_keys.ts';
+import { CopyGuard, isConsumerLock } from './copy_guard.ts';
 
 const MAX_OPERATIONS = 100;
 const MAX_BYTES = 512 * 1024;
@@ -72,7 +73,7 @@ export async function prefixDifference(options: PrefixRestoreOptions): Promise<P
     contender: [],
     same: [],
   };
-  for await (const unit of unitsOf(findChanges(options))) {
+  for await (const unit of unitsOf(findChanges(options, true))) {
     for (const { kind, key } of unit) {
       counts[kind]++;
       if (examples[kind].length < MAX_EXAMPLE_KEYS) examples[kind].push(key);
@@ -90,7 +91,7 @@ export async function restorePrefix(
   onProgress: (done: number) => void = () => undefined,
 ): Promise<PrefixRestoreResult> {
   const writer = new ChangeWriter(options);
-  for await (const unit of unitsOf(findChanges(options))) {
+  for await (const unit of unitsOf(findChanges(options, false))) {
     const item = itemOf(unit[0]!, options);
     if (item !== undefined) await writer.addItem(item);
     else if (unit.some(({ kind }) => shouldRevert(kind, options.mode))) await writer.add(unit);
@@ -121,14 +122,14 @@ interface ItemToUndo extends Item {
   readonly isUndone: boolean;
 }
 
-function findChanges({
-  store,
-  clock,
-  prefix,
-  past,
-}: PrefixRestoreOptions): AsyncGenerator<KeyChange, void, undefined> {
+function findChanges(
+  { store, clock, prefix, past, mode }: PrefixRestoreOptions,
+  isDryRun: boolean,
+): AsyncGenerator<KeyChange, void, undefined> {
   const leases = new Map<bigint, boolean>();
+  const guard = new CopyGuard(store, isDryRun);
   return changesOf({
+    check: ({ kind, past }) => (past && shouldRevert(kind, mode) ? guard.check([past]) : undefined),
     past: past(),
     present: store.scan({ prefix }),
     nowMs: () => clock.wallMs(),
@@ -305,7 +306,7 @@ export type ChangeKind =
   | 'ended'
   /** The key was rewritten, and its old TTL or lease has ended. */
   | 'outlived'
-  /** The key is or was an entry of a lock or an election, which only its contender may write. */
+  /** The key belongs to a lock, also a log consumer's, or to an election. Only its contender may write it. */
   | 'contender'
   | 'same';
 
@@ -323,6 +324,8 @@ interface ChangesOptions {
   readonly nowMs: () => number;
   /** Returns whether a lease still exists. */
   readonly hasLease: (id: bigint) => Promise<boolean>;
+  /** Rejects if the store cannot take the change back. */
+  readonly check: (change: KeyChange) => Promise<void> | undefined;
 }
 
 async function* changesOf(options: ChangesOptions): AsyncGenerator<KeyChange, void, undefined> {
@@ -335,7 +338,9 @@ async function* changesOf(options: ChangesOptions): AsyncGenerator<KeyChange, vo
         then.done === true ? 1 : now.done === true ? -1 : compareKeys(then.value.key, now.value.key);
       const before = order <= 0 && then.done !== true ? then.value : undefined;
       const after = order >= 0 && now.done !== true ? now.value : undefined;
-      yield await changeOf(options, before, after);
+      const change = await changeOf(options, before, after);
+      await options.check(change);
+      yield change;
       if (before !== undefined) then = await past.next();
       if (after !== undefined) now = await present.next();
     }
@@ -351,7 +356,7 @@ async function changeOf(
   present: KeyEntry | undefined,
 ): Promise<KeyChange> {
   const key = (past ?? present)!.key;
-  if (isContenderKey(key, past?.lease) || isContenderKey(key, present?.lease))
+  if (isContenderKey(key, past?.lease) || isContenderKey(key, present?.lease) || isConsumerLock(key))
     return { kind: 'contender', key, past, present };
   if (past === undefined) return { kind: 'added', key, past, present };
   if (present === undefined)
