@@ -18,6 +18,7 @@ const ignoreFlags = fc.constantFrom<Partial<PutOp>>(
   { ignoreLease: true },
   { keepTtl: true },
   { appendRevision: true },
+  { appendRevision: true, afterRevision: Buffer.from('/x') },
 );
 const leaseId = fc.constantFrom(0n, 0n, 0n, 7n, 7n, 8n, 6n);
 const putOp = fc

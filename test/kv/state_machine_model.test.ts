@@ -220,8 +220,10 @@ class Model {
 /** Spells out the key of every put that appends its revision. */
 function withFinalKeys<T extends Command | Operation>(one: T, revision: number): T {
   if (one.type === 'write') return { ...one, operation: withFinalKeys(one.operation, revision) };
-  if (one.type === 'put' && one.appendRevision)
-    return { ...one, key: key(keyName(one.key) + `${10 ** 6 + revision}`.slice(1).padStart(16, '0')) };
+  if (one.type === 'put' && one.appendRevision) {
+    const digits = `${10 ** 6 + revision}`.slice(1).padStart(16, '0');
+    return { ...one, key: key(keyName(one.key) + digits + Buffer.from(one.afterRevision ?? [])) };
+  }
   if (one.type !== 'txn') return one;
   const [success, failure] = [one.success, one.failure].map((branch) =>
     branch.map((operation) => withFinalKeys(operation, revision)),

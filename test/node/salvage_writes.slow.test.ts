@@ -3,6 +3,8 @@
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { log } from '../../src/layers/log.ts';
+import { queue } from '../../src/layers/queue.ts';
 import { salvage as salvageDirectory } from '../../src/node/offline/salvage.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
@@ -12,6 +14,7 @@ import { failureIfAny, failureOf } from '../support/outcomes.ts';
 import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { until } from '../support/waiting.ts';
 import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
 
 useVirtualTime();
@@ -61,18 +64,22 @@ async function salvage(disk: MemoryDisk, named: string[] = []): Promise<string[]
   return named;
 }
 
-/** Starts the node and returns the value and version of three keys. */
-async function startAndRead(disk: MemoryDisk, key = 'victim'): Promise<string[]> {
+async function withNode<T>(disk: MemoryDisk, use: (store: Store) => Promise<T>): Promise<T> {
   const lab = ClusterLab.create(1, {}, 1);
   lab.disks.set(1, disk);
   try {
-    const { store } = await lab.startNode(1);
-    const entries = await Promise.all(['b', key, 'z'].map((name) => store.getEntry(name)));
-    return entries.map((entry) => `${text(entry?.value)?.trimEnd()} ${entry?.version}`);
+    return await use((await lab.startNode(1)).store);
   } finally {
     await lab.stop();
   }
 }
+
+/** Starts the node and returns the value and version of three keys. */
+const startAndRead = (disk: MemoryDisk, key = 'victim'): Promise<string[]> =>
+  withNode(disk, async (store) => {
+    const entries = await Promise.all(['b', key, 'z'].map((name) => store.getEntry(name)));
+    return entries.map((entry) => `${text(entry?.value)?.trimEnd()} ${entry?.version}`);
+  });
 
 const SALVAGED = ['after 3', 'newest 2', '<z> 2'];
 
@@ -136,6 +143,32 @@ test('deletes a key whose logged write depends on a corrupt record, and applies 
     assert.equal(await salvage(disk), expected === gone ? [] : [name], String(write));
     assert.equal(await startAndRead(disk, name), ['after 3', expected, '<z> 2'], String(write));
   }
+});
+
+test('keeps the entries and grouped jobs before an unknown outcome, and appends behind them', async () => {
+  const eventsOf = (store: Store) => log<string>(store, 'events', { keepMs: 3_600_000 });
+  const add = async (store: Store, name: string): Promise<void> => {
+    await eventsOf(store).append(name);
+    await queue(store, 'jobs').enqueue(name, { group: 'g' });
+  };
+  const disk = await crashedAfter(async (store) => {
+    await add(store, 'before');
+    // The damage hides whether this takes a revision, so the later keys are unknown.
+    await store.delete('victim');
+    await add(store, 'lost');
+  });
+  await damage(disk, 'victim');
+  await salvage(disk);
+  await withNode(disk, async (store) => {
+    await add(store, 'after');
+    const [read, ran]: [string[], unknown[]] = [[], []];
+    await using _ = eventsOf(store).consume('c', (entries) =>
+      read.push(...entries.map(({ value }) => value)),
+    );
+    await using _worker = queue(store, 'jobs').work(({ payload }) => void ran.push(payload));
+    await until(() => read.includes('after') && ran.includes('after'));
+    assert.equal({ read, ran }, { read: ['before', 'after'], ran: ['before', 'after'] });
+  });
 });
 
 test('salvage leaves intact tables alone and resets no key when no write needs the corrupt data', async () => {

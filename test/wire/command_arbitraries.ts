@@ -54,7 +54,10 @@ const putOp = fc
     prevKv: fc.boolean(),
     ignoreValue: fc.boolean(),
     ignoreLease: fc.boolean(),
-    variant: fc.constantFrom({}, { keepTtl: true } as const, { appendRevision: true } as const),
+    variant: fc.oneof(
+      fc.constantFrom({}, { keepTtl: true } as const, { appendRevision: true } as const),
+      someBytes.map((afterRevision) => ({ appendRevision: true, afterRevision }) as const),
+    ),
   })
   .map(({ variant, ...put }) => ({
     ...put,

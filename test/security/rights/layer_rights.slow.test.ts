@@ -11,12 +11,14 @@ import { KvorumSessionStore } from '../../../src/layers/adapters/session.ts';
 import { kvorumDriver } from '../../../src/layers/adapters/unstorage.ts';
 import { collection } from '../../../src/layers/collections.ts';
 import { rateLimit } from '../../../src/layers/limiter.ts';
+import { log } from '../../../src/layers/log.ts';
 import { mirror } from '../../../src/layers/mirror.ts';
 import { queue } from '../../../src/layers/queue.ts';
 import { startTestServer, type TestServer } from '../../api/conformance/one_server.ts';
 import { failureIfAny } from '../../support/outcomes.ts';
 import { killAll, kvorum, reuseCommandProcess } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
+import { until } from '../../support/waiting.ts';
 import { APP, enableAuth } from './rights_lab.ts';
 
 reuseCommandProcess();
@@ -57,9 +59,50 @@ const LAYERS: Record<string, (store: Store) => Calls> = {
         () => jobs.enqueue(1, { id: 'a' }),
         async () => (await jobs.claim())!.ack(),
         () => jobs.schedule('s', 1, { everyMs: 600_000 }).then(() => jobs.unschedule('s')),
+        async () => {
+          const rate = { limit: 1_000, windowMs: 60_000 };
+          await jobs.setRules({ rate, groupRate: rate, keepDoneMs: 600_000 });
+          await jobs.enqueue(1, { id: 'b', group: 'g' });
+          await (await jobs.claim({ waitMs: 30_000 }))!.fail('once', { delayMs: 0 });
+          const job = (await jobs.claim({ waitMs: 30_000 }))!;
+          await job.progress(1);
+          await job.ack(2);
+          await jobs.enqueue(1, { id: 'c', group: 'g' });
+          assert.is(await jobs.cancel('c'), true);
+          await jobs.enqueue(1, { group: 'g' });
+          assert.is(await jobs.clear(), 1);
+        },
       ],
-      read: [() => jobs.length(), () => jobs.peek(), () => jobs.deadLetters(), () => jobs.schedules()],
-      write: [() => jobs.enqueue(1)],
+      read: [
+        () => jobs.length(),
+        () => jobs.peek(),
+        () => jobs.deadLetters(),
+        () => jobs.schedules(),
+        () => jobs.groups(),
+        () => jobs.list({ state: 'ready' }),
+        () => jobs.getDone('b'),
+        () => jobs.wait('b'),
+      ],
+      write: [() => jobs.enqueue(1), () => jobs.enqueue(1, { group: 'g' })],
+    };
+  },
+  log(store) {
+    const events = log(store, 'NAME', { keepMs: 600_000 });
+    const consume = async (): Promise<void> => {
+      const { promise, resolve, reject } = Promise.withResolvers<unknown>();
+      await log(node.server.store, 'NAME', { keepMs: 600_000 }).append(0);
+      await using _ = events.consume('c', resolve, { onError: reject });
+      await promise;
+      await until(async () => (await events.lag('c')) === 0, 'the consumer');
+    };
+    return {
+      readwrite: [() => events.append(1), () => store.transaction((tx) => events.in(tx).append(2)), consume],
+      read: [
+        () => events.read(),
+        () => first(events.follow()),
+        () => events.lag('c'),
+        () => events.lag('new'),
+      ],
     };
   },
   '`rateLimit`': (store) => ({ readwrite: [() => rateLimit(store, 'k', { limit: 9, windowMs: 1_000 })] }),
