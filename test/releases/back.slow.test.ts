@@ -3,7 +3,10 @@
 import * as assert from 'uvu/assert';
 import { open, richCodec, type Store, startServer } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
+import { log } from '../../src/layers/log.ts';
 import { queue } from '../../src/layers/queue.ts';
+import { SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
+import { codeOf } from '../support/outcomes.ts';
 import { temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { until } from '../support/waiting.ts';
@@ -114,6 +117,18 @@ test("the previous release reads this one's rich values, indexes, marks, jobs an
   }
   await using store = await previous.open({ path });
   await checkLayers(previous, store, PREVIOUS_LEVEL);
+});
+
+test('the previous release refuses a store that has used a new feature, and harms none of it', async () => {
+  const [path, layers] = [temporaryDirectory(), { ...current, log }];
+  await (await previous.open({ path })).close();
+  {
+    await using store = await open({ path });
+    await fillLayers(layers, store, SUPPORTED_LEVEL);
+  }
+  assert.is(await codeOf(previous.open({ path })), 'UNSUPPORTED_VERSION');
+  await using store = await open({ path });
+  await checkLayers(layers, store, SUPPORTED_LEVEL);
 });
 
 test.run();

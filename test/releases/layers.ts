@@ -1,18 +1,23 @@
 /**
  * Defines the fixture `layers` of releases from 0.3.0 on: a collection with indexes, and a queue. From
  * level 3 it also has rich values, a compound index, a marked record, priorities and a schedule.
+ * From level 6 it has a group, a rate, a result and a log.
  * `fillLayers` runs with the release's build, and `checkLayers` with another.
  */
 import * as assert from 'uvu/assert';
 import type { richCodec, Store } from '../../src/index.ts';
 import type { collection } from '../../src/layers/collections.ts';
+import type { log } from '../../src/layers/log.ts';
 import type { queue } from '../../src/layers/queue.ts';
 import { codeOf } from '../support/outcomes.ts';
+import { until } from '../support/waiting.ts';
 
 export interface Layers {
   readonly richCodec: typeof richCodec;
   readonly collection: typeof collection;
   readonly queue: typeof queue;
+  /** Absent before level 6. */
+  readonly log?: typeof log;
 }
 
 interface User {
@@ -21,6 +26,7 @@ interface User {
 }
 
 const FIRST_RICH_LEVEL = 3;
+const FIRST_GROUP_LEVEL = 6;
 const WAIT = { waitMs: 30_000 };
 const CENTURY_MS = 100 * 365 * 24 * 3_600_000;
 const ANN = { name: 'ANN', born: new Date(5), sums: new Map([['a', 2n ** 70n]]) };
@@ -46,6 +52,17 @@ function richLayers(layers: Layers, store: Store) {
   };
 }
 
+function groupLayers(layers: Layers, store: Store) {
+  const events = layers.log!<string>(store, 'events', { keepMs: Number.POSITIVE_INFINITY });
+  const consumed = async (): Promise<string[]> => {
+    const values: string[] = [];
+    await using _ = events.consume('c', (entries) => values.push(...entries.map(({ value }) => value)));
+    await until(async () => (await events.lag('c')) === 0, 'the consumer');
+    return values;
+  };
+  return { hooks: layers.queue<string>(store, 'hooks'), events, consumed };
+}
+
 /** @param level the highest feature level of the release that writes */
 export async function fillLayers(layers: Layers, store: Store, level: number): Promise<void> {
   const { users, mails } = plainLayers(layers, store);
@@ -59,6 +76,15 @@ export async function fillLayers(layers: Layers, store: Store, level: number): P
   await undeclared.put(['shop', 1], ANN);
   await jobs.enqueueMany([{ payload: ANN }, { payload: ANN, id: 'urgent', priority: 5 }]);
   await jobs.schedule('leap', ANN, RULE);
+  if (level < FIRST_GROUP_LEVEL) return;
+
+  const { hooks, events, consumed } = groupLayers(layers, store);
+  await hooks.setRules({ groupRate: { limit: 3, windowMs: CENTURY_MS }, keepDoneMs: CENTURY_MS });
+  for (const id of ['d', 'c', 'b', 'a']) await hooks.enqueue(id, { id, group: 'acme' });
+  await (await hooks.claim(WAIT))!.ack('sent');
+  await events.append('read');
+  await consumed();
+  await events.append('unread');
 }
 
 /** Checks that the records mean what they meant. Changes them. */
@@ -82,4 +108,14 @@ export async function checkLayers(layers: Layers, store: Store, level: number): 
   assert.equal({ name, payload, cron, timeZone }, { name: 'leap', payload: ANN, ...RULE });
   const job = await jobs.claim(WAIT);
   assert.equal([job?.id, job?.payload], ['urgent', ANN]);
+  if (level < FIRST_GROUP_LEVEL) return;
+
+  const { hooks, consumed } = groupLayers(layers, store);
+  assert.equal([(await hooks.getDone('d'))?.result, await consumed()], ['sent', ['unread']]);
+  for (const id of ['c', 'b']) {
+    const hook = (await hooks.claim(WAIT))!;
+    assert.equal([hook.id, await hooks.claim()], [id, undefined]);
+    await hook.ack();
+  }
+  assert.is(await hooks.claim(), undefined);
 }
