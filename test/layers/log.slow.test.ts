@@ -126,6 +126,35 @@ scenario('reports entries that expired unread, also in the middle of the log', a
   assert.equal([handled, missed, await events.lag('c')], [upTo(152), [2, 3], 0]);
 });
 
+scenario('resumes a consumer while the log is at its quota', async (store) => {
+  const events = log<number>(store, 'events', FOR_EVER);
+  const consume = () => events.consume('c', (entries, tx) => tx.add('count', { by: entries.length }));
+  const first = consume();
+  await sleep(100);
+  await first.close();
+  for (const n of upTo(150)) await events.append(n);
+  await store.maintenance.setQuota(['log', 'events'], { maxKeys: 152 });
+  await sleep(1_000);
+  await rejects(events.append(0), 'QUOTA_EXCEEDED');
+  await using _ = consume();
+  await until(async () => String(await store.get('count')) === '150');
+});
+
+scenario(
+  'lets one of two consumers that start together take the lock, without an error',
+  async (store, client) => {
+    await log(store, 'events', FOR_EVER).append(1);
+    const calls: unknown[] = [];
+    const note = (one: unknown) => calls.push(one);
+    const both = [1, 2].map(() =>
+      log(client(), 'events', FOR_EVER).consume('c', () => note('ran'), { onError: note }),
+    );
+    await sleep(500);
+    await Promise.all(both.map(({ close }) => close()));
+    assert.equal(calls, ['ran']);
+  },
+);
+
 scenario('halves a batch whose effects exceed a transaction', async (store) => {
   const events = log<number>(store, 'events', FOR_EVER);
   for (const n of upTo(100)) await events.append(n);

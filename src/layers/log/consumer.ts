@@ -97,12 +97,17 @@ export class Consumer implements LogConsumer {
     const leases = new LeaseClient(internalsOf(view).core);
     const lease = await leases.grantAndKeepAlive({ ttlMs: LOCK_TTL_MS });
     try {
-      const { succeeded } = await view.txn({
-        compare: [{ key, modRevision: held?.modRevision ?? 0 }],
-        then: [{ type: 'put', key, value: true, lease }],
-      });
       const signal = AbortSignal.any([stop, lease.signal]);
-      while (succeeded && !signal.aborted) await this.#step(signal);
+      const refusal = await view.put(key, true, { lease, ifRevision: held?.modRevision ?? 0 }).then(
+        () => undefined,
+        (error: unknown) => {
+          if (!hasCode(error, 'CONDITION_FAILED', 'QUOTA_EXCEEDED')) throw error;
+          return error.code;
+        },
+      );
+      // A log at its quota has no room for the lock, and its entries would expire unread.
+      if (refusal === 'QUOTA_EXCEEDED') await this.#step(signal);
+      while (refusal === undefined && !signal.aborted) await this.#step(signal);
     } finally {
       lease.close();
       if (!lease.signal.aborted) await leases.revoke(lease);
