@@ -20,7 +20,8 @@ const run: RunResult = await runSeed({
   ops: 800,
   // Locks and quotas have their own tests.
   parts: LOAD_PARTS.filter(
-    (part) => !['locks', 'quotas', 'counters', 'applications', 'replicas', 'schedules'].includes(part),
+    (part) =>
+      !['locks', 'quotas', 'counters', 'applications', 'replicas', 'schedules', 'tenants'].includes(part),
   ),
   kinds: ['crash', 'moveLeader'],
 });

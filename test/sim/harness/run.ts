@@ -36,6 +36,7 @@ import { type Login, ROOT_LOGIN } from './load/permissions_load.ts';
 import type { Recorder } from './load/recorder.ts';
 import { SimReplica } from './load/replica_machine.ts';
 import { SCHEDULING_MS, Scheduling } from './load/scheduling.ts';
+import { Tenants } from './load/tenants.ts';
 import { Workload } from './load/workload.ts';
 import { throughBroker } from './machines/bus_network.ts';
 import type { BrokerLimits } from './machines/message_broker.ts';
@@ -115,6 +116,8 @@ export interface RunStats {
   readonly replicas?: Readonly<Record<string, number>> | undefined;
   /** The same for the part `schedules`. */
   readonly schedules?: Readonly<Record<string, number>> | undefined;
+  /** The same for the part `tenants`. */
+  readonly tenants?: Readonly<Record<string, number>> | undefined;
   /** The same for the slowdown before the outage. */
   readonly slowdowns?: Readonly<Record<string, number>> | undefined;
   /** The irritations before the slowdown, by kind. */
@@ -175,6 +178,7 @@ class Run {
   readonly #hazards: Hazards;
   readonly #workload: Workload;
   readonly #scheduling: Scheduling | undefined;
+  readonly #tenants: Tenants | undefined;
   readonly #disturbances: Disturbances;
   readonly #random: SeededRandom;
   readonly #slowReads: SlowReads | undefined;
@@ -182,6 +186,7 @@ class Run {
   readonly #orderCounts: Record<string, number> = {};
   readonly #orderedGapMs: number;
   readonly #hasReplicas: boolean;
+  readonly #hasAlarms: boolean;
   #startsBeforeOutage: number | undefined;
   #outage: Outage | undefined;
   #watchTargetRevision = 0;
@@ -234,8 +239,11 @@ class Run {
     this.#admin = admin;
     this.#orderedGapMs = CALLS_PER_ORDERED_BURST * (pace.busyMs + lullMs / ops);
     this.#hasReplicas = parts.has('replicas');
+    this.#hasAlarms = parts.has('quotas');
     this.#hazards = new Hazards(world);
     if (parts.has('schedules')) this.#scheduling = new Scheduling(world, random.fork('scheduling'), admin);
+    if (parts.has('tenants'))
+      this.#tenants = new Tenants(world, random.fork('tenants'), admin, spreadMs + lullMs);
     const nowMs = (): number => SIM_EPOCH_MS + world.nowMs;
     this.#disturbances = new Disturbances(world, nowMs);
     this.#workload = new Workload({
@@ -265,7 +273,11 @@ class Run {
       const deadlineMs = ops * BUDGET_PER_CALL_MS + RECOVERY_BUDGET_MS;
       await this.#world.run(() => this.#script(), { maxEvents, deadlineMs });
       if (this.#options.judged !== false)
-        this.#violations = [...this.#checkHistory(), ...(this.#scheduling?.violations() ?? [])];
+        this.#violations = [
+          ...this.#checkHistory(),
+          ...(this.#scheduling?.violations() ?? []),
+          ...(this.#tenants?.violations(this.#wasLowOnSpace() || this.#hasAlarms) ?? []),
+        ];
       this.#startsBeforeOutage = this.#starts();
       // Explicit kinds target other faults, and explicit settings may refuse calls or slow down elections.
       const { kinds, config } = this.#options;
@@ -298,7 +310,11 @@ class Run {
     );
     if (this.#hasReplicas) void ordered.addReplica();
     void ordered.run(this.#orderedGapMs, true);
-    await Promise.all([this.#scheduling?.run(), workload.done.then(() => ordered.stop())]);
+    await Promise.all([
+      this.#scheduling?.run(),
+      this.#tenants?.run(),
+      workload.done.then(() => ordered.stop()),
+    ]);
     if (this.#slowReads !== undefined) this.#slowReads.pauses = false;
     const endDisturbance = this.#disturbances.begin();
     await hazards.end({
@@ -307,7 +323,9 @@ class Run {
       probe: () => workload.probe(),
     });
     endDisturbance();
-    this.#watchTargetRevision = await workload.settle(() => this.#scheduling?.settle());
+    this.#watchTargetRevision = await workload.settle(async () => {
+      await Promise.all([this.#scheduling?.settle(), this.#tenants?.settle()]);
+    });
     // A run with explicit kinds targets those faults, so it skips the hash comparison.
     if (this.#options.kinds === undefined) await compareHashes(this.#world, hazards.checks.report);
   }
@@ -322,15 +340,19 @@ class Run {
     );
   }
 
+  #wasLowOnSpace(): boolean {
+    const { counts } = this.#hazards.faults;
+    return counts['noSpace'] !== undefined || counts['spaceTaken'] !== undefined;
+  }
+
   #checkHistory(): readonly Violation[] {
     const world = this.#world;
     const electionMs = Math.max(...world.configs.map(({ raft }) => raft.tickMs * raft.electionTicks));
     const histories = world.configs
       .map(({ node }) => node.historyRevisions)
       .filter((revisions) => revisions > 0);
-    const { counts } = this.#hazards.faults;
     // A node that is low on disk space compacts as much history as it can.
-    const lowOnSpace = counts['noSpace'] !== undefined || counts['spaceTaken'] !== undefined;
+    const lowOnSpace = this.#wasLowOnSpace();
     return judge(this.#workload.recorder, {
       mustReach: this.#watchTargetRevision,
       nodes: [...world.nodes.keys()],
@@ -391,6 +413,7 @@ class Run {
       applications: recorder.applications?.counts(),
       replicas: this.#workload.replicaCounts(),
       schedules: this.#scheduling?.counts(),
+      tenants: this.#tenants?.counts(),
       slowdowns: this.#outage?.slowdowns,
       irritations: this.#outage?.irritations,
       ordered: this.#orderCounts,
@@ -432,6 +455,7 @@ const PART_CHANCES: { readonly [part in LoadPart]?: number } = {
   replicas: 0.35,
   schedules: 0.15,
   reclaims: 0.35,
+  tenants: 0.33,
 };
 
 /** Usually picks one of the common values, otherwise a rare one. */

@@ -23,6 +23,7 @@ export interface SeedReport {
     | 'applications'
     | 'replicas'
     | 'schedules'
+    | 'tenants'
     | 'slowdowns'
     | 'irritations'
     | 'ordered'

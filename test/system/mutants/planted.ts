@@ -54,6 +54,8 @@ const SEPARATING = { storage: { minSeparatedBytes: 1 }, node: { historyRevisions
 /** Only the outage at the end of the run does anything to the cluster. */
 const ONLY_THE_OUTAGE: RunSettings = { faults: { version: 1, steps: [] }, parts: [], nodes: 3 };
 
+const TENANTS_UNDER_CRASHES: RunSettings = { kinds: ['crash', 'moveLeader'], parts: ['tenants'], nodes: 3 };
+
 const QUEUES_UNDER_WRONG_CLOCKS: RunSettings = {
   kinds: ['clockJump', 'pause'],
   parts: ['schedules'],
@@ -823,6 +825,39 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     by: ['queue'],
     settings: { kinds: ['crash'], parts: ['applications'] },
     edits: [{ find: ", this.unchanged(['seen', id], 0)]", replace: ']' }],
+  },
+  {
+    name: 'group-seat-freed-by-a-retry',
+    what: 'A job that waits for its retry loses its seat: the next job of its group overtakes it.',
+    file: 'groups.ts',
+    by: ['groups'],
+    settings: TENANTS_UNDER_CRASHES,
+    ops: 300,
+    edits: [
+      {
+        find: "return lineOf((await store.get(['place', id]))?.value) === undefined;",
+        replace: "return !['line', 'delayed'].includes((await store.get(['place', id]))?.value[0]);",
+      },
+    ],
+  },
+  {
+    name: 'rate-forgotten-by-a-new-leader',
+    what: 'A leader trusts only the counts of a rate that it has written: the next leader exceeds the rate.',
+    file: 'rates.ts',
+    by: ['rates'],
+    settings: TENANTS_UNDER_CRASHES,
+    ops: 300,
+    edits: [
+      {
+        find: 'const { sinceMs, used } = fieldsOf(stored?.value);',
+        replace: 'const { sinceMs, used } = fieldsOf(store.counted?.has(group) ? stored?.value : undefined);',
+      },
+      {
+        find: 'this.#counted.add(window);',
+        replace:
+          'this.#counted.add(window); (this.#store.counted ??= new Set()).add(window.parts[1] ?? WHOLE_QUEUE);',
+      },
+    ],
   },
   {
     name: 'replica-takes-an-earlier-read-index',

@@ -33,6 +33,7 @@ export const LOAD_PARTS = [
   'schedules',
   'reclaims',
   'pages',
+  'tenants',
 ] as const;
 /** A feature that the workload exercises, for the `parts` option of `runSeed`. */
 export type LoadPart = (typeof LOAD_PARTS)[number];

@@ -525,6 +525,7 @@ const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set([
   'schedules',
   'reclaims',
   'pages',
+  'tenants',
 ]);
 const NO_PARTS: ReadonlySet<LoadPart> = new Set();
 
