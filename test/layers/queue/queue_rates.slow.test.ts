@@ -1,6 +1,7 @@
 /** Tests the rates of a queue and of its groups, and the delays of retries. */
 import * as assert from 'uvu/assert';
 import { queue } from '../../../src/layers/queue.ts';
+import { QueueStore } from '../../../src/node/queues/queue_store.ts';
 import { withLab } from '../../node/cluster_lab.ts';
 import { rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
@@ -71,6 +72,48 @@ scenario('keeps a job suspect while the rate of its group delays it', async (sto
   await claimed(jobs);
   assert.match(String(await store.get(['queue', 'jobs', 'active', id])), '"suspect":true');
 });
+
+/** Runs `race` between the reads and the commit of the leader's next batch. */
+function raceNextCommit(race: () => Promise<unknown>): Disposable {
+  const { commit } = QueueStore.prototype;
+  const restore = (): void => {
+    QueueStore.prototype.commit = commit;
+  };
+  QueueStore.prototype.commit = async function (batch, addsJobs) {
+    if (batch.moves.length > 0) {
+      restore();
+      await race();
+    }
+    return commit.call(this, batch, addsJobs);
+  };
+  return { [Symbol.dispose]: restore };
+}
+
+scenario('spends no rate when a job is cancelled just before its claim', async (store) => {
+  const jobs = queue<number>(store, 'jobs');
+  await jobs.setRules({ rate: { limit: 1, windowMs: 3_600_000 } });
+  const [first] = await jobs.enqueueMany(numbers(2));
+  using _ = raceNextCommit(() => jobs.cancel(first!));
+  assert.equal(await drain(jobs), [1]);
+});
+
+scenario(
+  'spends no rate of a group when the count of the queue expires just before a claim',
+  async (store) => {
+    const jobs = queue<number>(store, 'jobs');
+    const [rate, groupRate] = [
+      { limit: 9, windowMs: 500 },
+      { limit: 2, windowMs: 3_600_000 },
+    ];
+    await jobs.setRules({ rate, groupRate, groupConcurrency: 2 });
+    await jobs.enqueueMany(numbers(2, 'a'));
+    await claimed(jobs);
+    const hasExpired = async () => (await store.get(['queue', 'jobs', 'rate'])) === undefined;
+    assert.not(await hasExpired());
+    using _ = raceNextCommit(() => until(hasExpired, 'the count to expire'));
+    assert.equal(await drain(jobs), [1]);
+  },
+);
 
 test('continues the count of a rate under a new leader', () =>
   withLab(3, async (lab) => {
