@@ -2,12 +2,12 @@
  * Replays the commits of a queue, and checks its groups. It reads only the jobs' payloads, claims and dead
  * letters, and never the lines and seats that the queue keeps.
  * - A job is committed once, if it may have been enqueued, and always if its enqueue has succeeded.
- * - A job needs a seat from its first claim to its end. When it is claimed, so does every job of its group that
- *   was enqueued before it and has not ended. Together they fit in the group's seats.
+ * - A job needs a seat from its first claim to its end. When it is claimed, so does every job of its group
+ *   that was enqueued before it and has not ended. Together they fit in the group's seats.
  * - A job is deleted only by a cancellation, or by an ack that the holder of its claim has sent.
  */
 import { fieldsOf } from '../../../../src/foundation/is_object.ts';
-import { type Commit, changesIn } from '../events/commit_history.ts';
+import { type Commit, changesIn } from '../events/commits.ts';
 import { type Outcome, Violations } from '../events/observations.ts';
 
 export const QUEUE = 'work';

@@ -5,7 +5,7 @@
  * - `read` and `follow` return the entries in the order of their commits and calls, and omit none.
  * - The consumer's effects commit once for each entry, in that order, and its additions sum up.
  */
-import { type Commit, changesIn } from '../events/commit_history.ts';
+import { type Commit, changesIn } from '../events/commits.ts';
 import { type Outcome, Violations } from '../events/observations.ts';
 
 export const LOG = 'events';

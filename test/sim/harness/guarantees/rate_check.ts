@@ -1,6 +1,8 @@
 /**
  * Checks that the committed claims of a queue keep its rates, whichever nodes have made them. It derives the
  * windows from the claims' times, and never reads the counts that the queue keeps.
+ *
+ * It needs no tolerance, because a simulated leader decides on a claim and stamps it within one event.
  */
 import type { Rate } from '../../../../src/layers/queue.ts';
 import { type Violation, Violations } from '../events/observations.ts';

@@ -1,7 +1,7 @@
 /**
  * The part `tenants`: a queue with groups, rates and results, and a log. It is the load for group_check.ts,
- * rate_check.ts, result_check.ts and log_check.ts. Two processes at a time run a worker and the log's consumer,
- * and crash or close at random.
+ * rate_check.ts, result_check.ts and log_check.ts. Two processes at a time run a worker and the log's
+ * consumer, and crash or close at random.
  *
  * Invariants:
  * - Nothing else writes a key under `PREFIX`.
@@ -23,7 +23,6 @@ import {
 import { type Job, type JobToEnqueue, type Queue, queue, type Rate } from '../../../../src/layers/queue.ts';
 import type { SeededRandom } from '../../../../src/sim/core/seeded_random.ts';
 import type { ClientOptions, SimClient, World } from '../../../../src/sim/world.ts';
-import { CommitHistory } from '../events/commit_history.ts';
 import { APPLICATION_PREFIX, type Outcome, type Violation } from '../events/observations.ts';
 import { JobReplay, type JobRequest, QUEUE } from '../guarantees/group_check.ts';
 import { HANDLED, LOG, type LogRecord, LogReplay, TOTAL } from '../guarantees/log_check.ts';
@@ -31,6 +30,7 @@ import { checkRates } from '../guarantees/rate_check.ts';
 import { checkResults, type EndSeen, resultOf } from '../guarantees/result_check.ts';
 import { LIMIT_CODES } from './applications.ts';
 import { pendingChange, recordOutcome } from './changes.ts';
+import { CommitHistory } from './commit_history.ts';
 import { withFixedStacks } from './fixed_stacks.ts';
 
 const PREFIX = `${APPLICATION_PREFIX}tenants/`;

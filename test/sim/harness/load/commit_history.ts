@@ -16,20 +16,10 @@ import { INTERNAL_IDENTITY } from '../../../../src/service/identity.ts';
 import type { WatchHandle } from '../../../../src/service/service.ts';
 import type { World } from '../../../../src/sim/world.ts';
 import type { WatchBatch } from '../../../../src/wire/messages/messages.ts';
+import type { Commit, KeyChange } from '../events/commits.ts';
 
 /** Shorter than an election, so a node is watched before it can commit. */
 const POLL_MS = 50;
-
-export interface KeyChange {
-  readonly parts: readonly string[];
-  /** Undefined for a delete. */
-  readonly value: unknown;
-}
-
-export interface Commit {
-  readonly revision: number;
-  readonly changes: readonly KeyChange[];
-}
 
 export class CommitHistory {
   readonly commits: Commit[] = [];
@@ -114,11 +104,4 @@ export class CommitHistory {
     this.revision = Math.max(this.revision, revision);
     return true;
   };
-}
-
-/** Returns a commit's changes below `section`, each with the rest of its key. */
-export function changesIn({ changes }: Commit, ...section: string[]): KeyChange[] {
-  return changes
-    .filter(({ parts }) => section.every((part, at) => parts[at] === part))
-    .map(({ parts, value }) => ({ parts: parts.slice(section.length), value }));
 }
