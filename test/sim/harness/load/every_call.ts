@@ -6,8 +6,10 @@
  */
 import type { AdminClient } from '../../../../src/client/cluster/admin.ts';
 import type { Store } from '../../../../src/client/types/store_types.ts';
+import { hasCode, messageOf } from '../../../../src/foundation/errors.ts';
 import { collection } from '../../../../src/layers/collections.ts';
 import { rateLimit } from '../../../../src/layers/limiter.ts';
+import { log } from '../../../../src/layers/log.ts';
 import { mirror } from '../../../../src/layers/mirror.ts';
 import { queue } from '../../../../src/layers/queue.ts';
 
@@ -68,6 +70,12 @@ export const EVERY_CALL: Readonly<Record<string, Call>> = {
     await jobs.enqueue('job');
     await (await jobs.claim())?.ack();
   },
+  // In many runs this is the first use of the newest feature level, which a majority must then raise.
+  async log({ store, name }) {
+    const events = log<string>(store.withPrefix(name), 'events', { keepMs: TTL.ttlMs });
+    await events.append('entry');
+    await events.read();
+  },
   rateLimit: ({ store, name }) => rateLimit(store, name, { limit: 5, windowMs: 60_000 }),
   mirror: async ({ store, name }) => (await mirror(store, name)).close(),
   async snapshot({ store }) {
@@ -98,7 +106,16 @@ export const EVERY_CALL: Readonly<Record<string, Call>> = {
   // It waits for a silent member for as long as it may.
   hash: ({ store }) => store.maintenance.hash({ timeoutMs: 1_000 }),
   status: ({ admin }) => Promise.all([admin.clusterStatus(), admin.members(), admin.upgradeStatus()]),
-  'upgrade finish': ({ admin }) => admin.finishUpgrade(),
+  async 'upgrade finish'({ admin }) {
+    const { level, knownLevel } = await admin.upgradeStatus();
+    try {
+      await admin.finishUpgrade();
+    } catch (error) {
+      // Raising the level by hand needs every member. Once it is active, the call must succeed.
+      const namesAbsentMember = hasCode(error, 'UNSUPPORTED') && messageOf(error).includes('does not answer');
+      if (level >= knownLevel || !namesAbsentMember) throw error;
+    }
+  },
   async members({ admin, name }) {
     const { id } = await admin.memberAdd({ peerAddress: `${name}:7401`, clientAddress: `${name}:7400` });
     await admin.memberUpdate(id, { clientAddress: `${name}:7402` });
