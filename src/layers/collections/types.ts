@@ -109,6 +109,11 @@ export interface RecordPutOptions extends RecordCondition {
   /** Fails with CONDITION_FAILED if the record exists. */
   readonly ifAbsent?: boolean | undefined;
 }
+/** The options of a collection's `update`. */
+export interface RecordUpdateOptions extends RecordCondition {
+  /** The record and its index entries expire this many milliseconds after the write. Default: unchanged. */
+  readonly ttlMs?: number | undefined;
+}
 /** The size, start and order of a page of `list`, `find` or `findRange`. */
 export interface ListOptions {
   /** The maximum number of records. Defaults to 100. */
@@ -162,14 +167,14 @@ export interface CollectionCalls<
    */
   put(id: IdArgument<RecordId>, value: In, options?: RecordPutOptions & Call): Promise<Out>;
   /**
-   * Atomically replaces a record by the result of `change`, keeps its expiry, and returns the stored value.
+   * Atomically replaces a record by the result of `change`, and returns the stored value.
    * `change` gets undefined for a missing record, and may return it only then. It reruns after a conflict.
    * @throws KvError SCHEMA_VIOLATION, UNIQUE_VIOLATION, CONDITION_FAILED, CONFLICT
    */
   update(
     id: IdArgument<RecordId>,
     change: (value: Out | undefined) => Changed | undefined | Promise<Changed | undefined>,
-    options?: RecordCondition & Call,
+    options?: RecordUpdateOptions & Call,
   ): Promise<Out | undefined>;
   delete(id: IdArgument<RecordId>, options?: RecordCondition & Call): Promise<{ readonly deleted: boolean }>;
   /** Reads records at one revision, in the order of `ids`. */
