@@ -1,5 +1,5 @@
 /**
- * The checks by which `open` fails if its `backup` cannot work.
+ * The checks by which `open` and `startServer` fail if their `backup` cannot work.
  *
  * Invariant: they change nothing in the data directory, nor in an archive that they refuse.
  */
@@ -28,11 +28,14 @@ const POLL_MS = 100;
 export const archiverPrefix = (clusterId: string, path: string): string =>
   `${clusterId}-${statSync(path).ino}-`;
 
-/** @throws KvError CONFIG_INVALID, or any error of the target */
+/**
+ * @param path The data directory. Undefined for a node that has yet to join its cluster.
+ * @throws KvError CONFIG_INVALID, or any error of the target
+ */
 export async function checkArchive(
   target: ArchiveTarget,
   key: EncryptionKey | undefined,
-  path: string,
+  path: string | undefined,
   ports: Ports,
 ): Promise<void> {
   // Read the archive first: another process may be creating the store, and then the archive.
@@ -48,9 +51,10 @@ export async function checkArchive(
 
 async function otherStoreIn(
   { status, coverage }: ListedArchive,
-  path: string,
+  path: string | undefined,
   ports: Ports,
 ): Promise<string | undefined> {
+  if (path === undefined) return undefined;
   const archived = coverage.generations.map(({ clusterId }) => clusterId);
   const disk = new NodeDisk();
   const identity = (await disk.exists(`${path}/node.json`)) ? await readIdentity(disk, path) : undefined;
@@ -102,7 +106,7 @@ function isLive(status: ArchiveStatus | undefined, { clock }: Ports): status is 
   return status?.released === false && status.renewedMs + status.ttlMs > clock.wallMs();
 }
 
-/** Whether the lease's holder is a `kvorum backup start` for this store. */
+/** Whether the lease's holder is a `kvorum backup start` for this store, or one of its members. */
 function isBeside({ id, progress }: ArchiveStatus, clusterId: string): boolean {
   const archived = progress && parseGeneration(progress.generation)?.clusterId;
   return !id.startsWith(`${clusterId}-`) && (archived ?? clusterId) === clusterId;

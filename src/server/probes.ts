@@ -107,9 +107,9 @@ async function untilCaughtUp(
 }
 
 /** Whether a linearizable read succeeds, which needs a leader that reaches a majority. */
-export async function canServeReads(service: Service): Promise<boolean> {
+export async function canServeReads(service: Service, timeoutMs = READ_TIMEOUT_MS): Promise<boolean> {
   try {
-    const call = { identity: INTERNAL_IDENTITY, timeoutMs: READ_TIMEOUT_MS };
+    const call = { identity: INTERNAL_IDENTITY, timeoutMs };
     await service.get({ key: PROBED_KEY, level: 'linearizable', minRevision: 0, revision: 0 }, call);
     return true;
   } catch (error) {

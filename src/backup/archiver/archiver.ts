@@ -40,6 +40,9 @@ export const ARCHIVER_DEFAULTS = {
 export const archiveIdOf = ({ displayName }: ArchiveTarget): string =>
   createHash('sha256').update(displayName).digest('hex').slice(0, 16);
 
+/** Returns the name of the cluster lock that archivers use if the target lacks conditional writes. */
+export const lockNameOf = (target: ArchiveTarget): string => `kvorum/backup/${archiveIdOf(target)}`;
+
 export interface HeldLock {
   /** Aborts when the lock is lost. */
   readonly signal: AbortSignal;

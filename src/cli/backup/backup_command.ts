@@ -89,8 +89,6 @@ interface StartFlags extends TargetFlags {
 
 const MIN_SNAPSHOT_INTERVAL_MS = 1_000;
 const MIN_LEASE_TTL_MS = 1_000;
-/** The prefix of the cluster lock that archivers use if the target lacks conditional writes. */
-const LOCK_PREFIX = 'kvorum/backup/';
 
 async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<void> {
   const snapshotEveryMs = parseDurationMs('--every', flags.every, MIN_SNAPSHOT_INTERVAL_MS);
@@ -99,18 +97,17 @@ async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<v
   const leaseTtlMs = parseDurationMs('--takeover-after', flags.takeoverAfter, MIN_LEASE_TTL_MS);
   const rereadBytesPerDay = parseSizeBytes('--reread', flags.reread, 0);
   const credentials = await resolveCredentials(globals);
-  const [{ Archiver, archiveIdOf }, { ClusterLogSource }, { pinoLogger }] = await Promise.all([
+  const [{ Archiver, archiveIdOf, lockNameOf }, { ClusterLogSource }, { pinoLogger }] = await Promise.all([
     import('../../backup/archiver/archiver.ts'),
     import('../../backup/archiver/log_source.ts'),
     import('../../foundation/observability/pino_logger.ts'),
   ]);
   const { target, key, ports } = await openArchive(flags, true);
-  const targetId = archiveIdOf(target);
   // An archiver runs for good, so it would keep a directory from the application that restarts.
   const route = await routeOf(globals, { takesOver: false });
   const client = (): ClusterClient =>
     new ClusterClient({ ...route, ...credentials, ports, name: 'kvorum-backup' });
-  const source = new ClusterLogSource(client, targetId);
+  const source = new ClusterLogSource(client, archiveIdOf(target));
   const archiver = new Archiver({
     target,
     source,
@@ -127,7 +124,7 @@ async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<v
     lock: async (signal): Promise<HeldLock> => {
       const store = await connectBy(route, credentials);
       try {
-        const held = await store.lock(`${LOCK_PREFIX}${targetId}`, { signal, ttlMs: leaseTtlMs });
+        const held = await store.lock(lockNameOf(target), { signal, ttlMs: leaseTtlMs });
         return { signal: held.signal, release: () => held.release().finally(() => store.close()) };
       } catch (error) {
         await store.close();

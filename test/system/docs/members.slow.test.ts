@@ -1,16 +1,19 @@
-/** Walks the members guide with its own programs as processes, and without the command. */
-// waits: for the lease of a lock to expire
+/** Walks the members guide with its own programs as processes, and restores their backup. */
+// waits: for another member to take the backup over
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { readArchiveStatus } from '../../../src/backup/archive/archive_lease.ts';
+import { DirectoryTarget } from '../../../src/backup/targets/directory_target.ts';
 import type { MemberStatus } from '../../../src/index.ts';
 import { freePorts } from '../../support/free_ports.ts';
-import { temporaryDirectory } from '../../support/processes.ts';
+import { kvorum, temporaryDirectory } from '../../support/processes.ts';
 import { skipUnlessLinux } from '../../support/skip.ts';
 import { test } from '../../support/suite.ts';
-import { eventually, until } from '../../support/waiting.ts';
+import { testPorts } from '../../support/virtual_time.ts';
+import { until } from '../../support/waiting.ts';
 import { blocksOf, ROOT } from './blocks.ts';
 import { moduleNameOf } from './page_programs.ts';
 
@@ -74,7 +77,11 @@ test('takes an application from one process to three, five and three, and restor
   const start = (n: number, via?: number): Program =>
     new Program(folder, 'member.js', `./data-${n}`, portOf(n), ...(via ? [`127.0.0.1:${portOf(via)}`] : []));
   const wipe = (n: number): void => rmSync(join(folder, `data-${n}`), { recursive: true });
-  const backups = (): string[] => readdirSync(folder).filter((name) => name.endsWith('.snap'));
+  const backup = join(folder, 'backup');
+  const archiver = async (): Promise<string | undefined> => {
+    const status = await readArchiveStatus(new DirectoryTarget(backup, testPorts));
+    return status?.released === false ? status.holder.split(':').at(-1) : undefined;
+  };
 
   const untold = start(1);
   assert.is(await untold.status, 1, 'a first process without its directory founds nothing');
@@ -85,7 +92,7 @@ test('takes an application from one process to three, five and three, and restor
   await founder.stop('SIGKILL');
   assert.is(await found().status, 1, 'a start command cannot keep `new`');
   wipe(1);
-  for (const name of backups()) rmSync(join(folder, name));
+  rmSync(backup, { recursive: true });
 
   assert.is(await new Program(folder, 'alone.js').status, 0);
   const one = start(1);
@@ -102,20 +109,11 @@ test('takes an application from one process to three, five and three, and restor
   const [, fifth] = await Promise.all([four.line(), five.line()]);
   await two.untilVoters(5);
 
-  // The first process leads and runs the job, which has run once.
-  await until(() => backups().length > 0, 'a backup', LIMIT_MS);
-  const [early, ...others] = backups();
-  assert.equal(others, []);
+  assert.is(await archiver(), String(one.child.pid));
   for (const leaver of [one, four]) leaver.child.stdin.write('leave\n');
   assert.equal([await one.status, await four.status], [0, 0]);
-  assert.match(one.stderr, /^\(node:\d+\) \[KVORUM_LOCK_KEPT\].*"locks\/backup".*\n.*\n$/);
-  assert.is(four.stderr, '');
+  assert.equal([one.stderr, four.stderr], ['', '']);
   await two.untilVoters(3);
-  const backup = await eventually(
-    "the next holder's backup",
-    () => backups().find((name) => name !== early),
-    LIMIT_MS,
-  );
 
   await five.stop('SIGKILL');
   wipe(5);
@@ -130,12 +128,15 @@ test('takes an application from one process to three, five and three, and restor
   assert.is(await two.type('remove 6'), 'done');
   assert.is(await replaced.status, 0);
   assert.match(replaced.stderr, 'KVORUM_MEMBER_REMOVED');
+  const isArchiving = async () =>
+    [two, three].map(({ child }) => `${child.pid}`).includes((await archiver())!);
+  await until(isArchiving, 'the next archiver', LIMIT_MS);
   assert.equal(await Promise.all([two.stop(), three.stop()]), [0, 0]);
 
   for (const n of [1, 2, 3]) wipe(n);
-  assert.is(await new Program(folder, 'restore.js', backup, './data-1').status, 0);
+  assert.is((await kvorum(['restore', '--from', backup, '--data', join(folder, 'data-1')])).status, 0);
   const restored = start(1);
-  assert.is(await restored.line(), 'member 1, start 106');
+  assert.is(await restored.line(), 'member 1, start 107');
   await Promise.all([start(2, 1).line(), start(3, 1).line()]);
   await restored.untilVoters(3);
 });
