@@ -16,6 +16,7 @@ import { addConsole } from './console_command.ts';
 import { addBench } from './keys/bench_command.ts';
 import { addCollectionCommands } from './keys/collection_commands.ts';
 import { addDataCommands } from './keys/data_commands.ts';
+import { addDu } from './keys/du_command.ts';
 import { addLeaseCommands } from './keys/lease_commands.ts';
 import { addLockCommands } from './keys/lock_command.ts';
 import { addQueueCommands } from './keys/queue_commands.ts';
@@ -41,6 +42,7 @@ export function addAllCommands(program: Command): void {
   addLocal(program);
   addDataCommands(program);
   addRangeCommands(program);
+  addDu(program);
   addTxn(program);
   addShell(program, addAllCommands);
   addLeaseCommands(program);

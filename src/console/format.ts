@@ -1,16 +1,12 @@
 /** Numbers, sizes and durations as the console shows them. */
 
+export { formatBytes } from '../foundation/format_bytes.ts';
+
 /** `toLocaleString` would pause the page to load its locale. */
 export const formatCount = (count: number): string =>
   String(Math.round(count * 1000) / 1000).replace(/^-?\d+/, (whole) =>
     whole.replace(/\B(?=(\d{3})+$)/g, ','),
   );
-
-export function formatBytes(bytes: number): string {
-  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
-  const amount = bytes / 1024 ** power;
-  return `${amount.toFixed(power > 0 && amount < 10 ? 1 : 0)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
-}
 
 /** Rounds down to the two largest units. */
 export function formatSpan(ms: number): string {

@@ -40,6 +40,7 @@ test('escapes line breaks and terminal control characters when printing names an
       ['role', 'add', NAME],
       ['lease', 'ttl', lease.id.toString(16).padStart(16, '0'), '--keys'],
       ['ls'],
+      ['du'],
       ['audit', 'show', root],
       ['audit', 'show', root, '--json'],
       ['check', NAME],
