@@ -114,7 +114,7 @@ test('restores every write without a gap when archiving members are killed and s
   assert.is(await restoredCount(target), count);
 });
 
-test('gives the lease up when the archiving member has lost the majority', async () => {
+test('retains the unarchived log on standbys, and gives the lease up when the majority is lost', async () => {
   const folder = temporaryDirectory();
   const target = await targetOf(join(folder, 'backup'));
   const options = await threeFounders(folder, target.displayName);
@@ -124,6 +124,14 @@ test('gives the lease up when the archiving member has lost the majority', async
     const { id } = (await readArchiveStatus(target))!;
     const others = servers.filter(({ nodeId }) => !id.startsWith(`member-${nodeId}-`));
     assert.is(others.length, 2);
+    // The second round begins after every standby has seen the lease.
+    for (const key of ['k/a', 'k/b']) {
+      await untilArchived(target, (await servers[0]!.store.put(key, '')).revision);
+      const { index } = (await readArchiveStatus(target))!.progress!;
+      const holds = ({ service }: Server): boolean =>
+        service.status().metrics['backup_archived_index'] === index - 1;
+      await until(() => others.every(holds), 'the log of the standbys', LIMIT_MS);
+    }
     for (const server of others) await server.stop();
     await until(async () => (await readArchiveStatus(target))!.released, 'a released lease', LIMIT_MS);
     const back = options[others[0]!.nodeId - 1]!;
