@@ -15,6 +15,7 @@ const server = await startServer({
   path: join(folder, id),
   founders: { id: own.id, members: config.members.map(({ httpPort, ...member }) => member) },
   codec: jsonCodec(),
+  backup: { to: join(folder, 'backup') },
   config: { server: { clientListen: own.clientAddress, peerListen: own.peerAddress } },
 });
 void server.ended.then((failure) => server.stop().then(() => process.exit(failure ? 1 : 0)));
