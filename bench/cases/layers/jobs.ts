@@ -20,6 +20,7 @@ import { takeTurns } from '../applications/turns.ts';
 
 const WORKERS = 8;
 const PRODUCERS = 16;
+const WIDE_CONCURRENCY = 16;
 /** A round has this many jobs for each of its nominal seconds. */
 const JOBS_PER_SECOND = 2_000;
 /** The untimed jobs go through in large batches, which leave the same deleted keys behind. */
@@ -81,7 +82,10 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     const mails = queue(node.store, 'mails');
     const stores = await Promise.all(Array.from({ length: WORKERS }, () => connect(node.options)));
     cleanUps.push(() => Promise.all(stores.map((store) => store.close())));
-    const startWorkers = () => stores.map((store) => queue(store, 'mails').work(handler, { onError }));
+    let concurrency = 1;
+    const startWorkers = () =>
+      stores.map((store) => queue(store, 'mails').work(handler, { concurrency, onError }));
+    const bullWorkers: BullWorker[] = [];
     let [groups, added, keepsResults] = [0, 0, false];
     const peers: [string, Operation][] = [
       [
@@ -96,6 +100,7 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
       const connection = { host: '127.0.0.1', port: redis.port };
       const bull = new BullQueue('mails', { connection, defaultJobOptions: { removeOnComplete: true } });
       const workers = stores.map(() => new BullWorker('mails', handler, { connection }).on('error', onError));
+      bullWorkers.push(...workers);
       cleanUps.push(() => Promise.all([bull, ...workers].map((one) => one.close())));
       const keeping = { removeOnComplete: { age: KEEP_DONE_SECONDS } };
       peers.push(['bullmq', () => bull.add('mail', PAYLOAD, keepsResults ? keeping : undefined)]);
@@ -103,6 +108,7 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     const measure = async (name: string, note: string, roundOf = round): Promise<void> => {
       const turns = peers.map(([peer, enqueue]) => [peer, roundOf(enqueue)] as const);
       const workers = startWorkers();
+      for (const worker of bullWorkers) worker.concurrency = concurrency;
       await warmUpTurns('server', turns);
       await takeTurns(emit, options.rounds, name, `one node, fsync, ${WORKERS} workers${note}`, turns);
       await Promise.all(workers.map((worker) => worker.close()));
@@ -115,6 +121,9 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     await measure('jobs with results', '');
     keepsResults = false;
     await mails.setRules({});
+    concurrency = WIDE_CONCURRENCY;
+    await measure(`jobs, ${concurrency} at a time`, '');
+    concurrency = 1;
 
     const aging = mails.work(handler, { concurrency: AGING_CONCURRENCY, onError });
     for (let left = options.largeKeys; left > 0; left -= AGING_BATCH) {

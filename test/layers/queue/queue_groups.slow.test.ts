@@ -169,6 +169,20 @@ scenario('reaches every group when there are more than a step or the dispatcher 
   await worker.close();
 });
 
+scenario('finds every group that has changed while the queue had no dispatcher', async (store) => {
+  const jobs = queue<string>(store, 'jobs');
+  // Their order as text differs from that of their bytes.
+  const names = Array.from({ length: 300 }, (_, n) => `${['\u{1f600}', '\uffee', 'a'][n % 3]}${n}`);
+  await jobs.enqueueMany(names.filter((_, n) => n % 2 === 0).map((group) => ({ payload: '', group })));
+  const held = await claimAll(jobs);
+  await sleep(60_000);
+  for (const job of held) await job.ack();
+  const lineOf = (group: string, n: number) =>
+    Array.from({ length: n % 50 === 1 ? 100 : Number(n % 4 > 0) }, () => ({ payload: group, group }));
+  const added = await jobs.enqueueMany(names.flatMap(lineOf));
+  assert.equal([held.length, (await drain(jobs)).length, await store.count()], [150, added.length, 0]);
+});
+
 test('keeps the seats and the order through a new leader', () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
