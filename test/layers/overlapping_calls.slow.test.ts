@@ -16,6 +16,7 @@ import { collectionKeyOf } from '../../src/layers/collections/keys.ts';
 import { Loader } from '../../src/layers/collections/loader.ts';
 import { type CollectionCalls, collection } from '../../src/layers/collections.ts';
 import { rateLimit } from '../../src/layers/limiter.ts';
+import { log } from '../../src/layers/log.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { test } from '../support/suite.ts';
 import { turns } from '../support/waiting.ts';
@@ -36,7 +37,7 @@ type Layer = (store: JsonStore, use: (subject: Subject) => Promise<unknown>) => 
 
 const HOUR_MS = 3_600_000;
 const RECORD_READS = 'get getEntry getMany count scan list findOne find findRange';
-const QUEUE_READS = 'length lagMs peek get list isPaused rules deadLetters schedules';
+const QUEUE_READS = 'length lagMs peek get list isPaused rules deadLetters schedules groups getDone wait';
 const ignore = (): void => undefined;
 const schema = z.object({ n: z.number() });
 /** An earlier call takes longer to validate. */
@@ -159,10 +160,17 @@ const LAYERS: Record<string, Layer> = {
       fail: () => job.fail('failed'),
       postpone: () => job.postpone(HOUR_MS),
       extend: () => job.extend(),
+      progress: (n) => job.progress(n),
       add: (n) => own.add(n, { id: 'a', replace: true, runAgain: true }),
       cancel: () => own.cancel('a'),
     };
     return use({ handle: job, writes, others: '', read: () => jobsOf(store) });
+  },
+  'a log'(store, use) {
+    const own = () => log(store, 'events', { keepMs: HOUR_MS });
+    const read = async () => (await own().read()).map(({ value }) => value);
+    const writes: Writes = { append: (n) => own().append(n) };
+    return use({ handle: own(), writes, others: 'in read follow consume lag', read });
   },
   'a store': (store, use) =>
     use({
