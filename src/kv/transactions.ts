@@ -420,27 +420,22 @@ function findConflict(txn: TxnBody): WriteConflict {
  * Returns the most severe write conflict in a list of operations.
  */
 export function findWriteConflict(operations: readonly Operation[]): WriteConflict {
-  let writes = 0;
-  let simple = true;
-  for (const operation of operations) {
-    if (operation.type === 'range') continue;
-    writes++;
-    if (operation.type === 'txn' || (operation.type === 'delete' && operation.end !== undefined))
-      simple = false;
-  }
-  if (writes === 0 || (writes === 1 && simple)) return 'disjoint';
-  if (simple && areDistinct(singleKeys(operations))) return 'disjoint';
+  const keys: Uint8Array[] = [];
+  if (addSingleKeys(operations, keys) && areDistinct(keys)) return 'disjoint';
   const found: { conflict: WriteConflict } = { conflict: 'disjoint' };
   intervalsOf(operations, found);
   return found.conflict;
 }
 
-function singleKeys(operations: readonly Operation[]): readonly Uint8Array[] {
-  const keys: Uint8Array[] = [];
+/** Adds the keys that any branch writes. Returns false if one deletes a range. */
+function addSingleKeys(operations: readonly Operation[], keys: Uint8Array[]): boolean {
   for (const operation of operations) {
-    if (operation.type !== 'range' && operation.type !== 'txn') keys.push(operation.key);
+    if (operation.type === 'txn') {
+      if (!addSingleKeys(operation.success, keys) || !addSingleKeys(operation.failure, keys)) return false;
+    } else if (operation.type === 'delete' && operation.end !== undefined) return false;
+    else if (operation.type !== 'range') keys.push(operation.key);
   }
-  return keys;
+  return true;
 }
 
 function areDistinct(keys: readonly Uint8Array[]): boolean {
