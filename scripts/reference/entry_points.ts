@@ -93,7 +93,7 @@ export const API_PAGES: readonly ApiPage[] = [
   {
     ...entryPage(
       'readers',
-      `\`kvorum\` exports \`attachReader\` too, and the types.\n${guide('reader threads', 'guide/threads')}`,
+      `\`kvorum\` exports \`attachReader\` too, and the types.\n${guide('reader threads', 'guide/processes')}`,
     ),
     entries: ['kvorum', 'kvorum/readers'],
     files: /\/embedded\/threads\/|\/src\/readers\.d/,

@@ -8,7 +8,9 @@ import type { CopyProgress } from './log_follower.ts';
 export interface ReplicaOptions {
   /**
    * Makes the store a replica of the cluster at these endpoints (HOST:PORT): reads are served from a copy in
-   * `path`, and writes go to the leader. `open` resolves when the copy is current.
+   * `path`, and writes go to the leader. `open` resolves when the copy is current. A string may list several
+   * endpoints, separated by commas. A reopened replica fetches only what it has missed, if the cluster's log
+   * still has that.
    */
   readonly join?: string | readonly string[];
   /** Credentials, TLS and timeout for `join`. With authentication, the user needs the action `replica`. */
