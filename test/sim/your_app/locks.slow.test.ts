@@ -1,10 +1,8 @@
 /**
- * Runs the example from docs/guide/testing_your_app.md. The simulator must find the bug in the naive lock,
- * and none in the fenced lock.
+ * An application's test in the simulator, to which docs/guide/testing_your_app.md points. The simulator must
+ * find the bug in the naive lock, and none in the fenced lock. The fenced counter holds every acknowledged
+ * addition, and exceeds their number only by calls with an unknown outcome.
  */
-import { readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { KvError, type Store } from '../../../src/index.ts';
 import { World } from '../../../src/sim.ts';
@@ -78,17 +76,6 @@ test('a lock with fencing loses no update in the example simulation', async () =
   for (let seed = 1; seed <= SEEDS; seed++) {
     const { added, unknown, stored } = await count(seed, addFenced);
     assert.ok(stored >= added && stored <= added + unknown, `seed ${seed}: ${stored} stored of ${added}`);
-  }
-});
-
-test('the manual shows the current code of the lock simulation example', () => {
-  const root = join(dirname(fileURLToPath(import.meta.url)), '..', '..', '..', '..');
-  const page = readFileSync(join(root, 'docs', 'guide', 'testing_your_app.md'), 'utf8');
-  const source = readFileSync(join(root, 'test', 'sim', 'your_app', 'locks.ts'), 'utf8');
-  for (const name of ['addNaively', 'addFenced']) {
-    const from = source.indexOf(`export async function ${name}`);
-    const code = source.slice(from, source.indexOf('\n}\n', from) + 2);
-    assert.ok(page.includes(code), `docs/guide/testing_your_app.md shows another ${name}`);
   }
 });
 

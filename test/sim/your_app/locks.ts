@@ -1,6 +1,10 @@
 /**
- * The example from docs/guide/testing_your_app.md: two application-level locks, one subtly broken and one
- * correct.
+ * Two application-level locks, one subtly broken and one correct. Each is a key that expires if its owner
+ * dies.
+ *
+ * The broken one works as long as nothing fails. But a worker can read the counter, pause until its lock
+ * expires, and then overwrite the next owner's update. No expiring lock can prevent this alone: the write
+ * itself must check the lock, with the key's `createRevision` as a fencing token.
  */
 import type { KeyEntry, Store } from '../../../src/index.ts';
 

@@ -11,7 +11,7 @@ import { blocksOf, textOf } from '../docs/blocks.ts';
 import { ROOT, UserProject } from './user_project.ts';
 
 const tools = requireBinaries(['next']);
-const RECIPE = blocksOf('docs/packages.md').find(({ text }) => text.includes('globalThis.kv'))!.text;
+const RECIPE = blocksOf('docs/getting_started.md').find(({ text }) => text.includes('globalThis.kv'))!.text;
 const ROUTE = `import { store } from '../../store.js';
   export const POST = async () => Response.json(await store.increment('visits'));`;
 
