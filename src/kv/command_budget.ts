@@ -1,6 +1,16 @@
 /**
  * The budget of a command: what applying it may cost beyond its own size.
  *
+ * A write at the default limits takes under a second on a slow core. What counts:
+ * - Values below `storage.minSeparatedBytes`, even for `keysOnly`, `countOnly` and comparisons, because they
+ *   are stored with their keys. Exempt writes take time for those too, and for the values that a watch asks
+ *   for with `prevKv`.
+ * - Deleted keys, and overwritten values that share a block with a needed one, until a compaction removes
+ *   them from disk. So 40,000 records of 100 bytes, each saved 60 times, cost about 300 MiB. Blocks of only
+ *   overwritten values, and remembered runs of deleted keys, are skipped free of charge.
+ * - A range up to its `limit`, and a comparison up to the page in which it fails. With RocksDB, all of it.
+ * - 32 keys for each range, and the blocks that it reads, so thousands of narrow ranges can exceed a limit.
+ *
  * The leader reads everything that the command may read, in every branch, and charges it here before it logs
  * the command (node/calls/preflight.ts). Apply charges nothing. Every member therefore gives a logged entry
  * the same outcome, whatever its release, its caches or its compactions.

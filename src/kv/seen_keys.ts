@@ -1,7 +1,8 @@
 /**
  * The stored keys on which a command's outcome depends. Apply takes an expired key for a living one until an
  * `expire` command has deleted it, so the leader deletes these keys first if they are due
- * (node/calls/preflight.ts).
+ * (node/calls/preflight.ts). A plain put or an increment of a due key that is not yet deleted continues its
+ * `version` and `createRevision`.
  */
 import { compareKeys } from '../foundation/record.ts';
 import type { Command, Compare } from './model/command.ts';

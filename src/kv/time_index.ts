@@ -16,7 +16,10 @@ import { FIRST_REVISION } from './key_writer.ts';
 const ROW_INTERVAL_MS = 1_000;
 /** Affects the replicated state, so it must be equal on all nodes. */
 export const MAX_TIME_ROWS = 32_768;
-/** After downsampling, the gap between rows is at least their age divided by this. */
+/**
+ * After downsampling, the gap between rows is at least their age divided by this. In simulated months of
+ * writes, a read lagged by at most about 0.3 % of its age.
+ */
 const AGE_TO_GAP_RATIO = 2_048;
 
 /** The rows as two parallel arrays. */

@@ -29,9 +29,15 @@ import { type CopyWrite, MirrorCopy } from './mirror_copy.ts';
 
 /** The options of `mirror`. */
 export interface MirrorOptions {
-  /** Reads fail with STALE if the copy may be older than this. At least 100, and 5,000 by default. */
+  /**
+   * Reads fail with STALE if the copy may be older than this. At least 100, and 5,000 by default. The mirror
+   * confirms its copy with four linearizable reads in this time.
+   */
   readonly maxStaleMs?: number | undefined;
-  /** Bounds the stored keys and values, plus 128 bytes a key. Defaults to 64 MiB. */
+  /**
+   * Bounds the stored keys and values, plus 128 bytes a key. Defaults to 64 MiB. Above it, reads throw
+   * QUOTA_EXCEEDED until the prefix has shrunk and is reloaded.
+   */
   readonly maxBytes?: number | undefined;
   /** Receives errors of listeners and decoding, and those that block reads. Default: a process warning. */
   readonly onError?: ((error: Error) => void) | undefined;
@@ -44,9 +50,18 @@ export interface MirrorChange<V, K> {
   readonly changes: readonly { readonly key: K; readonly value: V | undefined }[];
 }
 
-/** A local copy of a prefix. `get`, `has`, `size` and `entries` throw STALE beyond `maxStaleMs`. */
+/**
+ * A local copy of a prefix. `get`, `has`, `size` and `entries` throw STALE beyond `maxStaleMs`. An expired
+ * key vanishes when the store deletes it. Reads throw PERMISSION_DENIED if the user loses the right to read
+ * the prefix. After the cluster is restored from a backup, they throw CLUSTER_MISMATCH or STALE: connect
+ * again and open a new mirror.
+ */
 export interface Mirror<V, K = string> extends AsyncDisposable {
-  /** Takes the whole key, prefix included. All callers share the value, so do not modify it. */
+  /**
+   * Takes the whole key, prefix included. All callers share the value, so do not modify it. Throws
+   * INVALID_ARGUMENT for a key outside the prefix, and for a tuple prefix itself. A value that cannot be
+   * decoded makes its own `get` and `entries` throw.
+   */
   get(key: K): V | undefined;
   has(key: K): boolean;
   readonly size: number;
@@ -56,7 +71,10 @@ export interface Mirror<V, K = string> extends AsyncDisposable {
   readonly revision: number;
   /** The copy has every write that was acknowledged longer ago than this. */
   readonly staleMs: number;
-  /** Calls the listener after each change. Returns a function that unsubscribes it. */
+  /**
+   * Calls the listener after each change. Returns a function that unsubscribes it. A listener that throws
+   * does not stop the mirror.
+   */
   onChange(listener: (change: MirrorChange<V, K>) => unknown): () => void;
   /** Waits until the copy has reached a revision, such as that of a write. Default timeout: 10 s. */
   until(revision: number, options?: CallOptions): Promise<void>;
@@ -85,7 +103,10 @@ const BURST_MS = 1;
 const RAW: Codec<Uint8Array> = { encode: (bytes) => bytes, decode: (bytes) => bytes };
 
 /**
- * Loads the keys below a prefix and keeps them current. Keys are strings or tuples, as the prefix is.
+ * Loads the keys below a prefix and keeps them current. Keys are strings or tuples, as the prefix is. It
+ * waits for the load, and then for as long as the copy gains on the store, but fails with TIMEOUT after 10
+ * seconds in which it has not. A key below a tuple prefix that is no tuple makes the mirror fail with
+ * UNSUPPORTED.
  * @throws KvError INVALID_ARGUMENT, QUOTA_EXCEEDED, or any read error
  */
 export function mirror<In, Out, K>(

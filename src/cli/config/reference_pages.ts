@@ -98,23 +98,9 @@ Branch on its fields, never on its message.
 - \`code\` says what happened, and never changes its meaning.
 - \`retryable\`: the same call may succeed later without intervention.
   The client has already retried until the call's timeout.
-- \`maybeApplied\`: the write may still have taken effect.
-  Read the key before you retry, or use a transaction with a comparison.
-- \`details\` holds machine-readable context, such as file, offset, limit.
-  \`cause\` is the underlying error.
-
-\`\`\`ts
-import { KvError } from 'kvorum';
-
-try {
-  await store.put('counter', '1');
-} catch (error) {
-  if (!(error instanceof KvError)) throw error;
-  if (error.maybeApplied) console.log('read it first:', await store.get('counter'));
-  else if (error.retryable) console.log('later:', error.code);
-  else throw error;
-}
-\`\`\`
+- \`maybeApplied\`: the write may still have taken effect, so [repeat it only if that is safe](../guide/errors_and_retries.md#when-to-retry-yourself).
+- \`details\` holds machine-readable context, such as a file, an offset or a limit.
+- \`cause\` is the underlying error.
 
 In the table, "unsure" marks codes for which the outcome of a write is unknown.
 Any other error may have \`maybeApplied\` too, when an earlier attempt of the same call got no response.

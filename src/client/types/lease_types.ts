@@ -21,7 +21,9 @@ export interface KeptLease extends Lease, Disposable {
   /**
    * Aborts when the lease has ended, or may have because no renewal succeeded in time by the local clock.
    * This happens no later than the store expires the lease. The reason is a KvError: LEASE_EXPIRED, or CLOSED
-   * if the store was closed. Calling `close` does not abort the signal.
+   * if the store was closed. Calling `close` does not abort the signal. A sleep of the machine and a forward
+   * jump of its wall clock count against the TTL. After waking, the signal aborts when this property is read,
+   * or within a second.
    */
   readonly signal: AbortSignal;
   /** Stops renewing. The lease remains until it expires or is revoked. */
@@ -48,7 +50,8 @@ export interface StoreLeases {
   /** @throws KvError LEASE_EXISTS, LEASE_TTL_TOO_LARGE, OVERLOADED (too many leases) */
   grant(options: GrantOptions<AnyLease>): Promise<Lease>;
   /**
-   * Revokes a lease and deletes its keys in a single revision.
+   * Revokes a lease and deletes its keys in a single revision. If several large leases end at once, some
+   * expire slightly later, and a revoke may fail with OVERLOADED.
    * @throws KvError LEASE_NOT_FOUND
    */
   revoke(lease: AnyLease, options?: CallOptions): Promise<void>;
@@ -76,12 +79,17 @@ export interface ContendOptions {
   /**
    * Uses this lease instead of granting a new one. Several locks may share it, and it outlives them. Takers
    * of one name through one store wait for each other. A new keeper of the lease adopts its locks: at once in
-   * another store, and in this one when the holder's keeper is closed.
+   * another store, and in this one when the holder's keeper is closed. It gets the same `fence`, and a
+   * release through the old handle then has no effect. Otherwise each taker gets its own `fence`, and other
+   * clients may take the lock in between. A taker that waits a second for a holder with the same lease causes
+   * the process warning KVORUM_LOCK_WAIT.
    */
   readonly lease?: KeptLease | undefined;
   /**
-   * How long to wait while the lock is held, before failing with TIMEOUT and `details.reason` "lockHeld".
-   * 0 takes only a free lock. Unlimited by default.
+   * How long to wait while the lock is held, before failing with TIMEOUT and `details.reason` "lockHeld". 0
+   * takes only a free lock. Unlimited by default. Of several simultaneous tries, exactly one wins. A store
+   * that does not answer gives an error without that reason. However short this is, the store gets 750 ms to
+   * grant the lease, and two seconds for each further request.
    */
   readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -107,7 +115,8 @@ export interface Held extends AsyncDisposable {
 export interface Lock extends Held {
   /**
    * Releases the lock to the client that has waited longest. Has no effect if the lock is already lost or
-   * released.
+   * released. If it fails in an outage, the store retries it while a lease that the caller supplied lives.
+   * Closing the store without a release causes the process warning KVORUM_LOCK_KEPT.
    */
   release(options?: CallOptions): Promise<void>;
 }
@@ -138,7 +147,8 @@ export interface ElectionLeader<Out> {
 /** A named election with at most one leader at a time, as `store.election` returns it. */
 export interface Election<In, Out> {
   /**
-   * Resolves once this candidate becomes the leader.
+   * Resolves once this candidate becomes the leader. A leader that campaigns again waits for itself: use
+   * `proclaim` to change the value.
    * @throws KvError LEASE_EXPIRED, TIMEOUT, CANCELLED
    */
   campaign(value: In, options?: ContendOptions): Promise<Leadership<In>>;

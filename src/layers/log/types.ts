@@ -34,10 +34,16 @@ export interface ConsumeOptions {
 }
 /** Handles a log's entries until it is closed. `Log.consume` returns one. */
 export interface LogConsumer extends AsyncDisposable {
-  /** Waits for the running batch, and lets another process take over. */
+  /**
+   * Waits for the running batch, and lets another process take over. If the store closes first, that process
+   * waits ten seconds.
+   */
   close(): Promise<void>;
 }
-/** Handles a batch of entries. Its writes to `tx` commit with the consumer's position. */
+/**
+ * Handles a batch of entries. Its writes to `tx` commit with the consumer's position. `tx.join(store)` has
+ * the store's types. On a log at its quota, the handler may run in two processes at once.
+ */
 export type LogHandler<T> = (entries: LogEntry<T>[], tx: AnyTransaction) => unknown;
 
 /** An append-only log. Its entries have the order of their commits, and then of their calls. */
@@ -48,7 +54,8 @@ export interface Log<T> {
   /** @throws KvError COMPACTED if the entry `after` has expired */
   read(options?: LogReadOptions): Promise<LogEntry<T>[]>;
   /**
-   * Yields the stored entries, and then each new one.
+   * Yields the stored entries, and then each new one. Ends without an error when the signal aborts or the
+   * store closes.
    * @throws KvError COMPACTED if the entry `after` has expired, or entries expire before they are yielded
    */
   follow(options?: LogFollowOptions): AsyncIterable<LogEntry<T>>;
