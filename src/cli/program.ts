@@ -63,6 +63,11 @@ export function createProgram(addCommands: AddCommands): Command {
     .addHelpText(
       'after',
       `
+Put -- before a key or value that begins with a dash, and write such a value of a flag as --start=-value.
+A duration needs a unit (500ms, 5s, 10m, 2h, 7d), and a time needs its zone (2026-12-18T10:00Z).
+A key that looks like a tuple is read as one if the store has only the tuple.
+To write such a key, add --tuple or --no-tuple.
+
 Examples:
   kvorum local                     three nodes on this machine
   kvorum put colour blue           write

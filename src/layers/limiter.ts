@@ -31,11 +31,15 @@ import { spentCountersOf } from './spent_counters.ts';
 
 /** The options of `rateLimit`. */
 export interface RateLimitOptions extends CallOptions {
-  /** The total cost that one window allows. */
+  /** The total cost that one window allows. A change applies at once. */
   readonly limit: number;
   /** The length of a window, which begins with its first call. Each length has a counter of its own. */
   readonly windowMs: number;
-  /** What this call uses up if it is allowed. Defaults to 1. With 0, it only reads the counter. */
+  /**
+   * What this call uses up if it is allowed. Defaults to 1. With 0, it only reads the counter. That reserves
+   * nothing and begins no window; before one, `count` is 0 and `resetAtMs` is one window from now. A cost
+   * above `limit` is always refused.
+   */
   readonly cost?: number | undefined;
 }
 
@@ -64,7 +68,12 @@ const MAX_LIMIT = 8e15;
 const MAX_ATTEMPTS = 16;
 
 /**
- * Counts a call against the limit of `key`, and says whether it is allowed.
+ * Counts a call against the limit of `key`, and says whether it is allowed. Windows are fixed, so twice the
+ * limit can pass around the end of one. A store that has seen a counter used up refuses further calls by
+ * itself, for up to a second or a tenth of the window.
+ *
+ * To reset a key, delete `['limiter', key, windowMs]`, or `['limiter', ...key, windowMs]` for a tuple. Other
+ * processes notice within a second.
  * @throws KvError INVALID_ARGUMENT, or any write error
  */
 export async function rateLimit<In, Out, K>(

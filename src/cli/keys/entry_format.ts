@@ -23,6 +23,9 @@ export async function printEntries(
     else print(entryLine(entry, flags));
 }
 
+/**
+ * `leaseId` is hexadecimal, and `lease` is the same id in decimal, as a condition of `kvorum txn` reads it.
+ */
 export function entryJson(entry: KeyEntry<Uint8Array | undefined>, flags: KeyFlags): Record<string, unknown> {
   const { key, value, createRevision, modRevision, version, expiresAtMs, lease } = entry;
   const metadata = { createRevision, modRevision, version, expiresAtMs };

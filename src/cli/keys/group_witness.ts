@@ -9,6 +9,8 @@
  *     from the shell := SIGNAL "\n"       for each signal that it gets
  *                     | "\n"              for each line that it reads, after the signals before that
  *
+ * It needs `/bin/sh`. Outside Linux it kills only the command itself.
+ *
  * Invariant: without an answer, a signal counts as sent to this process alone, so that none is lost.
  */
 import { type ChildProcess, spawn } from 'node:child_process';

@@ -4,6 +4,9 @@
  * A process inherits ignored signals, which is how nohup works. Node.js resets them before any JavaScript
  * runs, and again in every child. So they are inferred from the parent and from the traces of nohup.
  *
+ * Nothing is inferred for `kvorum lock ... &` in a script, or for a nohup that `exec`, dash or a program
+ * starts without a terminal. There, use `kvorum lock NAME -- nohup COMMAND`.
+ *
  * Invariant: a doubtful signal counts as not ignored, because a script cannot trap one that it starts with
  * ignored.
  */

@@ -55,6 +55,9 @@ export function addLockCommands(program: Command): void {
       'after',
       `
 The command receives KVORUM_LOCK_KEY, KVORUM_LOCK_FENCE and KVORUM_LOCK_LEASE in its environment. It is terminated with its subprocesses if the lock is lost.
+That is SIGTERM, and SIGKILL after 10 seconds; the exit status is then 1, and otherwise the command's.
+Signals are forwarded to the command, and the lock is held until it exits. A daemon does not keep the lock.
+With --held-status 0, a held lock prints nothing.
 
 Examples:
   kvorum lock locks/nightly -- ./nightly.sh

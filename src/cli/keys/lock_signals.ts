@@ -10,6 +10,10 @@
  * | the command handles or ignores it      | the lock stays held, and the exit status is the command's    |
  * | the command dies of it, or exits 128+N | ends the remaining work, releases, and dies of the signal    |
  * | ignored by the caller, as under nohup  | ignored here and by the command, unless that has a handler   |
+ *
+ * A stopped `kvorum lock` loses the lock after `--ttl`, and ends the command when it continues. The command
+ * may run for a moment after `fg`, and runs on if only this process gets SIGSTOP. A command that dies of a
+ * real-time signal has the status 0, because Node.js does not report those.
  */
 import { isInScript } from '../terminal/input.ts';
 import { shell } from '../terminal/shell_line.ts';

@@ -5,6 +5,10 @@
  * no /dev/tty, no job control, and escapes a supervisor that kills the group. So orphans are recognized by a
  * random mark that they inherit, or because they were seen while they had a parent.
  *
+ * It may miss a process that loses its parent and both marks within two seconds, and cannot end work that a
+ * service runs, such as a Docker container. On Windows, `taskkill /t` ends the processes at once, and misses
+ * those whose parent has exited.
+ *
  * Invariant: only the command and its descendants are signalled, each by its pid, and never a group.
  */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';

@@ -1,6 +1,11 @@
 /**
  * How the key commands show and write rich values.
  *
+ * In plain JSON, a date is ISO 8601 text (a day in UTC, or a time with its zone), a bigint is digits in
+ * quotes, a set is an array, a map is an array of `[key, value]`, bytes are base64, and NaN and the
+ * infinities are their names in quotes. An item that is added to a list takes the types of the others. A new
+ * field, and a part that was set to null, have no type.
+ *
  * Invariant: `get` into a pipe or file, and the field `value` of `--json`, have the stored bytes, which `put`
  * stores unchanged. So a copy by a script keeps every type.
  */

@@ -51,7 +51,25 @@ export function addImport(program: Command): void {
     .option('--skip <n>', 'pass over the records that an interrupted import has done')
     .addHelpText(
       'after',
-      '\nExamples:\n  kvorum import all.jsonl.gz\n  kvorum import users.csv --key-column id --prefix users/ --dry-run\n  kvorum import orders.csv --collection orders --key-column id --json-columns total\n  kvorum import --from redis://127.0.0.1:6379 --redis-sessions',
+      `
+If a file repeats a key, the first record wins, or with --overwrite the last. No existing job is replaced.
+After a tuple --prefix, the key column becomes the last part. An empty cell in --json-columns gives no field.
+--key-column '#1' names a first column that has no name. --skip does not check the skipped records.
+To store another tool's file as it is, give --format, --key-column and --value-column.
+
+The URL of Redis is redis://[USER@]HOST[:PORT][/DATABASE], or with rediss:// or valkey://.
+The default database is 0, and the summary mentions others that have keys.
+The user needs +@read +@connection ~*, and +info for the checks of other databases and of replicas.
+A password in the URL works, but other users of the machine can see it briefly.
+A lost connection, or 30s without an answer (--timeout), ends the import; run it again to add what is missing.
+Hashes that are not UTF-8 or have expiring fields, keys over 64 KiB and the empty key are left out.
+A value above a lowered limits.maxValueBytes stops the import. If the adapters use a view, give its --prefix.
+
+Examples:
+  kvorum import all.jsonl.gz
+  kvorum import users.csv --key-column id --prefix users/ --dry-run
+  kvorum import orders.csv --collection orders --key-column id --json-columns total
+  kvorum import --from redis://127.0.0.1:6379 --redis-sessions`,
     )
     .option('--from-user <name>', 'user in the other store')
     .option('--from-password-file <file>', 'file with the password for the other store')

@@ -1,6 +1,8 @@
 /**
  * One key: its value, its editor and its history.
  *
+ * A version from before the last compaction has no time. "Download" takes the stored bytes of a rich value.
+ *
  * Invariant: a draft lasts until it is saved or discarded, whatever happens to the key or the route.
  */
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';

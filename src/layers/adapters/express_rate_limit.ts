@@ -23,7 +23,10 @@ export interface ClientHits {
 
 let promised = 0;
 
-/** Counts the hits of one limiter. Limiters with the same name share their counts, in all processes. */
+/**
+ * Counts the hits of one limiter. Limiters with the same name share their counts, in all processes. It
+ * supports express-rate-limit 8.
+ */
 export class KvorumRateLimitStore {
   readonly localKeys = false;
   /** Lets express-rate-limit tell two limiters from one that counts a request twice. */

@@ -97,7 +97,7 @@ export interface PartBounds<Bound> {
   readonly gt?: Bound | undefined;
   readonly lt?: Bound | undefined;
   readonly lte?: Bound | undefined;
-  /** The part is text that begins with this. */
+  /** The part is text that begins with this. It is case-sensitive. */
   readonly startsWith?: string | undefined;
   /** The part is one of up to 1,000 values. */
   readonly anyOf?: readonly Bound[] | undefined;

@@ -5,6 +5,12 @@
  * no registry of that collection, so a whole collection arrives byte for byte. Otherwise they only tell what
  * a function gave for each record.
  *
+ * A unique index with `by` takes each record's value from the source, which must hold the whole collection.
+ * So the console and `kvorum put` cannot write to such a collection, and records that have exchanged such
+ * values are refused until one is deleted. If a program creates the index during an import, the import must
+ * run again. After an edit of the source, only the program's `check({ repair: true })` can compute the
+ * entries of `by`.
+ *
  * Invariant: a record that the rules refuse is not written, and is counted with its reason.
  */
 

@@ -44,13 +44,26 @@ type Indexed = IndexPart | null | undefined;
 
 /** Declares one index in the `indexes` option of `collection`. */
 export interface IndexOptions<Out> {
-  /** No two records may share a value. */
+  /**
+   * No two records may share a value. A value with a missing later part sorts first, and is never a
+   * duplicate.
+   */
   readonly unique?: boolean | undefined;
-  /** The fields or dotted paths of the value's parts. Default: the field that the index is named after. */
+  /**
+   * The fields or dotted paths of the value's parts. Default: the field that the index is named after.
+   * Several fields with arrays give every combination, so `['items.sku', 'items.size']` also pairs the parts
+   * of different items; use `by` to keep them together. The compiler rejects a field that the type does not
+   * name; index that with `by`.
+   */
   readonly fields?: readonly [PathOf<Out>] | readonly PathOf<Out>[] | undefined;
   /**
    * A pure function that returns a record's value, or an array of its values. An array within that array is
-   * one compound value.
+   * one compound value. For example, `(u) => [[u.tenant, u.email]]` gives one value.
+   * To change it, give the index a new name, or run `check({ repair: true })` once the older release has
+   * stopped. The function is compared with all records when its source text is new, also after a minifier,
+   * and puts and finds wait for that. Otherwise `ready()` compares up to 32 records. If an entry is missing,
+   * `ready()`, puts and finds fail with INVALID_ARGUMENT and the reason `changedIndex`. A record of another
+   * release on which it throws is left out, with a KVORUM_UNINDEXED_RECORD warning.
    */
   readonly by?:
     | ((value: Out) => Indexed | readonly (Indexed | readonly Indexed[])[] | ReadonlySet<Indexed>)
@@ -67,12 +80,16 @@ export interface CollectionOptions<In, Out, Index extends string, Changed = In> 
   readonly schema?: StandardSchema<In, Out> | undefined;
   /**
    * The form in which records are stored. `update`, `migrate` and `check` run it in place of `schema`, and
-   * need it if `schema` transforms. It must leave its own output as it is.
+   * need it if `schema` transforms. It must leave its own output as it is. It may sort, fill in defaults or
+   * derive a field. Let your functions omit a derived field, or they fail on records of another formula.
    */
   readonly stored?: StandardSchema<Changed, Out> | undefined;
   /** `richCodec()` lets records hold dates, maps, sets, bigints and bytes. Default: rich if the store is. */
   readonly codec?: Pick<Codec<never>, 'encode'> | undefined;
-  /** An index that is not named after a field needs `fields` or `by`. */
+  /**
+   * An index that is not named after a field needs `fields` or `by`. The limits are 64 indexes, 1,000 values
+   * per record and index, and 8 parts and 1,024 bytes of text per id or value.
+   */
   readonly indexes?: DeclaredIndexes<Out, Index> | undefined;
 }
 /**
@@ -167,8 +184,15 @@ export interface CollectionCalls<
    */
   put(id: IdArgument<RecordId>, value: In, options?: RecordPutOptions & Call): Promise<Out>;
   /**
-   * Atomically replaces a record by the result of `change`, and returns the stored value.
-   * `change` gets undefined for a missing record, and may return it only then. It reruns after a conflict.
+   * Atomically replaces a record by the result of `change`, and returns the stored value. `change` gets
+   * undefined for a missing record, and may return it only then. It reruns after a conflict.
+   * The schema runs once on the result and, if it changes or strips anything, once on the stored record. The
+   * call fails if the schema replaces a stored value or undoes the change. Without `stored`, it also fails if
+   * the schema changes a number that `change` has set, renames a field or reorders a stored list. A default
+   * is no change, nor is another letter case, outer space or type. A fallback still replaces an invalid value
+   * that `change` has computed.
+   * A field that the schema strips from both is unknown, and is kept at any depth unless `change` omits it.
+   * The call fails if `change` edits it, or if the schema rearranges its list. A strict schema refuses it.
    * @throws KvError SCHEMA_VIOLATION, UNIQUE_VIOLATION, CONDITION_FAILED, CONFLICT
    */
   update(
@@ -180,7 +204,10 @@ export interface CollectionCalls<
   /** Reads records at one revision, in the order of `ids`. */
   getMany(ids: readonly IdArgument<RecordId>[], options?: Call): Promise<(Out | undefined)[]>;
   /**
-   * Puts records in order, in as many transactions as they need. It stops at the first record that fails.
+   * Puts records in order, in as many transactions as they need. It stops at the first record that fails. It
+   * takes any iterable, also a `scan`, and `timeoutMs` applies to each thousand records. After an error with
+   * `maybeApplied`, the next 200 may be written too. With `in(tx)` it commits with that transaction, and
+   * within its limits.
    * @throws KvError as `put` does; `details.done` counts the records before that one, which are written
    */
   putMany(
@@ -197,7 +224,11 @@ export interface CollectionCalls<
   ): Promise<{ readonly deleted: number }>;
   /** The form with ids only, which `Parameters` and typed mocks see. */
   deleteMany(ids: Many<IdArgument<RecordId>>, options?: Call): Promise<{ readonly deleted: number }>;
-  /** Counts what `find` returns for a value, or `findRange` for bounds. */
+  /**
+   * Counts what `find` returns for a value, or `findRange` for bounds. It may briefly include an expired
+   * record, and includes stale entries until a find or a repair removes them. Index a field that mixes plain
+   * values and nested arrays with `by`, or a record may count twice.
+   */
   count<Name extends Index, Given = never>(
     index: Name,
     value: RangeArgument<Parts, Name, Given>,
@@ -212,7 +243,10 @@ export interface CollectionCalls<
     value: RangeArgument<Parts, Name, Given>,
     options?: RecordScanOptions & Call,
   ): AsyncIterable<CollectionRecord<Out, RecordId>>;
-  /** Yields what `list` returns, all at one revision. */
+  /**
+   * Yields what `list` returns, all at one revision. It reads a few megabytes at a time, and keeps that
+   * revision from automatic compaction.
+   */
   scan(options?: IdBounds & RecordScanOptions & Call): AsyncIterable<CollectionRecord<Out, RecordId>>;
   /** Returns the first record that `find` would. */
   findOne<Name extends Index, Given = never>(
@@ -256,27 +290,42 @@ export interface Collection<
     options?: CallOptions & Pick<ReadCallOptions, 'level'>,
   ): Promise<(Out | undefined)[]>;
   /**
-   * Registers the declared indexes, dropped ones too, and resolves when they cover all records.
+   * Registers the declared indexes, dropped ones too, and resolves when they cover all records. The first put
+   * or find registers them too. A build resumes after a crash.
+   * Finds wait for a build, and within a transaction then fail with CONFLICT. Writes wait for a unique index
+   * within their `timeoutMs`. If a build meets a duplicate or a value that it cannot index, this call and
+   * finds fail until that record is changed or deleted. For a unique index, so do the puts and updates of
+   * other records; `migrate` can repair many at once.
    * @throws KvError UNIQUE_VIOLATION if two records share a value of a new unique index, INVALID_ARGUMENT if
    * this program's writes or finds would be refused, as after a change of `by`
    */
   ready(options?: CallOptions): Promise<void>;
   /** Lists the registered indexes, declared or not. */
   indexes(options?: CallOptions): Promise<IndexInfo[]>;
-  /** Removes an index, which need not be declared, for all programs. `dropped` is false if there was none. */
+  /**
+   * Removes an index, which need not be declared, for all programs. `dropped` is false if there was none. An
+   * index costs every writer until then.
+   */
   dropIndex(name: string, options?: CallOptions): Promise<{ readonly dropped: boolean }>;
   /** Compares the ready indexes with the records, beside writers. */
   check(options?: CheckOptions): Promise<CheckResult>;
   /**
    * Rewrites every record through `change` and the schema, in batches, while others write. A later call
-   * resumes after a crash.
+   * resumes after a crash. It keeps expiries, and several processes share the work.
+   * The schema runs as in `update`, but unknown fields are removed. The call fails instead if the schema may
+   * know them: if it has a fallback or, without `stored`, if it transforms, is lazy, or comes from neither
+   * zod nor Valibot. Then omit those fields in `change`. A transform that turns a stored value into null or
+   * undefined counts as a fallback, unless it has no parameter.
    * @throws KvError SCHEMA_VIOLATION, UNIQUE_VIOLATION, or what `change` throws; earlier batches remain
    */
   migrate<Old = Out>(
     change: (value: Old, id: RecordId) => Changed | Promise<Changed>,
     options?: MigrateOptions,
   ): Promise<MigrateResult>;
-  /** Yields the changes of records after this call, as `Store.watch` does. */
+  /**
+   * Yields the changes of records after this call, as `Store.watch` does. After COMPACTED, start a new watch,
+   * and then read the records again.
+   */
   watch(options?: RecordWatchOptions): AsyncIterable<RecordEvent<Out, RecordId>>;
   /** Deletes the records, many in batches, and keeps the indexes. */
   clear(options?: IdBounds & CallOptions): Promise<{ readonly deleted: number }>;
@@ -325,7 +374,11 @@ export interface CheckResult {
 }
 /** The options of `Collection.migrate`. */
 export interface MigrateOptions extends CallOptions {
-  /** A migration with a name runs once, however often it is called. */
+  /**
+   * A migration with a name runs once, however often it is called. Its mark is a key of the collection: an
+   * export carries it, and a restore removes it only with `--exact`. Without a name, a call resumes the
+   * unfinished run of any function with the same source text.
+   */
   readonly name?: string | undefined;
 }
 /** The records that this call has covered. */

@@ -1,6 +1,8 @@
 /**
  * Writes the records of a collection as rows, in the forms that an import into a collection reads.
  *
+ * A table does not tell null from a missing field or from empty text.
+ *
  * Invariants:
  * - All records are read at one revision. A table reads them twice, first for its columns.
  * - Every row has its record's id in the key column, or the id's parts in several.

@@ -1,6 +1,9 @@
 /**
  * Finds the header of a table: the first row that has the key column. Its delimiter is the one that splits it
  * into the most cells.
+ *
+ * The delimiter is a comma, semicolon, tab or `|`, and the column's name may have any letter case. A first
+ * column without a name is left out, unless it is the key.
  */
 import { invalidArgument } from '../../foundation/errors.ts';
 import { badLine, COLUMNS_HINT, listed, plainName, quoted } from '../record_parser.ts';

@@ -1,6 +1,9 @@
 /**
  * Reads CSV, TSV and the text of PostgreSQL's COPY, piece by piece.
  *
+ * A row with too few or too many cells is an error. In TSV with an unquoted header a cell may lack its
+ * closing quote, but one that is wholly in quotes still loses them.
+ *
  * Invariants:
  * - Cells stay text, except in `jsonColumns`. They are trimmed only if the header is padded too.
  * - A row is a record, or empty, or counted in `leftOut`, or an error.
