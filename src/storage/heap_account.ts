@@ -2,6 +2,18 @@
  * The one account of the JavaScript heap, whose limit V8 derives from the container's. All stores of a
  * process reserve from it.
  *
+ * A connection counts as 8 KiB, and a running call as 1.5 to 18 KiB, by its kind and protocol. A watch of a
+ * short key counts as follows. Running watches are never ended to make room, and those of the program that
+ * has opened the store are never refused.
+ *
+ * | over                                         | counts as | fit in 512 MiB |
+ * | -------------------------------------------- | --------- | -------------- |
+ * | Kvorum's client, or a shared stream of etcd  | 1.3 kB    | 140,000        |
+ * | a gRPC stream of its own, or NATS            | 3.4 kB    | 54,000         |
+ * | REST, without its connection                 | 4.4 kB    | 42,000         |
+ * | etcd's JSON gateway, without its connection  | 6 kB      | 31,000         |
+ * | a lock or an election that the node waits in | 13 kB     | 13,000         |
+ *
  * Invariants:
  * - Each share has its own limit, and all reservations together stay within the limit of `clients`.
  * - That total and the sessions' share fit in the heap.

@@ -1,4 +1,6 @@
 # docs/operations/kubernetes.md explains how a cluster is installed, upgraded, scaled and repaired with these values.
+# Misspelt values and invalid combinations are rejected, except within `settings` and Kubernetes' own structures.
+# As a subchart, it is switched by `condition: kvorum.enabled` in the parent's dependency.
 
 image:
   # Where you have pushed what `docker build .` made.
@@ -10,7 +12,7 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Pods.
+# Pods. `kubectl scale` takes this field over, and Helm 4 then needs --force-conflicts.
 replicas: 3
 # The first so many pods found the cluster. Never changes: further ones join it.
 # To install with fewer than three replicas, set it to their number.
@@ -57,6 +59,8 @@ resources:
 # Choose the protection: both secrets of `tls`, or `tls.peers` and `clientsLogIn`, or `insecure`.
 tls:
   # Secrets with tls.crt, tls.key and ca.crt, as cert-manager makes them; "": no TLS.
+  # The certificate must be valid for servers and clients, and cover *.kvorum-peers.NAMESPACE.svc and kvorum.NAMESPACE.svc.
+  # Nodes reload a renewed one.
   clients:
     secret: ""
     # yes: clients must show a certificate; optional; no.
@@ -77,6 +81,7 @@ service:
   type: ClusterIP
   annotations: {}
 
+# Keeps drains from evicting two pods at once.
 podDisruptionBudget:
   enabled: true
 
@@ -92,14 +97,15 @@ metrics:
     enabled: false
     interval: 30s
     labels: {}
-  # The alerts of docs/operations/alerts.md.
+  # The alerts of docs/operations/monitoring.md.
   prometheusRule:
     enabled: false
     labels: {}
-    # Stands before docs/operations/alerts.md#..., where each alert is explained: https://wiki.example.com/kvorum/
+    # Stands before docs/operations/monitoring.md#..., where each alert is explained: https://wiki.example.com/kvorum/
     runbookPrefix: ""
 
 # A continuous backup: `kvorum backup start`.
+# Its pod is ready while the backup is healthy, and is restarted after two minutes without a response.
 backup:
   enabled: false
   # s3://BUCKET/PREFIX, or a directory below /backup, where `claim` is mounted.

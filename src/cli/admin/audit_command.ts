@@ -44,7 +44,7 @@ interface ShowFlags {
 export function addAuditCommands(program: Command): void {
   const audit = program
     .command('audit')
-    .description("verify and read a node's audit log (docs/security/audit.md)");
+    .description("verify and read a node's audit log (docs/operations/security.md)");
   const isJson = (): boolean => program.opts<GlobalOptions>().json === true;
 
   const verifyCommand = audit

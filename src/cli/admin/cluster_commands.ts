@@ -80,6 +80,7 @@ export function addClusterCommands(program: Command): void {
     .description('add a learner by address (kvorum serve --join does this automatically)')
     .argument('<peer-host:port>')
     .argument('<client-host:port>')
+    .addHelpText('after', '\nThen start the node with --join and the same addresses.')
     .action((peerAddress: string, clientAddress: string) =>
       withAdmin(globals(), async (admin) => {
         const added = await admin.memberAdd({ peerAddress, clientAddress });

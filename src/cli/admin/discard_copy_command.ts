@@ -23,7 +23,9 @@ export function addDiscardCopy(member: Command, globals: () => GlobalOptions): v
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText(
       'after',
-      `\nRun it on the node's host when \`kvorum status\` names it. It needs no quorum and no login.\nThe sender first reads all its data; raise --timeout if that takes over two minutes.\nThe risk: ${DISCARD_RISK}.\n\n` +
+      `\nRun it on the node's host when \`kvorum status\` names it. It needs no quorum and no login.\nThe sender first reads all its data; raise --timeout if that takes over two minutes.\nThe risk: ${DISCARD_RISK}.\n` +
+        'The node keeps its term, vote and log, but `kvorum recover` cannot start from it meanwhile.\n' +
+        'A password login needs a quorum, so run `kvorum status` without --user until writes resume.\n\n' +
         'Example:\n  kvorum member discard-copy 3 --data /var/lib/kvorum/node',
     )
     .action(async (idText: string, { yes }: { yes?: boolean }) => {

@@ -18,7 +18,11 @@ export function addMaintenanceCommands(program: Command): void {
     .description('discard the history before a revision')
     .argument('<revision>')
     .option('--physical', 'wait until the node has flushed, so that disk space can be freed')
-    .addHelpText('after', '\nExample:\n  kvorum compact 1200')
+    .addHelpText(
+      'after',
+      '\nA watch from exactly that revision still works, unless the revision replaced or deleted\n' +
+        'more than 2 MiB or the disk is nearly full.\n\nExample:\n  kvorum compact 1200',
+    )
     .action((revision: string, { physical }: { physical?: boolean }) =>
       withAdmin(globals(), async (admin) => {
         const compactRevision = positiveInteger('revision', revision, 0);
@@ -35,7 +39,12 @@ export function addMaintenanceCommands(program: Command): void {
     .description(
       'compare the data hashes of all members; exit status 1 on a mismatch, 2 if a member returns no hash',
     )
-    .addHelpText('after', '\nA mismatch raises the CORRUPT alarm.\n\nExample:\n  kvorum hash')
+    .addHelpText(
+      'after',
+      '\nA mismatch raises the CORRUPT alarm for the minority, or for all members if there is no majority.\n' +
+        'The hash covers every readable version, so it does not depend on the space that a node has freed.\n\n' +
+        'Example:\n  kvorum hash',
+    )
     .action(() =>
       withAdmin(globals(), async (admin) => {
         // Hashing may take two minutes. An unreachable cluster must fail within --timeout.

@@ -79,7 +79,15 @@ export function addQuotaCommands(program: Command): void {
     .option('--bytes <count>', 'maximum total size of keys and values, such as 64MB')
     .option('--keys <count>', 'maximum number of keys under the prefix')
     .option('--rate <count>', 'maximum requests per second on each node')
-    .addHelpText('after', '\nExample:\n  kvorum quota set teams/blue/ --bytes 64M --keys 10000')
+    .addHelpText(
+      'after',
+      '\nA store can have 1,000 quotas, and a key counts towards each that matches.\n' +
+        "A transaction is checked by its net effect. A collection's index entries count too.\n" +
+        'A request counts towards the rate of every quota that its keys or ranges overlap, and a REST\n' +
+        "request counts once. Bursts of one second's worth pass.\n" +
+        "A queue's claims and results pass every quota.\n\n" +
+        'Example:\n  kvorum quota set teams/blue/ --bytes 64M --keys 10000',
+    )
     .action((prefix: string, flags: SetOptions) =>
       withAdmin(globals(), async (admin) => {
         const { bytes, keys, rate } = flags;

@@ -28,7 +28,20 @@ export function addReclaim(program: Command): void {
     .option('--yes', 'do not ask before dropping the history')
     .addHelpText(
       'after',
-      '\nThe members reclaim one at a time, and keep serving. It is safe to interrupt and to repeat.\n\n' +
+      '\nThe members reclaim one at a time, and keep serving. It is safe to interrupt and to repeat.\n' +
+        'After an interruption, the current member finishes and the others do not begin.\n' +
+        'It also deletes what a repair or recovery has set aside, unless you keep the history.\n' +
+        'It closes sessions that keep a key or value for a retry: a REST client gets SESSION_EXPIRED,\n' +
+        'and a write that is being retried fails with maybeApplied.\n' +
+        'With --data on a closed store, tables get the default settings, but compressed ones stay so.\n\n' +
+        'If a member is incomplete:\n' +
+        '  unreachable or lagging    let it catch up, or remove it\n' +
+        '  waits for a backup        let the backup run; if it is gone, wait 15 minutes,\n' +
+        '                            or delete log.archived while the store is closed\n' +
+        '  sends a snapshot          wait for the transfer\n' +
+        '  no space for one merge    free a few times storage.tableSizeBytes\n' +
+        '  a damaged table           repair or salvage the store\n' +
+        '  RocksDB                   restore a snapshot with --tree tables, or replace the member\n\n' +
         'Examples:\n  kvorum reclaim --keep-history\n  kvorum reclaim --yes',
     )
     .action(async ({ keepHistory, yes }: { keepHistory?: boolean; yes?: boolean }) => {

@@ -10,7 +10,7 @@ import { type KnownSetting, knownSettings } from './known_settings.ts';
 
 const SETTINGS_INTRODUCTION = `# Configuration
 
-Settings of a server come from three places.
+A server takes its settings from a file, the environment and its options.
 Options of \`kvorum serve\` override environment variables, which override the file, which overrides the defaults.
 
 - **A file**: \`kvorum serve --config kvorum.yaml\` (or \`KVORUM_CONFIG\`), as JSON or YAML.
@@ -18,13 +18,13 @@ Options of \`kvorum serve\` override environment variables, which override the f
 - **The environment**: \`server.clientListen\` is \`KVORUM_SERVER_CLIENT_LISTEN\`.
   An empty variable counts as unset, and a misspelt setting is an error.
 - **Options**: \`kvorum serve --help\` lists them.
-  \`--certs-dir\` fills in the settings of [TLS](../security/tls.md) from a folder of \`kvorum certs\`.
+  \`--certs-dir\` fills in the settings of [TLS](../operations/security.md) from a folder of \`kvorum certs\`.
   \`--data\`, \`--id\`, \`--cluster\`, \`--join\` and \`--join-file\` can be given as \`KVORUM_DATA\`, \`KVORUM_ID\`, \`KVORUM_CLUSTER\`, \`KVORUM_JOIN\` and \`KVORUM_JOIN_FILE\`, too.
 - **In a program**: \`open({ path, config: { node: { historyHours: 24 }, storage: { memoryBytes: '512MB' } } })\`.
 
 Sizes take units (\`64MB\`, \`64MiB\` and \`64M\` are all 64 × 1,024 × 1,024 bytes).
 Durations whose names end in \`Ms\` also take units (\`500ms\`, \`5s\`, \`10m\`, \`2h\`, \`7d\`; a bare number is milliseconds).
-Some default sizes are lower on a machine with [little memory](../operations/memory.md#the-budget), and on a [small disk](../internals/decisions/0019_space_for_reclaiming.md) the store uses smaller files than configured.
+Some default sizes are lower on a machine with [little memory](#the-memory-budget), and on a small disk the store uses smaller files than configured.
 
 \`\`\`yaml
 # kvorum.yaml
@@ -62,6 +62,44 @@ const TUNING_INTRODUCTION = `## Tuning
 
 Leave these at their defaults, unless an error, a measurement or a page of this manual names one.`;
 
+const SETTINGS_NOTES = `## The memory budget
+
+A store divides \`storage.memoryBytes\` among these parts ([how much to give it](../operations/deploy.md#memory)).
+An override changes only its own part, so it can take the store beyond its budget.
+
+| part, in MiB                            | under a limit of 384 | of 512 | of 2,048 | override                                        |
+| --------------------------------------- | -------------------- | ------ | -------- | ----------------------------------------------- |
+| **budget**                              | 128                  | 192    | 960      | \`storage.memoryBytes\`                           |
+| memtables, one and four spares          | 5 × 5                | 5 × 6  | 5 × 16   | \`storage.memtableSizeBytes\`                     |
+| block cache, with filters and indexes   | 8                    | 43     | 462      | \`storage.blockCacheBytes\`                       |
+| of that, record cache                   | 4                    | 21     | 231      | half of \`storage.blockCacheBytes\`, on top of it |
+| version cache                           | 1                    | 5.4    | 58       | an eighth of \`storage.blockCacheBytes\`          |
+| log cache                               | 5                    | 7      | 32       | \`storage.logCacheBytes\`                         |
+| records read ahead for one log entry    | 6                    | 10     | 64       |                                                 |
+| responses                               | 18                   | 24     | 96       | \`server.maxQueuedBytes\`                         |
+| requests                                | 64                   | 72     | 168      | pending writes and twice \`server.maxFrameBytes\` |
+| of those, pending writes                | 24                   | 32     | 128      | \`node.maxPendingBytes\`                          |
+| of those, uncommitted writes            | 12                   | 16     | 64       | \`raft.maxUncommittedBytes\`                      |
+
+- A server always admits one request of the maximum size, so it may exceed a budget of less than 128 MiB.
+- Snapshots that clients download may take three eighths of the budget on top of it.
+- Allow about 2 MiB beside the budget for each open store, and the size of the largest value that it reads from disk.
+- With cgroup v2, a container cannot see a limit outside its namespace, so give it its own limit or set the budget.
+- If only a parent control group has the limit, start a program that embeds a store with \`--max-old-space-size\` at half of it.
+- Node's \`--max-semi-space-size=8\` lowers the peak of such a program; \`kvorum serve\` sets it by itself, except on Windows.
+
+## From RocksDB to the built-in tables
+
+If \`storage.tree\` is \`rocksdb\` and \`level-rocksdb\` is not installed, a node converts its directory once, with a warning.
+Keep the setting for that start, and remove it afterwards.
+
+- The disk needs space for a second copy of the data, uncompressed unless \`storage.compression\` is \`lz4\`.
+- The store serves nothing meanwhile, so allow for that in a startup probe: 430 MB took 22 s on a two-core virtual machine.
+- An interrupted conversion begins again, and damaged files fail it with \`CORRUPT\` and stay unchanged.
+- Convert a cluster one member at a time; members with different trees work together, and a replica downloads a new copy.
+- A command with \`--data\` converts too, except \`check\`, so use the \`kvorum\` of the project that has the package.
+- To get RocksDB back, restore a snapshot with \`kvorum restore --tree rocksdb\`.`;
+
 export function settingsPage(): string {
   const rest = new Map(knownSettings().map((setting) => [`${setting.section}.${setting.name}`, setting]));
   const table = (paths: readonly string[]): string => {
@@ -70,7 +108,8 @@ export function settingsPage(): string {
     return markdownTable([['setting', 'default', 'allowed', 'what it does'], ...rows]);
   };
   const taught = Object.entries(TAUGHT).map(([title, paths]) => `## ${title}\n\n${table(paths.split(' '))}`);
-  return `${SETTINGS_INTRODUCTION}${[...taught, TUNING_INTRODUCTION, table([...rest.keys()])].join('\n\n')}\n`;
+  const sections = [...taught, TUNING_INTRODUCTION, table([...rest.keys()]), SETTINGS_NOTES];
+  return `${SETTINGS_INTRODUCTION}${sections.join('\n\n')}\n`;
 }
 
 function rowOf(path: string, setting: KnownSetting): string[] {

@@ -140,7 +140,7 @@ const OPTIONS = {
   auditDir: {
     flags: '--audit-dir <directory>',
     setting: ['audit', 'directory'],
-    about: 'directory for the audit log (docs/security/audit.md)',
+    about: 'directory for the audit log (docs/operations/security.md)',
   },
   probeListen: {
     flags: '--probe-listen <host:port>',
