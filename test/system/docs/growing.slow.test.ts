@@ -1,12 +1,16 @@
-/** Walks docs/operations/growing.md, and checks after each step that the store has lost nothing. */
+/**
+ * Walks docs/operations/deploy.md: founds a cluster, and grows an embedded store into one, checking after
+ * each step that it has lost nothing.
+ */
 // waits: for nodes to start and to elect
 import { killAll, UNMEASURED_INDEX } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 import { blocksOf } from './blocks.ts';
 import { runPage, skipUnlessPagesRun } from './page_shell.ts';
 
-const PAGE = 'docs/operations/growing.md';
+const PAGE = 'docs/operations/deploy.md';
 const blocks = blocksOf(PAGE);
+const [founding, ...shell] = blocks.filter(({ language }) => language === 'sh');
 
 /** Returns a command that runs a module, with `assert`, `fs` and the package at hand. */
 const program = (text: string): string => `"$NODE" --input-type=module <<'PROGRAM'
@@ -58,8 +62,28 @@ const REFUSED = `
 const store = { close() {} };
 await assert.rejects(open({ path: './shop' }), { code: 'CONFIG_INVALID', message: /3 members.*kvorum serve/ });`;
 
+const FOUNDED = `
+KVORUM_CERTS_DIR=certs founders 2 3
+kvorum put a b --certs-dir certs --endpoints 10.0.0.1:7400 --timeout 60s`;
+
+const JOINS_ON_LOOPBACK = `
+kvorum serve --data ./one
+kvorum serve --data ./two --listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411 --join 127.0.0.1:7400
+kvorum member list
+kvorum put a b; kvorum snapshot save backup.snap; stop one; stop two`;
+
+const SALVAGES_AND_RESTORES = `
+stop kvorum; rm -r /var/lib/kvorum
+kvorum serve --data /var/lib/kvorum; kvorum put a 1; kvorum put b 2; stop kvorum
+damage /var/lib/kvorum/log/*
+kvorum check /var/lib/kvorum
+kvorum check --salvage /var/lib/kvorum
+kvorum restore backup.snap --data /var/lib/new`;
+
+test('founds a cluster with certificates, joins on loopback, and salvages a damaged node', () =>
+  runPage(PAGE, [founding!], { after: FOUNDED + JOINS_ON_LOOPBACK + SALVAGES_AND_RESTORES }));
+
 test('keeps keys, revisions, history, leases and expiries on the way to three machines', () => {
-  const shell = blocks.filter(({ language }) => language === 'sh');
   const embedded = blocks.find(({ language }) => language === 'js')!;
   const serve = shell[0]!.text.trim().split('\n').at(-1)!;
   return runPage(PAGE, shell, {
