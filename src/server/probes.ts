@@ -4,6 +4,9 @@
  *
  * The port opens before the data directory and stays open until the node has stopped. It has no TLS or
  * authentication, because a kubelet has no client certificate.
+ *
+ * Learners are ready, so etcd's check `non_learner` does not exist. Once `/startupz` has succeeded, it never
+ * fails again.
  */
 
 import { Admission, SMALL_PORT_LIMITS } from '../api/admission/admission.ts';

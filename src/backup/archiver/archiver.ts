@@ -1,6 +1,9 @@
 /**
  * Archives a cluster while holding the archive lease, and stands by otherwise.
  *
+ * The cluster lock is weaker than the lease: the archivers of two clusters share no lock, so both may write
+ * until one rereads the lease at its next renewal, and stands by.
+ *
  * Invariants:
  * - One archiver writes at a time. The lease ensures this, or a cluster lock if the target lacks conditional
  *   writes.

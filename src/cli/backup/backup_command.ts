@@ -42,7 +42,19 @@ export function addBackupCommands(program: Command): void {
       'after',
       `
 With authentication enabled, the user (--user) needs the backup action.
-Credentials for object stores: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL_S3, AWS_CA_BUNDLE, or a profile in ~/.aws.
+On SIGTERM the archiver writes what it has fetched.
+It exits with 1 if the destination fails, or if the newest writes have no snapshot yet.
+With --data, start it after the application, or it stays the directory's owner.
+
+Credentials for object stores come from the first source that is configured:
+  AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN
+  the profile (AWS_PROFILE) in ~/.aws: access keys, credential_process, or role_arn with
+    source_profile, web_identity_token_file or credential_source = EcsContainer
+  AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN
+  AWS_CONTAINER_CREDENTIALS_FULL_URI or AWS_CONTAINER_CREDENTIALS_RELATIVE_URI
+Other settings: AWS_REGION (default us-east-1), AWS_ENDPOINT_URL_S3, AWS_CA_BUNDLE, and the profile's
+  endpoint_url, ca_bundle, addressing_style, use_fips_endpoint,
+  use_dualstack_endpoint and use_accelerate_endpoint.
 
 Examples:
   kvorum backup start --to /mnt/backup/kvorum
@@ -66,7 +78,11 @@ Examples:
 
   withTargetFlags(backup.command('verify').description('read and verify every object in the backup'))
     .option('--newest', 'verify only the newest snapshot and the log after it')
-    .addHelpText('after', '\nExit status: 0 intact, 1 verification failed.')
+    .addHelpText(
+      'after',
+      '\nWith --encrypt-key-file, unencrypted objects are reported too, because anyone could have ' +
+        'written them.\nExit status: 0 intact, 1 verification failed or the log has a gap.',
+    )
     .action((flags: VerifyFlags) => verifyBackup(flags, isJson()));
 
   withTargetFlags(

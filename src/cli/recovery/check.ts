@@ -28,7 +28,11 @@ export function addCheck(program: Command): void {
       'single-node store only: keep what is intact in a damaged log or table, and list the lost keys',
     )
     .addOption(configOption())
-    .addHelpText('after', '\nExample:\n  kvorum check ./data/node-1')
+    .addHelpText(
+      'after',
+      '\nExit status: 0 intact, also after a salvage with a loss; 1 damaged or not checked.\n' +
+        '\nExample:\n  kvorum check ./data/node-1',
+    )
     .action(async (directory: string, flags: ConfigFlag & { salvage?: boolean }) => {
       const lost = flags.salvage === true ? await salvageDirectory(directory, flags) : undefined;
       // Imported lazily, because other commands do not need these modules.

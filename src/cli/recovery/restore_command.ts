@@ -112,7 +112,9 @@ export function addRestore(program: Command, parent = program): void {
       'after',
       '\nIn a new cluster the revision is raised and earlier revisions are compacted, so that clients ' +
         'of the old store never see a revision reused.\nWithout --from, --into-cluster reads the history ' +
-        'that the cluster itself still has.\n\nExamples:\n  kvorum restore backup.db --data ./restored && ' +
+        'that the cluster itself still has.\n--at rejects times before the first write, and times ' +
+        'that a wrong clock has affected.' +
+        '\n\nExamples:\n  kvorum restore backup.db --data ./restored && ' +
         'kvorum serve --data ./restored\n  kvorum restore --from ./archive --at "2h ago" --data ' +
         './restored\n  kvorum restore --into-cluster --prefix app/ --at "10 min ago"',
     )

@@ -20,7 +20,8 @@ export function addSnapshot(program: Command): void {
     .addHelpText(
       'after',
       '\nThe snapshot has every acknowledged write. With authentication enabled, the user ' +
-        'needs the backup action.\n\nExample:\n  kvorum snapshot save backup.snapshot',
+        'needs the backup action.\nA killed command leaves a .part file, which a later run removes ' +
+        'once it is ten minutes old.\n\nExample:\n  kvorum snapshot save backup.snapshot',
     )
     .action((file: string, { stale }: { stale?: boolean }) => {
       const globals = program.opts<GlobalOptions>();

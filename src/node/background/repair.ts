@@ -16,6 +16,10 @@
  *
  * A node that has emptied its tree to make space (snapshot_space.ts) recovers in the same way.
  *
+ * A single node rejects writes that must read a damaged block, and its snapshots fail. It flushes its
+ * memtable when it is quiet or stops, so that the next start need not read the block to replay a write. A key
+ * whose separated value is damaged can be overwritten or deleted, unless the call asks for the old value.
+ *
  * Invariants:
  * - The snapshot is fully verified before use.
  * - Only one repair runs at a time.

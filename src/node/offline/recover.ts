@@ -14,6 +14,9 @@
  * Recovery keeps every log entry, even those that the node did not know to be committed: they may have
  * reached a majority and been acknowledged.
  *
+ * A directory of the `rocksdb` engine gets the built-in tables, so its disk needs space for a second copy of
+ * the data. Otherwise the old files take little space at first, because they share tables with the new store.
+ *
  * Invariants:
  * - No old file is modified or deleted.
  * - After a crash at any point, repeating the call completes the recovery. Until then no node starts from the

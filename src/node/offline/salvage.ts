@@ -8,6 +8,9 @@
  *   and backups may have seen them.
  * - Damaged tables are replaced by what is intact in them (salvage/salvaged_tree.ts).
  *
+ * It needs node.json, an intact manifest, and either a table or the start of the log. It also needs disk
+ * space for the damaged files, for the tables of keys that refer to lost values, and for the logged writes.
+ *
  * Invariants:
  * - It runs only on explicit request, because it gives up acknowledged entries and keys.
  * - It never runs on a member of a multi-node cluster, which would forget its vote.

@@ -8,6 +8,9 @@
  * if a leased key has lost its value, the key and its lease row are deleted, and the lease counts one key
  * fewer.
  *
+ * An older key in a range of lost blocks survives only if the damaged table's filter proves that the table
+ * had no version of it. A missing table has no filter, and may span all keys.
+ *
  * Invariant: all writes of the pass share one new revision. Without a write, the revision does not advance.
  */
 import {
