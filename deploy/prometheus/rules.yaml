@@ -1,7 +1,9 @@
-# Alerts for Kvorum, and the recording rules that they share. docs/operations/alerts.md says for each alert what it means and what to do.
+# Alerts for Kvorum, and the recording rules that they share. docs/operations/monitoring.md explains how to install them.
 #
 # The name of the nodes' scrape job has to contain "kvorum", that of `kvorum backup` "kvorum" and "backup".
 # The labels `cluster`, `namespace` and `job` together name a cluster, whatever other labels its targets have.
+# Alerts about a whole cluster carry only these three labels of its targets.
+# `remedy` has an alert's first steps, and `runbook_url` leads to the part of the manual that treats its cause.
 # `runbook_url` is the page's path in the package: put the address under which your team reads it in front of it.
 groups:
   - name: kvorum-recording
@@ -35,7 +37,8 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no leader: it takes no writes"
           description: No node of {{ $labels.job }} has known a leader for a minute. Most often a majority of the nodes is down or cut off.
-          runbook_url: docs/operations/alerts.md#kvorumnoleader
+          remedy: Run `kvorum status` and start the nodes that are down. If a majority runs, check the network between the peers, and their logs for rejected certificates. If a majority is lost for good, recover from a survivor.
+          runbook_url: docs/operations/troubleshooting.md#no-leader
       - alert: KvorumClusterUnreachable
         # Service discovery drops the target of a pod that is gone: `up` is then absent, not 0.
         # To alert for longer than a day, put the job's name into the last line and uncomment it. The chart does so.
@@ -50,7 +53,8 @@ groups:
         annotations:
           summary: No node of {{ $labels.job }} answers
           description: For five minutes, all targets of {{ $labels.job }} have been down or missing.
-          runbook_url: docs/operations/alerts.md#kvorumclusterunreachable
+          remedy: Run `kvorum status` or `kubectl get pods`, and start the nodes. If they run, check the scrape configuration, its certificates and the network policy. If you removed the job on purpose, silence the alert. It fires for a day, and indefinitely with the chart's service monitor.
+          runbook_url: docs/operations/troubleshooting.md#a-node-is-down
       - alert: KvorumNodeDown
         expr: up{job=~".*kvorum.*", job!~".*backup.*"} == 0
         for: 2m
@@ -59,7 +63,8 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} is down
           description: Prometheus has not reached {{ $labels.instance }} for two minutes.
-          runbook_url: docs/operations/alerts.md#kvorumnodedown
+          remedy: Read the node's log and restart it. Replace the member if its disk is lost or damaged. If `kvorum status` reaches it, check the connection from Prometheus.
+          runbook_url: docs/operations/troubleshooting.md#a-node-is-down
       - alert: KvorumNodeMissing
         expr: |
           max by (cluster, namespace, job) (sum without (role) (kvorum_raft_members))
@@ -71,7 +76,8 @@ groups:
         annotations:
           summary: Prometheus does not watch all {{ $value }} members of {{ $labels.job }}
           description: The cluster has {{ $value }} members, and Prometheus knows fewer targets. A member was never started again, or is missing in the scrape configuration.
-          runbook_url: docs/operations/alerts.md#kvorumnodemissing
+          remedy: Start the missing member, or run `kvorum member remove ID`. If it runs, add it to the scrape configuration.
+          runbook_url: docs/operations/troubleshooting.md#a-node-is-down
       - alert: KvorumNodeCutOff
         expr: |
           kvorum_has_leader == 0
@@ -83,7 +89,8 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} does not reach the leader
           description: "{{ $labels.instance }} runs, but has not known a leader for two minutes, while other nodes have one."
-          runbook_url: docs/operations/alerts.md#kvorumnodecutoff
+          remedy: Check the network between this node and its peers, and its log for rejected certificates.
+          runbook_url: docs/operations/troubleshooting.md#no-leader
       - alert: KvorumManyLeaderChanges
         expr: max by (cluster, namespace, job) (increase(kvorum_raft_leader_changes_total[15m])) >= 4
         for: 5m
@@ -92,7 +99,8 @@ groups:
         annotations:
           summary: The leader of {{ $labels.job }} changes often
           description: The nodes have seen {{ $value | printf "%.0f" }} changes of the leader in 15 minutes. Each one stops writes for a moment.
-          runbook_url: docs/operations/alerts.md#kvorummanyleaderchanges
+          remedy: Look for slow log syncs or long round trips on the Raft dashboard, and for event loop delay, a sign of CPU shortage, on the Capacity dashboard.
+          runbook_url: docs/operations/troubleshooting.md#no-leader
       - alert: KvorumProposalsFailing
         expr: job:kvorum_raft_proposals_failed:ratio_rate5m > 0.01
         for: 10m
@@ -101,7 +109,8 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the writes to {{ $labels.job }} fail"
           description: Commands of clients are not committed, or not in time.
-          runbook_url: docs/operations/alerts.md#kvorumproposalsfailing
+          remedy: Check for a missing or changing leader first, then look up the error codes on the Clients dashboard. A failed write may have been applied, so clients must retry safely.
+          runbook_url: docs/operations/troubleshooting.md#no-leader
       - alert: KvorumAlarm
         expr: max by (cluster, namespace, job, type) (kvorum_alarms) > 0
         labels:
@@ -109,7 +118,8 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has the alarm {{ $labels.type }}: it rejects writes"
           description: The alarm {{ $labels.type }} holds on all nodes until its cause is gone.
-          runbook_url: docs/operations/alerts.md#kvorumalarm
+          remedy: For nospace, free disk space on a majority of the voters, and the alarm clears. For corrupt, run `kvorum hash`, replace the nodes that differ one at a time, then run `kvorum alarm clear`.
+          runbook_url: docs/operations/maintenance.md
       - alert: KvorumImportUnfinished
         expr: max by (cluster, namespace, job) (kvorum_import_unfinished) == 1
         for: 15m
@@ -118,7 +128,8 @@ groups:
         annotations:
           summary: "{{ $labels.job }} rejects writes until its import from etcd is finished"
           description: An import from etcd began over 15 minutes ago. It is still following etcd, or was interrupted.
-          runbook_url: docs/operations/alerts.md#kvorumimportunfinished
+          remedy: If `kvorum import --follow` still runs, finish the move. If it was interrupted, run the same command again. If etcd is gone, run `kvorum import --finish` to keep what has arrived.
+          runbook_url: docs/operations/coming_from_etcd.md
 
   - name: kvorum-node
     rules:
@@ -129,7 +140,8 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} restarts again and again
           description: "{{ $labels.instance }} has restarted {{ $value }} times in an hour."
-          runbook_url: docs/operations/alerts.md#kvorumnoderestarts
+          remedy: Read the end of the node's log. If it ends abruptly, look for an out-of-memory kill (dmesg, OOMKilled) and check the memory limit.
+          runbook_url: docs/operations/troubleshooting.md#a-node-is-down
       - alert: KvorumDiskStalled
         expr: kvorum_disk_stalled == 1
         for: 1m
@@ -138,7 +150,8 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} does not answer
           description: "{{ $labels.instance }} has been waiting for its disk for a minute. The cluster takes writes only while a majority has working disks."
-          runbook_url: docs/operations/alerts.md#kvorumdiskstalled
+          remedy: Check the volume and the kernel's log; the node recovers once the disk answers. If all nodes stall, check their shared storage or lower the load. If the disk is lost, replace the member, because no spare takes over while the node runs.
+          runbook_url: docs/operations/troubleshooting.md#a-slow-node
       - alert: KvorumNodeUnhealthy
         # A share of the time, so that a node that recovers for a moment does not reset the alert.
         expr: avg_over_time(kvorum_healthy[5m]) < 0.5
@@ -148,7 +161,8 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} is not healthy
           description: For five minutes, {{ $labels.instance }} has mostly been full, slow, stalled, damaged or behind.
-          runbook_url: docs/operations/alerts.md#kvorumnodeunhealthy
+          remedy: Run `kvorum status`, and remove the cause that the node's health names.
+          runbook_url: docs/operations/monitoring.md#health
       - alert: KvorumFollowerBehind
         # It lacks what another node had two minutes ago. This needs no report of the node that is behind.
         expr: |
@@ -161,7 +175,8 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} stays behind
           description: For five minutes, {{ $labels.instance }} has lacked writes that are over two minutes old.
-          runbook_url: docs/operations/alerts.md#kvorumfollowerbehind
+          remedy: If `kvorum status` shows a health other than BEHIND, remove that cause first. Check the node's disk and its link to the leader. After long downtime, a large snapshot may take this long.
+          runbook_url: docs/operations/troubleshooting.md#a-slow-node
       - alert: KvorumFsyncSlow
         expr: instance:kvorum_log_fsync_duration_seconds:p99_rate5m > 0.5
         for: 10m
@@ -170,7 +185,8 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is slow
           description: One of a hundred syncs of the log takes {{ $value | humanizeDuration }} or longer. Every write waits for a sync.
-          runbook_url: docs/operations/alerts.md#kvorumfsyncslow
+          remedy: Move other workloads off the disk, or choose a volume with more IOPS. An SSD syncs in under 10 ms.
+          runbook_url: docs/operations/troubleshooting.md#a-slow-node
       - alert: KvorumApplyBacklog
         expr: min_over_time(kvorum_apply_backlog_bytes[5m]) > 16 * 1024 * 1024
         for: 5m
@@ -179,7 +195,8 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} applies writes too slowly
           description: "{{ $value | humanize1024 }}B of committed entries wait to be applied on {{ $labels.instance }}. Its reads wait for them."
-          runbook_url: docs/operations/alerts.md#kvorumapplybacklog
+          remedy: Compare the node's CPU and disk with the others on the Capacity dashboard. After long downtime, a backlog is normal for a few minutes.
+          runbook_url: docs/operations/troubleshooting.md#a-slow-node
       - alert: KvorumWritesThrottled
         expr: |
           count_over_time(kvorum_storage_write_limit_bytes_per_second[15m])
@@ -192,7 +209,8 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} slows writes down
           description: For {{ $value | humanizePercentage }} of the last 15 minutes, flushes or compaction of {{ $labels.instance }} were behind.
-          runbook_url: docs/operations/alerts.md#kvorumwritesthrottled
+          remedy: Let a bulk load finish. Under normal load the disk is too slow; see the Storage dashboard. Raise `storage.compactionRateBytes` if it is set.
+          runbook_url: docs/operations/troubleshooting.md#a-slow-node
       - alert: KvorumTablesDamaged
         expr: kvorum_storage_damaged_tables > 0
         for: 15m
@@ -201,7 +219,8 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} has damaged files
           description: "{{ $labels.instance }} has met damage in {{ $value }} of its tables, and could not repair it from other nodes for 15 minutes."
-          runbook_url: docs/operations/alerts.md#kvorumtablesdamaged
+          remedy: Check that the node reaches its peers, and whether `kvorum status` says that it lacks space for a snapshot. Salvage or restore a single node. If damage recurs, check the disk and replace the member.
+          runbook_url: docs/operations/troubleshooting.md#damaged-files
       - alert: KvorumClockOffset
         expr: abs(kvorum_clock_offset_seconds) > 2
         for: 10m
@@ -210,7 +229,8 @@ groups:
         annotations:
           summary: The clocks of {{ $labels.instance }} differ by {{ $value | humanizeDuration }}
           description: The store clock differs from the wall clock, so {{ $labels.instance }} rejects reads and restores at a time.
-          runbook_url: docs/operations/alerts.md#kvorumclockoffset
+          remedy: Check time synchronization on this machine, or on the leader if several nodes alert. If all clocks are correct, use revisions instead of times until the store clock converges.
+          runbook_url: docs/operations/maintenance.md
 
   - name: kvorum-disk
     rules:
@@ -226,7 +246,8 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is nearly full
           description: When the free space is used up, {{ $labels.instance }} takes deletes only.
-          runbook_url: docs/operations/alerts.md#kvorumdisknearlyfull
+          remedy: Enlarge the disk, remove other programs' files, or delete keys and run `kvorum reclaim`, which drops all history.
+          runbook_url: docs/operations/troubleshooting.md#a-full-disk
       - alert: KvorumDiskReserveInUse
         expr: kvorum_disk_reserve_in_use == 1
         labels:
@@ -234,7 +255,8 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is full
           description: "{{ $labels.instance }} uses the space that it keeps for a full disk, and takes deletes only."
-          runbook_url: docs/operations/alerts.md#kvorumdiskreserveinuse
+          remedy: Enlarge the disk, remove other programs' files, or delete keys. Writes resume without a restart.
+          runbook_url: docs/operations/troubleshooting.md#a-full-disk
 
   - name: kvorum-queues
     rules:
@@ -246,7 +268,8 @@ groups:
         annotations:
           summary: A job or scheduled run of the queue {{ $labels.queue }} in {{ $labels.job }} has waited for {{ $value | humanizeDuration }}
           description: The queue {{ $labels.queue }} has no workers, or too few for its jobs. Its schedules fire only while a worker asks for jobs.
-          runbook_url: docs/operations/alerts.md#kvorumqueuestalled
+          remedy: Run `kvorum queue list`. If no job is active, start the workers or read their errors; `kvorum queue schedules NAME` shows overdue schedules. Otherwise add workers or concurrency, look for a limit with `kvorum queue rules NAME`, and set `timeoutMs` if handlers hang. Raise the threshold if jobs of a low priority are meant to wait.
+          runbook_url: docs/operations/troubleshooting.md#queues
 
   - name: kvorum-backup
     rules:
@@ -258,7 +281,8 @@ groups:
         annotations:
           summary: The backup of {{ $labels.job }} is {{ $value | humanizeDuration }} behind
           description: Writes of that time are lost if the whole cluster is lost now.
-          runbook_url: docs/operations/alerts.md#kvorumbackupbehind
+          remedy: Read the archiver's log, and check the address, credentials and free space of its destination.
+          runbook_url: docs/operations/backup_and_restore.md#checking-the-backup
       - alert: KvorumBackupFailing
         # Without a lag: one that has not archived anything yet has none.
         expr: kvorum_backup_failing == 1 unless kvorum_backup_lag_seconds > 300
@@ -268,7 +292,8 @@ groups:
         annotations:
           summary: The backup of {{ $labels.job }} has a problem
           description: "`kvorum backup` on {{ $labels.instance }} has had a problem for ten minutes. Its log says which."
-          runbook_url: docs/operations/alerts.md#kvorumbackupfailing
+          remedy: Read the archiver's log, and check the address, credentials and free space of its destination.
+          runbook_url: docs/operations/backup_and_restore.md#checking-the-backup
       - alert: KvorumBackupStopped
         # The second part and the last line work as in KvorumClusterUnreachable.
         expr: |
@@ -286,7 +311,8 @@ groups:
         annotations:
           summary: Nothing backs up {{ $labels.job }}
           description: No `kvorum backup` has been at work for five minutes.
-          runbook_url: docs/operations/alerts.md#kvorumbackupstopped
+          remedy: Restart `kvorum backup start`, with `--metrics-listen`. A missing scrape target counts as stopped, so silence the alert if you removed the job on purpose.
+          runbook_url: docs/operations/backup_and_restore.md#continuous-backup
       - alert: KvorumBackupDamaged
         # The second part is for damage that a new archiver finds before its first scrape.
         expr: |
@@ -298,7 +324,8 @@ groups:
         annotations:
           summary: The backup of {{ $labels.job }} has lost an object
           description: In the last hour, the archiver on {{ $labels.instance }} found an object of the archive damaged or missing.
-          runbook_url: docs/operations/alerts.md#kvorumbackupdamaged
+          remedy: Run `kvorum backup verify` to see what is affected. Look for a failing disk, a lifecycle rule or another program that deletes objects.
+          runbook_url: docs/operations/backup_and_restore.md#gaps-and-damage
       - alert: KvorumBackupGap
         # A gap stays until retention removes it, so only a new one alerts.
         expr: |
@@ -311,7 +338,8 @@ groups:
         annotations:
           summary: The backup of {{ $labels.job }} has a new gap
           description: The moments within the gap cannot be restored. `kvorum backup status` lists them.
-          runbook_url: docs/operations/alerts.md#kvorumbackupgap
+          remedy: If the archiver or its destination was down too long, raise `backup.retainLogBytes` or run a second archiver. Otherwise run `kvorum backup verify` to find lost objects.
+          runbook_url: docs/operations/backup_and_restore.md#gaps-and-damage
 
   - name: kvorum-security
     rules:
@@ -322,7 +350,8 @@ groups:
         annotations:
           summary: The certificate of {{ $labels.instance }} for {{ $labels.use }} expires in {{ $value | humanizeDuration }}
           description: When it has expired, {{ $labels.use }} no longer connect to {{ $labels.instance }}.
-          runbook_url: docs/operations/alerts.md#kvorumcertificateexpiring
+          remedy: Replace the certificate, CA certificate or revocation list that the node's log names once a day. No restart is needed. Lower the threshold if your certificates last less than two weeks.
+          runbook_url: docs/operations/troubleshooting.md#tls-and-authentication
       - alert: KvorumAuditLogFailing
         expr: kvorum_audit_failing == 1
         for: 1m
@@ -331,4 +360,5 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} cannot write its audit log
           description: Calls are rejected or missing in the audit log, as `audit` in the settings says.
-          runbook_url: docs/operations/alerts.md#kvorumauditlogfailing
+          remedy: Check the free space and permissions of `audit.directory`. Until then, calls fail if `audit.required` is set, and go unrecorded otherwise.
+          runbook_url: docs/operations/troubleshooting.md#tls-and-authentication

@@ -101,7 +101,7 @@ metrics:
   prometheusRule:
     enabled: false
     labels: {}
-    # Stands before docs/operations/monitoring.md#..., where each alert is explained: https://wiki.example.com/kvorum/
+    # Stands before each alert's runbook_url, which is a path in the manual: https://wiki.example.com/kvorum/
     runbookPrefix: ""
 
 # A continuous backup: `kvorum backup start`.

@@ -268,7 +268,7 @@ test('the Helm chart includes the Prometheus alerts and the job name that they s
     assert.match(JSON.stringify(groups), `\\nor on (job) absent(up{job=\\"${job}\\"})`);
   assert.match(
     JSON.stringify(groups),
-    /"runbook_url":"https:\/\/wiki\/docs\/operations\/alerts.md#kvorumnoleader"/,
+    /"runbook_url":"https:\/\/wiki\/docs\/operations\/troubleshooting.md#no-leader"/,
   );
 });
 

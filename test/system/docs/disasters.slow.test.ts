@@ -1,15 +1,17 @@
 /**
- * Reproduces each disaster in docs/operations/disaster_recovery.md on fresh nodes, and recovers with the
- * page's commands.
+ * Runs the commands of docs/operations/backup_and_restore.md. It reproduces each disaster on fresh nodes, and
+ * recovers with the page's commands.
  */
+// needs: openssl
 // waits: for nodes to start and to elect
 import * as assert from 'uvu/assert';
+import { requireBinaries } from '../../support/binaries.ts';
 import { killAll } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 import { type Block, blocksOf, textOf } from './blocks.ts';
 import { type PageSetting, runPage, skipUnlessPagesRun } from './page_shell.ts';
 
-const PAGE = 'docs/operations/disaster_recovery.md';
+const PAGE = 'docs/operations/backup_and_restore.md';
 
 /** Returns the shell blocks in the section with this heading. */
 function blocksBelow(heading: string): Block[] {
@@ -27,7 +29,12 @@ is() { local found; found=$(kvorum get "$1" --timeout 20s || true); [ "$found" =
 kill_hard() { kill -9 "$(cat "$1.pid")"; while kill -0 "$(cat "$1.pid")" 2> /dev/null; do sleep 0.05; done; }
 `;
 
-const DISASTERS: Readonly<Record<string, PageSetting>> = {
+const SECTIONS: Readonly<Record<string, PageSetting>> = {
+  Snapshots: { before: ['kvorum serve --data ./one'], after: '[ -s backup.snap ]' },
+  'Continuous backup': {
+    before: ['kvorum serve --data ./one; mkdir backup bucket'],
+    replace: { '/mnt/backup': './backup', 's3://my-bucket': './bucket' },
+  },
   'A wrong delete': {
     // The cluster records time with a resolution of one second.
     before: [
@@ -46,7 +53,7 @@ const DISASTERS: Readonly<Record<string, PageSetting>> = {
       founders 1 2 3; export KVORUM_ENDPOINTS=10.0.0.1:7400; kvorum put order paid --timeout 20s
       kill_hard 2; rm -r data-2`,
     ],
-    after: 'export KVORUM_ENDPOINTS=127.0.0.1:7400; is order paid; kvorum member list | grep -q "^4 "',
+    after: 'export KVORUM_ENDPOINTS=10.0.0.2:7400; is order paid; kvorum member list | grep -q "^4 "',
   },
   'A majority is lost': {
     before: [
@@ -66,16 +73,25 @@ const DISASTERS: Readonly<Record<string, PageSetting>> = {
       kvorum put order paid
       until kvorum backup status --to ./backup/kvorum | grep -q "(revision 3)"; do :; done
       stop archiver; kill_hard one; rm -r one`,
-      'is order paid; kvorum snapshot save backup.snap; stop restored',
+      `kvorum serve --data ./restored; is order paid; kvorum snapshot save backup.snap
+      stop restored; rm -r restored`,
     ],
     replace: { '/mnt/backup': './backup' },
-    after: 'kvorum serve --data ./from-file; is order paid',
+    after: `export KVORUM_ENDPOINTS=10.0.0.2:7400; is order paid; kvorum put order sent
+      kvorum member list | grep -q "10.0.0.1:7400"`,
   },
 };
 
-for (const [heading, setting] of Object.entries(DISASTERS))
+test('every command of the page is in a section that runs', () => {
+  assert.equal(
+    Object.keys(SECTIONS).flatMap(blocksBelow),
+    blocksOf(PAGE).filter(({ language }) => language === 'sh'),
+  );
+});
+
+for (const [heading, setting] of Object.entries(SECTIONS))
   test(heading, () => runPage(`${PAGE}, ${heading}`, blocksBelow(heading), setting));
 
 test.after(killAll);
 
-if (!(await skipUnlessPagesRun())) test.run();
+if (requireBinaries(['openssl']) !== undefined && !(await skipUnlessPagesRun())) test.run();

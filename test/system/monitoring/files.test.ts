@@ -1,6 +1,6 @@
 /**
  * Checks that the Grafana and Prometheus files match the generator's output, are portable, and use only
- * existing metrics. Each alert must have a section in the docs.
+ * existing metrics. Each alert must have a remedy and a link into the manual.
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,6 +10,7 @@ import { dashboardFiles } from '../../../deploy/grafana/source/all_dashboards.ts
 import { backupMetrics } from '../../../src/cli/backup/backup_metrics.ts';
 import { test } from '../../support/suite.ts';
 import { textOf } from '../docs/blocks.ts';
+import { isBroken } from '../docs/links.ts';
 import { GRAFANA_FOLDER, PROMETHEUS_FOLDER } from './deploy_files.ts';
 
 interface Panel {
@@ -112,18 +113,22 @@ test('dashboards and alert rules use only documented metrics', () => {
   assert.equal(unknown, []);
 });
 
-test('every alert has a description and a runbook section', () => {
-  const sections = [
-    ...textOf('docs/operations/alerts.md').matchAll(/^### (\w+)\n\n(\*\*Critical\.\*\*\n)?/gm),
-  ].map(([, name, critical]) => `${name} ${critical === undefined ? 'warning' : 'critical'}`);
-  assert.equal(
-    alerts.map(({ alert, labels }) => `${alert} ${labels.severity}`),
-    sections,
-  );
+test('every alert has a description, a remedy and a link into the manual', () => {
   for (const { alert, annotations } of alerts) {
-    assert.equal(Object.keys(annotations), ['summary', 'description', 'runbook_url'], alert);
-    assert.is(annotations['runbook_url'], `docs/operations/alerts.md#${alert!.toLowerCase()}`);
+    assert.equal(Object.keys(annotations), ['summary', 'description', 'remedy', 'runbook_url'], alert);
+    const link = annotations['runbook_url']!;
+    assert.match(link, /^docs\/operations\/\w+\.md(#[\w-]+)?$/, alert);
+    assert.not.ok(isBroken(link), `${alert}: ${link}`);
   }
+});
+
+test('the manual lists the critical alerts, and all others are warnings', () => {
+  const line = /^A `critical` alert .*/m.exec(textOf('docs/operations/monitoring.md'))![0];
+  assert.equal(
+    alerts.filter(({ labels }) => labels.severity === 'critical').map(({ alert }) => alert),
+    line.match(/Kvorum\w+/g),
+  );
+  for (const { alert, labels } of alerts) assert.match(labels.severity, /^(critical|warning)$/, alert);
 });
 
 test.run();
