@@ -1,6 +1,8 @@
 /**
  * Runs the lock and election recipes on the node, on behalf of a client. It provides the recipe store and a
  * lease, and waits as long as the client does.
+ *
+ * Kvorum's own client runs the recipes itself, so it does not count towards `MAX_CONTENDERS`.
  */
 
 import { LeaseKeeper } from '../client/locks/lease_keeper.ts';

@@ -89,7 +89,18 @@ Issue a separate certificate for a node or a user:
     .option('--name <name>', 'name used in the file names (default: the id, or the first host)')
     .option('--cluster <name>', 'cluster name (default: the one given to `certs init`)')
     .option('--days <n>', 'validity in days (default 365)')
-    .addHelpText('after', '\nExample:\n  kvorum certs node --id 1 --host db1.example.com,10.0.0.1')
+    .addHelpText(
+      'after',
+      `
+\`serve --certs-dir\` considers the certificates that match its advertised host,
+or all if none does. It prefers one with its id, then one without an id, then the
+shared one. The shared key can act as any node on its hosts, so remove it from
+machines that have their own certificate. To move a node whose certificate has no
+id, list both hosts, or run \`kvorum member update\` first.
+
+Example:
+  kvorum certs node --id 1 --host db1.example.com,10.0.0.1`,
+    )
     .action(async (flags: Flags & { id?: string; host?: string; name?: string; cluster?: string }) => {
       const { names, ...made } = await (await loadFolderModule()).issueForNode(folderOf(flags), {
         id: flags.id === undefined ? undefined : positiveInteger('--id', flags.id),
@@ -114,7 +125,18 @@ Issue a separate certificate for a node or a user:
   withDirectory(certs.command('revoke'))
     .description('add certificates to the revocation list, revoked.pem')
     .argument('[file...]', 'certificate files; if omitted, reissue the current list')
-    .addHelpText('after', '\nExample:\n  kvorum certs revoke certs/client-ann.pem')
+    .addHelpText(
+      'after',
+      `
+Run one revoke at a time, because concurrent runs can overwrite each other.
+A node with --certs-dir does not start without the list, and a running one keeps
+its last list if the file disappears. A client that has the list beside ca.pem
+rejects revoked nodes. A revoked client of HTTP/2, such as etcdctl, sees only a
+failed connection; the node's log has the reason.
+
+Example:
+  kvorum certs revoke certs/client-ann.pem`,
+    )
     .action(async (files: string[], flags: Flags) => {
       const { list, count, certificates } = await (await loadFolderModule()).revoke(folderOf(flags), files);
       if (isJson()) return printJson({ list, revoked: count, certificates });

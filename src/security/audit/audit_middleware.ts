@@ -7,6 +7,11 @@
  * keep-alives are only counted, and the count is recorded once a minute. A continuous copy of the log
  * is recorded when it starts and then once a minute.
  *
+ * A node's own status, probes, metrics, peer traffic and a replica's local reads are never recorded. A
+ * password that was mistakenly entered as a user name is. A reclaim appears as `reclaim`, and then about once
+ * a second as `reclaimMember`. While a required log cannot be written, backups pause, and unaudited reads
+ * continue.
+ *
  * Invariants:
  * - Nothing is allocated for a call that is not recorded.
  * - Only names and keys are read from a request (described_call.ts).

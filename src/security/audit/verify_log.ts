@@ -2,6 +2,11 @@
  * Verifies an audit log. Detects changed, removed, reordered and truncated records, and reports the intact
  * ranges.
  *
+ * Anyone who can write the files can recompute the hashes, so only signatures prove anything, and only
+ * against those who cannot read the private key. With a key, records from before the node began to sign count
+ * as unsigned: begin in a new directory. A replaced key file signs from the next signature on, so pass every
+ * key.
+ *
  * Invariants:
  * - The log is streamed in a single pass.
  * - After a problem, verification resumes from the next parseable record, so one modification is reported

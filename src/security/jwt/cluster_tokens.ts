@@ -5,6 +5,10 @@
  *
  *     claims := username revision exp [generation]
  *
+ * Tokens that etcd issued with the same keys work too. They have no `generation`, so a password change, a
+ * logout and `auth rotate` do not end them. Removing their public key does, and it also ends the connections
+ * and watches that were opened with them.
+ *
  * Invariants:
  * - Every configured public key, including the signing key's, is accepted, so old and new keys can overlap
  *   during a rotation.
