@@ -190,7 +190,7 @@ const LAYERS: Record<string, (store: Store) => Calls> = {
   },
 };
 
-const page = readFileSync(new URL('../../../../docs/security/authentication.md', import.meta.url), 'utf8');
+const page = readFileSync(new URL('../../../../docs/operations/security.md', import.meta.url), 'utf8');
 const rows = page
   .split('### ')
   .find((section) => section.startsWith('Rights of the layers'))!

@@ -1,7 +1,7 @@
 /**
- * Runs the commands of docs/security/authentication.md, and checks that the clusters they start are secure.
+ * Runs the commands of docs/operations/security.md, and checks that the clusters they start are secure.
  */
-// needs: etcdctl, curl
+// needs: etcdctl, curl, jq, openssl
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
@@ -20,11 +20,14 @@ import {
   UNMEASURED_MAIN,
 } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
-import { blocksOf } from './blocks.ts';
+import { type Block, blocksOf } from './blocks.ts';
 import { runPage, skipUnlessPagesRun } from './page_shell.ts';
 
-const PAGE = 'docs/security/authentication.md';
+const PAGE = 'docs/operations/security.md';
 const [first, ...others] = blocksOf(PAGE).filter(({ language }) => language === 'sh');
+const [start, join, users, jwt, revoke, newCa, audit, password, rotate, ...unwalked] = others;
+/** Steps that the page gives in prose, or not at all. */
+const steps = (text: string): Block => ({ ...first!, text });
 const commands = first!.text
   .trim()
   .split('\n')
@@ -117,13 +120,68 @@ test('local --secure fails and leaves the data usable when root would be unable 
 
 test('the documented multi-machine setup enforces permissions and certificate revocation', async () => {
   if (await skipUnlessPagesRun()) return;
-  await runPage(PAGE, others, {
+  await runPage(PAGE, [start!, join!, users!, revoke!, audit!], {
     before: ['', '', '', 'kvorum put other x --user ann 2>&1 | grep PERMISSION_DENIED'],
     after: `for _ in $(seq 50); do kvorum get app/colour --user ann 2> refusal || break; sleep 0.1; done
 grep CERT_REVOKED refusal
 kvorum member list | grep 10.0.0.2:7401`,
   });
 });
+
+test('the steps after a theft end the certificate, the password and the tokens', async () => {
+  if (requireBinaries(['curl', 'jq', 'openssl']) === undefined || (await skipUnlessPagesRun())) return;
+  await runPage(PAGE, [revoke!, password!, rotate!], {
+    before: [
+      `kvorum certs init --host 127.0.0.1; kvorum certs client ann; kvorum certs client bob
+export KVORUM_CERTS_DIR=certs
+KVORUM_AUTH_TOKEN=simple kvorum serve --data ./one --client-cert-auth optional
+kvorum auth enable --add-root; kvorum user add ann --password-stdin; kvorum user add bob --password-stdin
+rest() { curl -s --cacert certs/ca.pem "https://HOST:PORT/v1/$@"; }
+status() { rest "$@" -o /dev/null -w '%{http_code}' || true; }
+token=$(rest login -X POST -u bob:secret | jq -er .token)
+certificate='--cert certs/client-ann.pem --key certs/client-ann-key.pem'
+[ "$(status users/ann $certificate)" = 200 ]`,
+      '[ "$(status users/ann -u ann:secret)" = 200 ]',
+      '[ "$(status users/bob -H "Authorization: Bearer $token")" = 200 ]',
+    ],
+    after: `[ "$(status users/bob -H "Authorization: Bearer $token")" = 401 ]
+[ "$(status users/ann -u "ann:$(cat new-password)")" = 200 ]
+[ "$(status users/ann -u ann:secret)" = 401 ]
+for _ in $(seq 100); do [ "$(status users/ann $certificate)" = 200 ] || break; sleep 0.1; done
+[ "$(status users/ann $certificate)" != 200 ]
+kvorum audit show one/audit | grep authRotate`,
+  });
+});
+
+test('a node starts with the documented keys for JWTs', async () => {
+  if (requireBinaries(['openssl']) === undefined || (await skipUnlessPagesRun())) return;
+  await runPage(PAGE, [jwt!], { after: 'kvorum put colour blue' });
+});
+
+test('issues, shows and revokes certificates, and bundles a new CA with the old one', async () => {
+  if (await skipUnlessPagesRun()) return;
+  const issue = steps(`kvorum certs init --cluster main
+kvorum certs node --id 1 --host db1.example.com,10.0.0.1
+kvorum certs node --name shared --host 10.0.0.1
+kvorum certs client ann
+kvorum certs show certs/ca.pem certs/node-1.pem certs/client-ann.pem`);
+  await runPage(PAGE, [issue, revoke!, newCa!]);
+});
+
+test('a node without --certs-dir signs its audit log with a key from OpenSSL', async () => {
+  if (requireBinaries(['openssl']) === undefined || (await skipUnlessPagesRun())) return;
+  await runPage(PAGE, [
+    steps(`openssl genpkey -algorithm ed25519 -out audit.key
+openssl pkey -in audit.key -pubout -out audit.pub
+KVORUM_AUDIT_SIGN_KEY_FILE=audit.key kvorum serve --data ./one --audit-dir ./audit
+kvorum put colour blue
+kvorum audit show ./audit --since 1h
+kvorum audit show ./audit --denied --user ann
+kvorum audit verify ./audit --key audit.pub --head "$(kvorum audit head ./audit)"`),
+  ]);
+});
+
+test('walks every block of commands on the page', () => assert.equal(unwalked, []));
 
 test.after(killAll);
 test.run();
