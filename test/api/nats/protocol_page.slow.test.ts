@@ -16,7 +16,7 @@ import { test } from '../../support/suite.ts';
 import { blocksOf, ROOT, textOf } from '../../system/docs/blocks.ts';
 import { NatsLab } from './nats_lab.ts';
 
-const PAGE = 'docs/internals/formats/nats_protocol.md';
+const PAGE = 'docs/reference/nats_protocol.md';
 const REFERENCE = 'docs/reference/nats.md';
 const binaries = requireBinaries(['nats-server']);
 
@@ -38,7 +38,7 @@ test('the NATS protocol docs list exactly the calls that exist', () => {
 if (binaries !== undefined) {
   test('the example NATS client runs with the documented permissions', async () => {
     const [example] = blocksOf(REFERENCE);
-    const permissions = blocksOf(PAGE).find(({ language }) => language === '');
+    const permissions = blocksOf(PAGE).find(({ language }) => language === 'text');
     const user = { user: 'node-1', password: 'node-password' };
     const lab = await NatsLab.start(binaries['nats-server'], { nats: user }, permissions!.text, {
       user: 'app',

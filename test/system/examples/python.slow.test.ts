@@ -51,7 +51,7 @@ if (binaries !== undefined) {
     ]));
 
   test("runs the first client of the protocol's page", async () => {
-    const [block] = blocksOf('docs/internals/formats/tcp_protocol.md');
+    const [block] = blocksOf('docs/reference/binary_protocol.md');
     assert.match(block!.text, '7400');
     const program = block!.text.replace('7400', String(parseAddress(cluster.endpoint(1)).port));
     assert.match((await python(['-c', program])).at(-1)!, /^0x81 .*greeting\\x05hello/);

@@ -63,7 +63,7 @@ test("the README's line installs the packed file without a compiler, and keeps o
   );
 });
 
-test('packs every file that the packed manual links to, and no store of an example', async () => {
+test('packs every file that the packed manual links to, but no internals and no store of an example', async () => {
   const clone = builtClone();
   for (const name of [
     'docs',
@@ -79,6 +79,11 @@ test('packs every file that the packed manual links to, and no store of an examp
     name.endsWith('.md'),
   );
   assert.ok(pages.includes('docs/README.md'));
+  assert.ok(pages.includes('docs/reference/binary_protocol.md'));
+  assert.equal(
+    pages.filter((page) => /^docs\/internals\/|^CONTRIBUTING/.test(page)),
+    [],
+  );
   assert.equal(
     pages.flatMap((page) => linksOf(page, packed).filter((target) => isBroken(target, packed))),
     [],
