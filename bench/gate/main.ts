@@ -1,6 +1,16 @@
 /**
  * `npm run gate`: counts what an operation costs in this version and in the commit that reference.json names,
  * and fails if this version costs more. See USAGE, and docs/internals/benchmarking.md for the method.
+ *
+ * - Each count is the lowest of nine windows of equal work, after a warm-up. The others include code that V8
+ *   has deoptimized.
+ * - V8 optimizes early and skips its middle tier, so that the windows run the code of a long-lived process.
+ * - The three nodes and their client share one process, and are counted together.
+ * - The gate fails if it does not find a planted loss: an embedded put with a tenth more work.
+ * - A miss in a fragmented block cache may take 1.25 times the instructions of one without fragments. The
+ *   reference has no part in that, so a fault that both versions share still fails.
+ * - The group `disk` needs no valgrind, but a git revision to compare with, not a release.
+ * - If a shallow clone lacks the reference, the gate compares with HEAD, and so finds no committed loss.
  */
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';

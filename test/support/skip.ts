@@ -1,6 +1,14 @@
 /**
  * The one way to leave out a test that this machine cannot run. The runner counts each line that `skip`
  * prints as a skip, lists it above the totals, and fails on it under `--no-skips`.
+ *
+ * macOS has no /proc, no /dev/full, and only one loopback address. To run the quick tests on Linux with one
+ * loopback address and as the user `nobody`, who needs access to the clone and `node`, run this as root:
+ *
+ *     install -d -o nobody build/mutants   # the only part of the clone that they write to
+ *     unshare --net sh -c 'ip link set lo up && ip address del 127.0.0.1/8 dev lo &&
+ *       ip address add 127.0.0.1/32 dev lo && HOME=/nonexistent setpriv --reuid nobody --regid nogroup \
+ *       --clear-groups node build/test/support/runner/main.js --quick'
  */
 import { once } from 'node:events';
 import { createServer } from 'node:net';

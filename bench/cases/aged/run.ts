@@ -1,6 +1,11 @@
 /**
  * The `aged` group: a large store that has been used (phases.ts), beside LMDB.
  *
+ * One caller works without fsync, and a smaller store gets fewer reads in proportion. Batches, scans and
+ * counts give their rate and processor time for a key, and their percentiles for a call. Processor time
+ * covers all threads. Memory is the resident size at the end of a phase; on Linux it excludes mapped files,
+ * so neither system is charged for the page cache.
+ *
  * Invariant: one system at a time has a process and data. If they took turns at the phases, Kvorum would
  * merge in its peer's time, and they would compete for the page cache.
  */

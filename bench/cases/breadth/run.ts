@@ -1,4 +1,15 @@
-/** Times the features through each interface beside a peer (suites.ts), and lists the weakest ratio first. */
+/**
+ * Times the features through each interface beside a peer (suites.ts), and lists the weakest ratio first.
+ *
+ * - Each side has its own client process, so processor time and memory are given for servers and client
+ *   apart. A section's rows share those processes, so a row's memory includes what earlier ones left; `--row`
+ *   shows one alone.
+ * - The two sides of a row share the seconds of a round. A call of over a second gets no warm-up.
+ * - Every store syncs its writes, except NATS KV.
+ * - SQLite is the `sqlite3` program, so each call of a collection's peer includes a round trip through a
+ *   pipe.
+ * - `--scale` multiplies the sizes, up to the product's limits, for sizes that nobody has tuned to.
+ */
 import { once } from 'node:events';
 import { mkdtempSync } from 'node:fs';
 import { dirname, join } from 'node:path';

@@ -1,6 +1,13 @@
 /**
  * The microbenchmarks, timed by mitata: the WebAssembly structures beside JavaScript, the transports, and the
  * log. The two sides of a structure take turns, and the median round is reported.
+ *
+ * - A round's figure is the mean of mitata's samples after a warm-up, so it includes garbage collection.
+ * - A put or insert fills an empty structure, and includes the sorting that the memtable defers. The memtable
+ *   reuses its memory, as in the engine.
+ * - Both bloom filters have ten bits a key, and their rates of false positives are printed.
+ * - Measure `crc32` with a Node that has its own zlib, as those from nodejs.org do. conda-forge's links a
+ *   slower one, which flatters Kvorum.
  */
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';

@@ -2,6 +2,10 @@
  * The `steady` group: writes that are held past flushes and merges. It compares this build with an earlier
  * release, with RocksDB and with etcd.
  *
+ * 256 callers put to random keys, and the last half of the time is reported. RocksDB gets group commit. With
+ * three nodes, bytes, processor time and memory are the sums of the nodes, without the client. In
+ * `fixed-rate`, calls leave on time whatever the answers do, and a wait counts from the planned time.
+ *
  * Invariant: while a load is held, no other system runs or has data, because the block device counts the
  * writes of all. A system that fails makes the run fail, after all others are measured.
  */

@@ -3,6 +3,18 @@
  * has changed (docs/internals/testing.md). A pass is found by a key, which is what is known before a run. It
  * holds while the inputs that its processes were seen to read are the same.
  *
+ * A pass depends on:
+ * - the content of every file that was read, the absence of those that were looked for, and the names in each
+ *   listed directory; for a quick file, also on what the files before it in its process have read
+ * - npm's list of installed packages, and the runner's own modules
+ * - each other program's executable, its place on the PATH, and the project's files that its arguments name
+ * - the variables `KVORUM_*`, those of Node, and any that a loaded module of the project names
+ * - the versions of Node and the kernel, the processors, the memory and the user
+ *
+ * Temporary directories, /proc, /sys, /dev, the network and the system's libraries do not count. A pass
+ * expires after a week, and none is remembered on Windows. The memory is safe to delete, and checkouts and
+ * concurrent runners can share it.
+ *
  * Invariants:
  * - A pass is stored only if no test was skipped, all inputs are known, and none has changed since the run
  *   began.

@@ -1,4 +1,15 @@
-/** The test files: which exist, which run when, how long each takes, and which share a process. */
+/**
+ * The test files: which exist, which run when, how long each takes, and which share a process.
+ *
+ * A comment at the start of a line changes how a file runs:
+ * - `// alone: REASON` gives a quick file a process of its own.
+ * - `// last: REASON` runs a file after all others have ended.
+ * - `// waits: REASON` marks a slow file that is mostly idle, so that it runs beside others.
+ * - `// needs: PROGRAM` names a program to install. Only a file that needs level-rocksdb can load it.
+ *
+ * The longest files start first, by the durations that `--record` saves in seconds.json, or else by an
+ * estimate. A file that runs many `kvorum` commands calls `reuseCommandProcess()`, to load the program once.
+ */
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';

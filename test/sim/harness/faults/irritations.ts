@@ -5,6 +5,10 @@
  * - no call that has the default timeout, and no watch
  * - at most one election, and no node its readiness beyond that election
  *
+ * The calls and watches of a node that is being restarted are exempt. Only `blocked`, `throttled` and `quota`
+ * may make a node SLOW. When all nodes are busy, a job stays below half an election timeout, because a longer
+ * one is a pause that may cost an election of its own.
+ *
  * Invariant: the nodes run with the default limits here, because lowered ones refuse calls by design.
  */
 import { NodeLifecycle } from '../../../../src/api/probes/node_lifecycle.ts';

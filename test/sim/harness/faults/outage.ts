@@ -5,6 +5,9 @@
  * The minority usually includes the leader. The majority may lose power, and its disks may hold only twice
  * the data while one of its members needs a snapshot.
  *
+ * Only `upgrade finish` may instead name an absent member, while the newest feature level is not active. A
+ * run with `--kinds` or with settings of its own has no outage.
+ *
  * Invariants:
  * - The outage begins after the history has been checked, so it changes nothing earlier in a run.
  * - The invariant checks stay on. No operator restarts or repairs a node.

@@ -3,6 +3,11 @@
  * judged. After `GRACE_MS`, each kind of call must be about as fast as before (invariants/latency_bound.ts),
  * and a node that is clearly at fault must say so. Once the fault is lifted, all must be well again.
  *
+ * Factors are drawn log-uniformly. One below 100, or 200 for a link, is tolerated: each step of a call may
+ * then take that many milliseconds more. Calls that ask every member, such as `hash`, have no bound. With
+ * `allDisks`, the only check is that the leader stays. With `snapshot`, the snapshot must arrive in about the
+ * time that its link needs, and be sent about once.
+ *
  * Invariants:
  * - The slowdown begins after the history has been checked, and draws from a random stream of its own.
  * - Another client writes all the time, because a node cannot know that an unused disk is slow.

@@ -3,6 +3,9 @@
  * rate_check.ts, result_check.ts and log_check.ts. Two processes at a time run a worker and the log's
  * consumer, and crash or close at random.
  *
+ * The checks compare with the commits that the nodes apply (commit_history.ts), and the log never expires.
+ * The queues' last checks are left out if a node's lowered limits refuse their calls.
+ *
  * Invariants:
  * - Nothing else writes a key under `PREFIX`.
  * - The queue's rules are stored before its first job, and never change.
