@@ -1,6 +1,6 @@
 /**
  * Connects peers through a NATS server, so that no node has to listen on a port.
- * docs/internals/formats/nats_protocol.md describes subjects and packets.
+ * docs/reference/nats_protocol.md describes subjects and packets.
  *
  * Node A sends to node B by publishing on `kvorum.CLUSTER.raft.B.A`. The receiver trusts the sender name in
  * the subject, so the NATS server's permissions must allow only A to publish there.

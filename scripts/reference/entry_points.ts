@@ -110,7 +110,7 @@ export const API_PAGES: readonly ApiPage[] = [
   {
     ...entryPage(
       'otel',
-      `\`kvorum\` exports \`Tracer\` and its types too.\n${guide('tracing', 'operations/tracing')}`,
+      `\`kvorum\` exports \`Tracer\` and its types too.\n${guide('tracing', 'operations/monitoring')}`,
     ),
     entries: ['kvorum', 'kvorum/otel'],
     files: /\/observability\/tracing\//,
@@ -129,9 +129,9 @@ export const API_PAGES: readonly ApiPage[] = [
   entryPage('client', 'This entry point has the cluster client without the storage engine.'),
   entryPage('collections', guide('collections', 'guide/collections')),
   entryPage('queue', guide('queues', 'guide/queues')),
-  entryPage('limiter', guide('rate limits', 'guide/rate_limits')),
-  entryPage('log', guide('the log', 'guide/log')),
-  entryPage('mirror', guide('mirrors', 'guide/mirror')),
+  entryPage('limiter', guide('rate limits', 'guide/queues')),
+  entryPage('log', guide('the log', 'guide/watches')),
+  entryPage('mirror', guide('mirrors', 'guide/watches')),
   {
     path: pathOf('adapters'),
     title: '`kvorum/level`, `/keyv`, `/unstorage`, `/session` and `/express-rate-limit`',

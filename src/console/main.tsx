@@ -3,6 +3,10 @@
  *
  * In src/console/, a `.tsx` file runs only in a browser. A `.ts` file uses no DOM, and is tested under Node.
  *
+ * It needs a browser from 2024 or later. A login ends when the tab is closed, or hidden for
+ * `node.tokenTtlMs`. Writing a key also needs the right to read it. A search in keys or values is
+ * case-sensitive and reads the whole store. A restored key that was deleted returns without expiry or lease.
+ *
  * Invariant: an expired token does not unmount the view, so nothing typed is lost.
  */
 import { render } from 'preact';

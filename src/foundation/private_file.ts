@@ -27,7 +27,8 @@ interface ProcessOwner {
  *
  * A root-owned key may be group-readable if this process is in that group, as with Kubernetes secrets and
  * Debian's key files. Symlinks are followed, because Kubernetes mounts secrets as links. Nothing is checked
- * on Windows, which has no such modes.
+ * on Windows, which has no such modes. The default modes of secrets in Kubernetes (0644) and Docker Swarm
+ * (0444) are rejected. Swarm needs `mode: 0400` and the node's `uid`.
  *
  * @throws KvError CONFIG_INVALID, which names the file, its mode and the command that corrects it
  */

@@ -8,7 +8,7 @@
  */
 import type { NodeStatus } from '../wire/messages/messages.ts';
 
-/** The parts of a condition, each with its healthy state first (docs/operations/self_protection.md). */
+/** The parts of a condition, each with its healthy state first (docs/operations/monitoring.md). */
 export const STATES = {
   life: ['running', 'stopping', 'removed', 'failed'],
   data: ['whole', 'damaged', 'repairing', 'missing'],

@@ -1,13 +1,17 @@
 /**
  * Decides whether a listener accepts a new connection, so that no client can exhaust the node's memory or
  * descriptors. `admit` returns three accounts, which count the memory that the client makes the node hold
- * (docs/operations/memory.md):
+ * (docs/operations/deploy.md):
  *
  * | account    | counts                                            | file                  |
  * | ---------- | ------------------------------------------------- | --------------------- |
  * | `heap`     | the connection and its running calls              | connection_gate.ts    |
  * | `requests` | requests that are being read; large ones that run | request_budget.ts     |
  * | `answers`  | responses that are being built or are unread      | ../response_budget.ts |
+ *
+ * Outside these accounts, a connection may hold an HTTP request's head, and up to 64 KiB of unread responses
+ * that are each below 1.5 KiB. A NATS client that vanishes keeps what it holds until `server.idleTimeoutMs`.
+ * Thousands of callers that repeat refused uploads at once can delay a write by tens of seconds.
  */
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';

@@ -1,5 +1,5 @@
 /**
- * The listener that serves clients through a NATS server. docs/internals/formats/nats_protocol.md specifies
+ * The listener that serves clients through a NATS server. docs/reference/nats_protocol.md specifies
  * its protocol.
  */
 

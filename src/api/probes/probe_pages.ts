@@ -1,6 +1,6 @@
 /**
- * The liveness, readiness and startup probes `/livez`, `/readyz` and `/startupz` (docs/operations/probes.md),
- * in the format of Kubernetes' own health endpoints.
+ * The probes `/livez`, `/readyz` and `/startupz` for liveness, readiness and startup
+ * (docs/operations/monitoring.md), in the format of Kubernetes' own health endpoints.
  *
  * Invariant: `/livez` fails only if a restart helps. It passes during quorum loss, a full or stalled disk, a
  * repair or a slow start, which a restart would only prolong.

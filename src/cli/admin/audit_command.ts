@@ -202,7 +202,7 @@ function toUserError(error: unknown): unknown {
 }
 
 /**
- * The record fields from docs/internals/formats/audit.md. They are typed `unknown` because the file is
+ * The record fields from docs/reference/audit_format.md. They are typed `unknown` because the file is
  * untrusted.
  */
 interface Fields {

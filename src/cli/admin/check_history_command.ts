@@ -30,7 +30,7 @@ interface Flags {
 export function addCheckHistory(program: Command): void {
   program
     .command('check-history')
-    .description('check a recorded history for linearizability (docs/internals/formats/history.md)')
+    .description('check a recorded history for linearizability (docs/reference/history_format.md)')
     .argument('<file>', 'history file in JSON Lines format; - for standard input')
     .option('--model <model>', 'register, cas-register, kv or txn (default: inferred from the operations)')
     .option('--time-limit <time>', 'search time limit, after which the verdict is "undecided"', '60s')

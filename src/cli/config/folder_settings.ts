@@ -47,7 +47,7 @@ export async function folderSettings(
   const settings = {
     tls: { ...files, trustedCaFile },
     peerTls: { ...files, trustedCaFile, ...(cluster !== undefined && { cluster }) },
-    // A folder of 0.2.0 has neither key.
+    // A folder may lack either key.
     ...(existsSync(token.keyFile) && {
       auth: { token: `jwt,priv-key=${token.keyFile}${publicKey},sign-method=ES256` },
     }),

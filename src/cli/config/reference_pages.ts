@@ -67,19 +67,19 @@ const SETTINGS_NOTES = `## The memory budget
 A store divides \`storage.memoryBytes\` among these parts ([how much to give it](../operations/deploy.md#memory)).
 An override changes only its own part, so it can take the store beyond its budget.
 
-| part, in MiB                            | under a limit of 384 | of 512 | of 2,048 | override                                        |
-| --------------------------------------- | -------------------- | ------ | -------- | ----------------------------------------------- |
-| **budget**                              | 128                  | 192    | 960      | \`storage.memoryBytes\`                           |
-| memtables, one and four spares          | 5 × 5                | 5 × 6  | 5 × 16   | \`storage.memtableSizeBytes\`                     |
-| block cache, with filters and indexes   | 8                    | 43     | 462      | \`storage.blockCacheBytes\`                       |
-| of that, record cache                   | 4                    | 21     | 231      | half of \`storage.blockCacheBytes\`, on top of it |
-| version cache                           | 1                    | 5.4    | 58       | an eighth of \`storage.blockCacheBytes\`          |
-| log cache                               | 5                    | 7      | 32       | \`storage.logCacheBytes\`                         |
-| records read ahead for one log entry    | 6                    | 10     | 64       |                                                 |
-| responses                               | 18                   | 24     | 96       | \`server.maxQueuedBytes\`                         |
-| requests                                | 64                   | 72     | 168      | pending writes and twice \`server.maxFrameBytes\` |
-| of those, pending writes                | 24                   | 32     | 128      | \`node.maxPendingBytes\`                          |
-| of those, uncommitted writes            | 12                   | 16     | 64       | \`raft.maxUncommittedBytes\`                      |
+| part, in MiB                          | under a limit of 384 | of 512 | of 2,048 | override                                        |
+| ------------------------------------- | -------------------- | ------ | -------- | ----------------------------------------------- |
+| **budget**                            | 128                  | 192    | 960      | \`storage.memoryBytes\`                           |
+| memtables, one and four spares        | 5 × 5                | 5 × 6  | 5 × 16   | \`storage.memtableSizeBytes\`                     |
+| block cache, with filters and indexes | 8                    | 43     | 462      | \`storage.blockCacheBytes\`                       |
+| of that, record cache                 | 4                    | 21     | 231      | half of \`storage.blockCacheBytes\`, on top of it |
+| version cache                         | 1                    | 5.4    | 58       | an eighth of \`storage.blockCacheBytes\`          |
+| log cache                             | 5                    | 7      | 32       | \`storage.logCacheBytes\`                         |
+| records read ahead for one log entry  | 6                    | 10     | 64       |                                                 |
+| responses                             | 18                   | 24     | 96       | \`server.maxQueuedBytes\`                         |
+| requests                              | 64                   | 72     | 168      | pending writes and twice \`server.maxFrameBytes\` |
+| of those, pending writes              | 24                   | 32     | 128      | \`node.maxPendingBytes\`                          |
+| of those, uncommitted writes          | 12                   | 16     | 64       | \`raft.maxUncommittedBytes\`                      |
 
 - A server always admits one request of the maximum size, so it may exceed a budget of less than 128 MiB.
 - Snapshots that clients download may take three eighths of the budget on top of it.
@@ -90,8 +90,13 @@ An override changes only its own part, so it can take the store beyond its budge
 
 ## From RocksDB to the built-in tables
 
-If \`storage.tree\` is \`rocksdb\` and \`level-rocksdb\` is not installed, a node converts its directory once, with a warning.
+\`storage.tree: 'rocksdb'\` needs a native package of 44 MB: \`npm install --ignore-scripts level-rocksdb@5\`, where the flag keeps npm from compiling RocksDB.
+Kvorum looks for it from its own files and from the main script, and in \`NODE_PATH\`.
+A directory that has the built-in tables keeps them.
+
+If the package is missing or crashes while loading, a node converts its directory once, with a warning.
 Keep the setting for that start, and remove it afterwards.
+A load that fails for lack of time, memory or descriptors converts nothing, and opening fails with \`TREE_UNAVAILABLE\`.
 
 - The disk needs space for a second copy of the data, uncompressed unless \`storage.compression\` is \`lz4\`.
 - The store serves nothing meanwhile, so allow for that in a startup probe: 430 MB took 22 s on a two-core virtual machine.

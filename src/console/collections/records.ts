@@ -1,4 +1,11 @@
-/** How the records of a collection are shown and sought (docs/internals/formats/collection.md). */
+/**
+ * How the records of a collection are shown and sought (docs/internals/formats/collection.md).
+ *
+ * Find takes a whole value, or the first parts of a compound one: `ann`, `42` or `"ann", 42`. "From" and "To"
+ * are inclusive bounds on the value, or on the part after the sought ones. A date is a whole day in UTC, or a
+ * time with its zone; it finds dates, else ISO text in UTC, else milliseconds since 1970. Saving follows the
+ * collection's rules for other writers, but knows no schema.
+ */
 
 import { dateOf } from '../../client/stored_value.ts';
 import { AFTER_PARTS, STRING_TAG } from '../../foundation/tuple_layout.ts';

@@ -1,5 +1,5 @@
 /**
- * Packet codec for byte streams over a message bus. See docs/internals/formats/nats_protocol.md for the
+ * Packet codec for byte streams over a message bus. See docs/reference/nats_protocol.md for the
  * protocol.
  *
  *     packet := kind:u8 stream:u48le body

@@ -16,6 +16,10 @@
  * from a time that reached it late. If all nodes then restarted from their wall clocks, every TTL would end
  * early by the lag.
  *
+ * A wrong clock goes undetected if no node or archiver runs while it is wrong. Nor does a sole voter detect a
+ * slow clock that is then corrected. A restart shortens no TTL by more than 5 ms, and can lengthen one by 40
+ * ms or a quarter of the lag, whichever is more, up to a second.
+ *
  * Invariants:
  * - If the wall clock jumps away and back while one process runs, reads at earlier times work again.
  * - A member saves a new lag before it acknowledges an entry, so no restart shortens that entry's TTL.

@@ -1,5 +1,5 @@
 /**
- * The line format and hash chain of the audit log (docs/internals/formats/audit.md), and the signatures of
+ * The line format and hash chain of the audit log (docs/reference/audit_format.md), and the signatures of
  * its heads.
  *
  *     line := '{"sequence":' N ',' fields ',"hash":"' HASH '"}' LF

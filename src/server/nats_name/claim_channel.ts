@@ -1,5 +1,5 @@
 /**
- * Carries the claims to a cluster name between nodes (docs/internals/formats/nats_protocol.md#claims).
+ * Carries the claims to a cluster name between nodes (docs/reference/nats_protocol.md#claims).
  *
  * There are two ways, because NATS permissions may deny one:
  * - A subject that all nodes with the name subscribe to.

@@ -1,5 +1,5 @@
 /**
- * Wire encoding of node status, membership and upgrade responses (docs/internals/formats/tcp_protocol.md).
+ * Wire encoding of node status, membership and upgrade responses (docs/reference/binary_protocol.md).
  *
  *     status      := id:varint clusterId:u64 role:u8 pid:varint term:varint leader:varint
  *                    commitIndex:varint appliedIndex:varint revision:varint compactRevision:varint
@@ -154,7 +154,7 @@ function readMember(reader: ByteReader): MemberInfo {
 const MIN_MEMBER_UPGRADE_BYTES = 5;
 
 /**
- * Wire encoding of the cluster's rolling upgrade status (docs/internals/formats/tcp_protocol.md).
+ * Wire encoding of the cluster's rolling upgrade status (docs/reference/binary_protocol.md).
  *
  *     UPGRADE := timeoutMs:varint finish:bool
  *     RESULT  := level:varint knownLevel:varint count*member count*heldBack:string waitingFor:string

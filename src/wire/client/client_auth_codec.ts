@@ -1,6 +1,6 @@
 /**
  * Wire encoding of authentication, user and role requests and responses
- * (docs/internals/formats/tcp_protocol.md).
+ * (docs/reference/binary_protocol.md).
  *
  *     authenticate  := timeoutMs:varint (0 user:string password:string | 1 token:string)
  *     authenticated := token:string expiresAtMs:varint

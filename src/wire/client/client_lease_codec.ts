@@ -1,5 +1,5 @@
 /**
- * Wire encoding of lease requests and responses (docs/internals/formats/tcp_protocol.md). Each request
+ * Wire encoding of lease requests and responses (docs/reference/binary_protocol.md). Each request
  * follows its frame's timeout field. Grants and revokes are sent as session commands instead, so that retries
  * are deduplicated.
  *

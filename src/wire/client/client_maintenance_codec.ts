@@ -1,5 +1,5 @@
 /**
- * Wire encoding of maintenance requests and responses (docs/internals/formats/tcp_protocol.md). Each request
+ * Wire encoding of maintenance requests and responses (docs/reference/binary_protocol.md). Each request
  * follows its frame's timeout field.
  *
  *     compact     := revision:varint physical:bool             response: revision:varint

@@ -1,5 +1,5 @@
 /**
- * Wire encoding of a lineage (docs/internals/formats/tcp_protocol.md).
+ * Wire encoding of a lineage (docs/reference/binary_protocol.md).
  *
  *     lineage := hasParent:bool [parent] count:varint span*
  *     parent  := clusterId:u64 index:varint term:varint mark:byteString revision:varint

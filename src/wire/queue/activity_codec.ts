@@ -1,5 +1,5 @@
 /**
- * What the leader has seen of the queues in a range of stored keys (docs/internals/formats/tcp_protocol.md).
+ * What the leader has seen of the queues in a range of stored keys (docs/reference/binary_protocol.md).
  *
  *     request  := start:bytes end:bytes
  *     response := hasLeader:bool count*report

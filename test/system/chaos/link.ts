@@ -1,6 +1,9 @@
 /**
  * Forwards one direction of a proxied connection and applies link faults to it.
  *
+ * Between namespaces, throttling replaces delays, which need a kernel module that is often missing. With TLS,
+ * the proxy identifies the sender by its process, which works only on Linux.
+ *
  * Invariants:
  * - Bytes are delivered in order or not at all.
  * - Once bytes are dropped, the connection delivers nothing more, because TCP never delivers a stream with a

@@ -20,16 +20,9 @@ interface Setting extends PageSetting {
 const ONE_NODE: Setting = { before: ['kvorum serve --data ./one'] };
 const SETTINGS: Readonly<Record<string, Setting>> = {
   'README.md': { skip: 'readme.slow.test.ts walks it' },
-  'docs/operations/backup_and_restore.md': {
-    before: [
-      'kvorum serve --data ./one; openssl rand -hex 32 > backup.key; chmod 600 backup.key; mkdir backup bucket',
-    ],
-    replace: { '/mnt/backup': './backup', 's3://my-bucket': './bucket' },
-  },
   'docs/reference/configuration.md': { before: ['printf "node:\\n  historyHours: 24\\n" > kvorum.yaml'] },
   'docs/getting_started.md': { replace: { './kvorum ': 'kvorum ' } },
-  'docs/guide/import_and_export.md': ONE_NODE,
-  'docs/guide/from_redis.md': {
+  'docs/guide/import_and_export.md': {
     before: [
       'kvorum serve --data ./one; in_background redis redis-server --bind 127.0.0.1 --protected-mode no; until grep -q Ready redis.out; do sleep 0.05; done',
     ],
@@ -43,33 +36,18 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
     before: ['kvorum serve --data ./one; printf "#!/bin/sh\\n" > nightly.sh; chmod +x nightly.sh'],
   },
   'docs/reference/rest.md': ONE_NODE,
-  'docs/security/authentication.md': { skip: 'security.slow.test.ts walks it' },
-  'docs/security/stolen.md': {
+  'docs/operations/backup_and_restore.md': { skip: 'disasters.slow.test.ts walks it' },
+  'docs/operations/deploy.md': { skip: 'growing.slow.test.ts walks it' },
+  'docs/operations/security.md': { skip: 'security.slow.test.ts walks it' },
+  'docs/operations/monitoring.md': { before: ['kvorum serve --data ./one', 'stop one'] },
+  'docs/operations/troubleshooting.md': {
     before: [
-      `kvorum certs init --host 127.0.0.1; kvorum certs client ann; kvorum certs client bob
-export KVORUM_CERTS_DIR=certs
-KVORUM_AUTH_TOKEN=simple kvorum serve --data ./one --client-cert-auth optional
-kvorum auth enable --add-root; kvorum user add ann --password-stdin; kvorum user add bob --password-stdin
-rest() { curl -s --cacert certs/ca.pem "https://HOST:PORT/v1/$@"; }
-status() { rest "$@" -o /dev/null -w '%{http_code}' || true; }
-token=$(rest login -X POST -u bob:secret | jq -er .token)
-certificate='--cert certs/client-ann.pem --key certs/client-ann-key.pem'
-[ "$(status users/ann $certificate)" = 200 ]`,
-      '[ "$(status users/ann -u ann:secret)" = 200 ]',
-      '[ "$(status users/bob -H "Authorization: Bearer $token")" = 200 ]',
+      'kvorum serve --data /var/lib/kvorum; kvorum put a 1; kvorum put b 2; stop kvorum; damage /var/lib/kvorum/log/*',
     ],
-    after: `[ "$(status users/bob -H "Authorization: Bearer $token")" = 401 ]
-[ "$(status users/ann -u "ann:$(cat new-password)")" = 200 ]
-[ "$(status users/ann -u ann:secret)" = 401 ]
-for _ in $(seq 100); do [ "$(status users/ann $certificate)" = 200 ] || break; sleep 0.1; done
-[ "$(status users/ann $certificate)" != 200 ]
-kvorum audit show one/audit | grep authRotate`,
+    after: 'kvorum put c 3 --timeout 20s; ls /var/lib/kvorum/*.before-recovery-*',
   },
-  'docs/operations/disaster_recovery.md': { skip: 'disasters.slow.test.ts walks it' },
   'docs/operations/coming_from_etcd.md': { skip: 'transfer/etcd/kubernetes.slow.test.ts walks it' },
-  'docs/operations/growing.md': { skip: 'growing.slow.test.ts walks it' },
   'docs/operations/kubernetes.md': { skip: 'needs a cluster: test/system/deploy/ runs its pods without one' },
-  'docs/operations/monitoring.md': ONE_NODE,
   'docs/operations/membership.md': {
     before: [
       'kvorum serve --data ./one --listen 10.0.0.1:7400 --peer-listen 10.0.0.1:7401; export KVORUM_ENDPOINTS=10.0.0.1:7400',
@@ -77,13 +55,6 @@ kvorum audit show one/audit | grep authRotate`,
     ],
   },
   'docs/operations/nats.md': { before: ['', 'stop one', 'export KVORUM_ENDPOINTS=10.0.0.1:7400'] },
-  'docs/operations/deploy.md': {
-    before: [
-      '',
-      'KVORUM_CERTS_DIR=certs founders 2 3; kvorum put a b --certs-dir certs --endpoints 10.0.0.1:7400 --timeout 60s',
-      'kvorum put a b; kvorum snapshot save backup.snap; stop one; stop two; stop kvorum; rm -r /var/lib/kvorum; kvorum serve --data /var/lib/kvorum; kvorum put a 1; kvorum put b 2; stop kvorum; damage /var/lib/kvorum/log/*',
-    ],
-  },
 };
 
 const canRun =

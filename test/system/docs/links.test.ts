@@ -97,8 +97,14 @@ test('finds a file for every name in a comment or a page', () => {
   assert.equal(unknown, []);
 });
 
-test('lists every page in the index', () => {
-  const listed = new Set(['README.md', 'docs/README.md', ...linksOf('docs/README.md')]);
+test('lists every page in the index, or in the page for contributors', () => {
+  const listed = new Set([
+    'README.md',
+    'docs/README.md',
+    ...['docs/README.md', 'CONTRIBUTING.md'].flatMap((page) =>
+      linksOf(page).map((link) => link.split('#')[0]),
+    ),
+  ]);
   assert.equal(
     PAGES.filter((page) => !listed.has(page)),
     [],

@@ -12,8 +12,6 @@ const PROGRAM_COUNTS: Readonly<Record<string, number>> = {
   'README.md': 0,
   // api/nats/protocol_page.slow.test.ts
   'docs/reference/nats.md': 0,
-  // sim/your_app
-  'docs/guide/testing_your_app.md': 2,
 };
 
 const binaries = requireBinaries(['nats-server']);

@@ -101,7 +101,7 @@ test('closes only the offending connection on bad frames after a valid handshake
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const node = await serve({ data: `${temporaryDirectory()}/node`, clientPort, peerPort });
   const bystander = await connect({ endpoints: [node.endpoint] });
-  // HELLO: versions 1 to 1, frames up to 1 MiB, a name of one byte (docs/internals/formats/tcp_protocol.md).
+  // HELLO: versions 1 to 1, frames up to 1 MiB, a name of one byte (docs/reference/binary_protocol.md).
   const greeting = await captureHello(clientPort);
   const frame = (opcode: number, payload: Uint8Array): Buffer => {
     const head = Buffer.alloc(9);

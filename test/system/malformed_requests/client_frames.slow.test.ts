@@ -1,5 +1,5 @@
 /**
- * Tests malformed client protocol frames (docs/internals/formats/tcp_protocol.md): invalid handshakes, broken
+ * Tests malformed client protocol frames (docs/reference/binary_protocol.md): invalid handshakes, broken
  * framing, and requests that violate their grammar.
  */
 import type { Command, Operation } from '../../../src/kv/model/command.ts';

@@ -1,5 +1,5 @@
 /**
- * Tests malformed messages sent through a NATS server (docs/internals/formats/nats_protocol.md): calls, their
+ * Tests malformed messages sent through a NATS server (docs/reference/nats_protocol.md): calls, their
  * headers and payloads, and byte stream packets.
  */
 // needs: nats-server

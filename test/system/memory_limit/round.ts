@@ -4,6 +4,8 @@
  * - a small put and get on each node succeed beside the loads, and each load is served
  * - a limit explains every error
  * - all accounts return to their idle values once the clients have vanished
+ *
+ * The nodes have long timeouts for calls and elections, so that a busy machine fails no round.
  */
 import { setMaxListeners } from 'node:events';
 import { monitorEventLoopDelay } from 'node:perf_hooks';

@@ -1,6 +1,6 @@
 /**
  * Types and parser for histories: client requests and responses as events in chronological order. See
- * docs/internals/formats/history.md for the format.
+ * docs/reference/history_format.md for the format.
  *
  * Invariants:
  * - Event order defines time order. The `time` field is only displayed and checked for monotonicity.
