@@ -135,10 +135,17 @@ test('slows overwrites until an emptied follower is level', async () => {
   const { engine, applier, snapshots } = partsOf(node);
   await writeUntil(() => engine.isDiscarded);
   const endMs = clock.monotonicMs() + 90_000;
-  const isLevel = (): boolean => applier.appliedIndex >= partsOf(leader).raft.commitIndex - 2;
-  const longestMs = await writeUntil(() => isLevel() || clock.monotonicMs() > endMs);
-  assert.ok(isLevel(), `${snapshots.installedCount} snapshots have arrived`);
+  const commits: { atMs: number; index: number }[] = [];
+  const longestMs = await writeUntil(() => {
+    commits.push({ atMs: clock.monotonicMs(), index: partsOf(leader).raft.commitIndex });
+    return (snapshots.installedCount > 0 && !isPaced()) || clock.monotonicMs() > endMs;
+  });
+  assert.not(isPaced());
   assert.is(snapshots.installedCount, 1);
+  // Once a second, the leader checks whether the follower has what was committed at the check before. From
+  // then on the writes outrun the link again, so the follower may never come closer than that.
+  const { index } = commits.findLast(({ atMs }) => atMs <= clock.monotonicMs() - 1_500)!;
+  assert.ok(applier.appliedIndex >= index, `${applier.appliedIndex} of ${index}`);
   assert.ok(longestMs < 2_000, `${longestMs} ms`);
   await writeFor(3_000);
   assert.not(isPaced());
