@@ -13,11 +13,13 @@ import { resolve } from 'node:path';
 import { parseGeneration } from '../backup/archive/archive_format.ts';
 import { readArchiveStatus } from '../backup/archive/archive_lease.ts';
 import { ARCHIVER_DEFAULTS, archiveIdOf, lockNameOf } from '../backup/archiver/archiver.ts';
+import { type ArchiverView, addArchiverMetrics } from '../backup/archiver/archiver_metrics.ts';
 import { type BackupRun, checkedBackup, NodeLogSource, prepareBackup } from '../embedded/embedded_backup.ts';
 import type { BackupOptions } from '../embedded/open_options.ts';
 import { keepProcessAlive } from '../foundation/close_on_exit.ts';
 import { messageOf } from '../foundation/errors.ts';
 import { type Logger, processWarnings } from '../foundation/observability/logger.ts';
+import type { Metrics } from '../foundation/observability/metrics/registry.ts';
 import { sleep } from '../foundation/sleep.ts';
 import type { KvorumNode } from '../node/node.ts';
 import { MemberStore, type MemberStoreOptions } from './member_store.ts';
@@ -29,7 +31,11 @@ const LEADER_POLL_MS = 200;
 const LAST_READ_MS = 1_000;
 
 /** Returns a function that stops the backup, after archiving what it can. Call it before the node stops. */
-export type StartBackup = (node: KvorumNode, member: MemberStoreOptions) => () => Promise<void>;
+export type StartBackup = (
+  node: KvorumNode,
+  member: MemberStoreOptions,
+  metrics: Metrics,
+) => () => Promise<void>;
 
 /** Call this before the node founds or joins a cluster. @throws KvError as `checkedBackup` */
 export async function memberBackup(
@@ -50,6 +56,13 @@ export async function memberBackup(
   const options = { ...given, to: target.displayName, ...keyFile };
   const { logEveryMs = ARCHIVER_DEFAULTS.logEveryMs } = given;
   const ttlMs = Math.min(Math.max(4 * logEveryMs, MIN_LEASE_TTL_MS), ARCHIVER_DEFAULTS.leaseTtlMs);
+
+  let run: BackupRun | undefined;
+  let problem = '';
+  const view = (): ArchiverView => {
+    const { state = 'standby', progress, damageCount = 0, problem: own } = run?.archiver() ?? {};
+    return { state, progress, damageCount, problem: own || problem };
+  };
 
   async function supervise(node: KvorumNode, member: MemberStoreOptions, signal: AbortSignal): Promise<void> {
     const { ports } = member;
@@ -75,8 +88,7 @@ export async function memberBackup(
       return next;
     };
     const source = new NodeLogSource(node, archiveIdOf(target));
-    let run: BackupRun | undefined;
-    let [archivedIndex, currentAtMs, problem] = [1, 0, ''];
+    let [archivedIndex, currentAtMs] = [1, 0];
     // The last round follows the signal, so that the node has applied every acknowledged write.
     for (let isLast = false; !isLast && !hasEnded();) {
       isLast = signal.aborted;
@@ -84,7 +96,7 @@ export async function memberBackup(
       const isCurrent = hasLeader && (await canServeReads(node.service, isLast ? LAST_READ_MS : undefined));
       if (isCurrent) currentAtMs = ports.clock.monotonicMs();
       try {
-        if (isCurrent && !run?.isArchiving()) {
+        if (isCurrent && view().state !== 'archiving') {
           // A node retains its log for a backup that polls it, and the archiving member polls only its own.
           const request = { from: archivedIndex, archived: archivedIndex - 1, maxBytes: 1, waitMs: 0 };
           await source.page(request, new AbortController().signal);
@@ -107,7 +119,8 @@ export async function memberBackup(
     await locks.close();
   }
 
-  return (node, member) => {
+  return (node, member, metrics) => {
+    addArchiverMetrics(metrics, view, () => member.ports.clock.wallMs());
     const stopping = new AbortController();
     const running = supervise(node, member, stopping.signal).catch((error: unknown) =>
       logger.error('the backup has stopped', { error }),

@@ -66,6 +66,15 @@ async function threeFounders(folder: string, to: string): Promise<ServerOptions[
   }));
 }
 
+test("serves the archiver's metrics with its own", async () => {
+  const to = temporaryDirectory();
+  await using server = await start(temporaryDirectory(), { backup: { to, logEveryMs: 100 } });
+  await untilArchived(await targetOf(to), (await server.store.put('k', 'v')).revision);
+  const page = await (await fetch(`http://${server.clientAddress}/metrics`)).text();
+  for (const line of ['active 1', 'failing 0', 'gaps 0', 'damage_total 0', 'lag_entries '])
+    assert.match(page, `\nkvorum_backup_${line}`);
+});
+
 test('restores every write without a gap when archiving members are killed and stopped', async () => {
   const folder = temporaryDirectory();
   const target = await targetOf(join(folder, 'backup'));

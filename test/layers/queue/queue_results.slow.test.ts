@@ -1,10 +1,11 @@
 /** Tests the results and the progress of jobs, and the wait for their end. */
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../../src/foundation/errors.ts';
-import { richCodec } from '../../../src/index.ts';
+import type { ErrorCode, KvError } from '../../../src/foundation/errors.ts';
+import { richCodec, type Transaction } from '../../../src/index.ts';
+import { collection } from '../../../src/layers/collections.ts';
 import { queue } from '../../../src/layers/queue.ts';
 import { withLab } from '../../node/cluster_lab.ts';
-import { rejects } from '../../support/outcomes.ts';
+import { failureOf, rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
 import { useVirtualTime } from '../../support/virtual_time.ts';
 import { pending, sleep, until } from '../../support/waiting.ts';
@@ -141,5 +142,50 @@ scenario('replaces a dead letter by a later job with runAgain', async (store) =>
   assert.is((await jobs.add('new', { id: 'a', runAgain: true })).outcome, 'replaced');
   assert.equal([await drain(jobs), await store.count()], [['new'], 0]);
 });
+
+scenario('commits nothing when a call that the transaction has not awaited fails', async (store) => {
+  const [jobs, records] = [queue<number>(store, 'jobs'), collection<object>(store, 'records')];
+  await records.ready();
+  await jobs.enqueue(1);
+  const job = await claimed(jobs);
+  const mistakes: [ErrorCode, (tx: Transaction) => Promise<unknown>][] = [
+    ['SCHEMA_VIOLATION', (tx) => records.in(tx).put('a', { n: 1n })],
+    ['INVALID_ARGUMENT', (tx) => jobs.in(tx).add(2, { priority: 0.5 })],
+    ['INVALID_ARGUMENT', (tx) => tx.increment('n', { by: 0.5 })],
+  ];
+  for (const [code, mistake] of mistakes)
+    for (const waitMs of [0, 10]) {
+      const ending = store.transaction((tx) => {
+        void mistake(tx);
+        jobs.in(tx).ack(job);
+        return waitMs > 0 ? sleep(waitMs) : undefined;
+      });
+      const error = await failureOf(ending);
+      assert.ok(error.code === code || (waitMs === 0 && /pending/.test(error.message)), error.message);
+    }
+  assert.is((await jobs.get(job.id))?.state, 'active');
+  await store.transaction(async (tx) => {
+    for (const [code, mistake] of mistakes) await rejects(mistake(tx), code);
+    jobs.in(tx).ack(job);
+  });
+  assert.equal(await jobs.length(), EMPTY);
+});
+
+scenario(
+  "drops progress that its job's end overtakes, and names the cause of a later call",
+  async (store) => {
+    const jobs = queue<number>(store, 'jobs');
+    await jobs.setRules(KEEP);
+    const reports: Promise<void>[] = [];
+    let late = async (): Promise<void> => undefined;
+    await using _ = jobs.work((job) => {
+      for (const percent of [25, 50, 75, 100]) reports.push(job.progress(percent));
+      late = () => job.progress(100);
+    });
+    await jobs.wait(await jobs.enqueue(1));
+    await Promise.all(reports);
+    assert.match((await rejects(late(), 'JOB_LOST')).message, 'await');
+  },
+);
 
 test.run();
