@@ -81,6 +81,7 @@ An override changes only its own part, so it can take the store beyond its budge
 | of those, pending writes              | 24                   | 32     | 128      | \`node.maxPendingBytes\`                          |
 | of those, uncommitted writes          | 12                   | 16     | 64       | \`raft.maxUncommittedBytes\`                      |
 
+- A budget above the memory limit causes a warning.
 - A server always admits one request of the maximum size, so it may exceed a budget of less than 128 MiB.
 - Snapshots that clients download may take three eighths of the budget on top of it.
 - Allow about 2 MiB beside the budget for each open store, and the size of the largest value that it reads from disk.
