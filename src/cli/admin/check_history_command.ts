@@ -5,7 +5,8 @@
  * violation is drawn in an HTML file next to the input, or at the `--html` path.
  */
 
-import { closeSync, fstatSync, openSync, readFileSync, writeFileSync } from 'node:fs';
+import { fstatSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { buffer } from 'node:stream/consumers';
 import type { Command } from 'commander';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { isError, KvError, messageOf } from '../../foundation/errors.ts';
@@ -77,7 +78,7 @@ async function checkHistoryFile(file: string, flags: Flags, json: boolean): Prom
   if (flags.model !== undefined && !MODEL_NAMES.includes(flags.model))
     throw new KvError('INVALID_ARGUMENT', `--model is ${flags.model}, allowed: ${MODEL_NAMES.join(', ')}`);
   const now = (): number => performance.now();
-  const operations = parseHistory(readText(file));
+  const operations = parseHistory(await readText(file));
   if (!operations.some(({ outcome }) => outcome === 'ok'))
     throw new KvError('INVALID_ARGUMENT', 'no operation ended with "ok": there is nothing to check');
   const result = checkHistory(operations, {
@@ -95,16 +96,12 @@ async function checkHistoryFile(file: string, flags: Flags, json: boolean): Prom
   return result.verdict;
 }
 
-function readText(file: string): string {
-  const descriptor = file === '-' ? STANDARD_INPUT : openSync(file, 'r');
-  try {
-    const { size } = fstatSync(descriptor);
-    if (size > MAX_FILE_BYTES)
-      throw new KvError('INVALID_ARGUMENT', `is ${size} bytes long, allowed: ${MAX_FILE_BYTES}`);
-    return decodeTextFile(readFileSync(descriptor));
-  } finally {
-    if (descriptor !== STANDARD_INPUT) closeSync(descriptor);
-  }
+/** Reads standard input as a stream, because a synchronous read fails if a pipe is empty for a moment. */
+async function readText(file: string): Promise<string> {
+  const { size } = file === '-' ? fstatSync(STANDARD_INPUT) : statSync(file);
+  if (size > MAX_FILE_BYTES)
+    throw new KvError('INVALID_ARGUMENT', `is ${size} bytes long, allowed: ${MAX_FILE_BYTES}`);
+  return decodeTextFile(file === '-' ? await buffer(process.stdin) : readFileSync(file));
 }
 
 /** A failure to write the diagram is reported but does not change the verdict. */
