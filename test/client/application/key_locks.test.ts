@@ -111,6 +111,11 @@ test('ends a lock whose function waits for another transaction on its key', asyn
 
 test('stops waiting for a lock at its signal or its timeout', async () => {
   await using store = await numbers();
+  // However long the machine stalls, the holder's lock does not end, and no call is late before it waits.
+  const { core } = internalsOf(store);
+  const ports = { ...core.ports, clock: { ...core.ports.clock, monotonicMs: () => 0 } };
+  const never = () => ({ cancel: () => undefined });
+  Object.assign(core, { ports: { ...ports, timers: { ...ports.timers, after: never } } });
   let release: (() => void) | undefined;
   let attempts = 0;
   const holder = store.transaction((tx) =>
@@ -121,6 +126,7 @@ test('stops waiting for a lock at its signal or its timeout', async () => {
     }),
   );
   await until(() => release !== undefined);
+  Object.assign(core, { ports });
   const caller = new AbortController();
   const abort = () => setImmediate(() => caller.abort()) && 0;
   await rejects(store.update('n', abort, { signal: caller.signal }), 'CANCELLED');
