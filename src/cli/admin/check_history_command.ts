@@ -5,8 +5,7 @@
  * violation is drawn in an HTML file next to the input, or at the `--html` path.
  */
 
-import { fstatSync, readFileSync, statSync, writeFileSync } from 'node:fs';
-import { buffer } from 'node:stream/consumers';
+import { createReadStream, writeFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { isError, KvError, messageOf } from '../../foundation/errors.ts';
@@ -14,11 +13,11 @@ import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { CheckResult } from '../../sim/history/check_result.ts';
 import type { GlobalOptions } from '../endpoints.ts';
+import { inputStream } from '../terminal/input.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 
 const EXIT_STATUS = { linearizable: 0, 'not linearizable': 1, undecided: 2 } as const;
 const EXIT_UNDECIDED = 2;
-const STANDARD_INPUT = 0;
 const MAX_FILE_BYTES = 512 * 1024 * 1024;
 
 interface Flags {
@@ -96,12 +95,16 @@ async function checkHistoryFile(file: string, flags: Flags, json: boolean): Prom
   return result.verdict;
 }
 
-/** Reads standard input as a stream, because a synchronous read fails if a pipe is empty for a moment. */
 async function readText(file: string): Promise<string> {
-  const { size } = file === '-' ? fstatSync(STANDARD_INPUT) : statSync(file);
-  if (size > MAX_FILE_BYTES)
-    throw new KvError('INVALID_ARGUMENT', `is ${size} bytes long, allowed: ${MAX_FILE_BYTES}`);
-  return decodeTextFile(file === '-' ? await buffer(process.stdin) : readFileSync(file));
+  const chunks: Buffer[] = [];
+  let sizeBytes = 0;
+  for await (const chunk of file === '-' ? inputStream() : createReadStream(file)) {
+    sizeBytes += chunk.length;
+    if (sizeBytes > MAX_FILE_BYTES)
+      throw new KvError('INVALID_ARGUMENT', `is too long, allowed: ${MAX_FILE_BYTES} bytes`);
+    chunks.push(chunk);
+  }
+  return decodeTextFile(Buffer.concat(chunks));
 }
 
 /** A failure to write the diagram is reported but does not change the verdict. */

@@ -66,6 +66,12 @@ test('goes on and fails at the end when lines are wrong or cannot run inside', a
   assert.is(status, 1);
 });
 
+test("does not read the script's later lines as a history", async () => {
+  const { stdout, stderr } = await run(Buffer.from('check-history -\nincr later'));
+  assert.match(stderr, "standard input holds the shell's own lines");
+  assert.is(stdout, '1\n');
+});
+
 test('fails a script when its output is closed before the last line', async () => {
   const command = new Command(['shell'], { input: 'incr unread\n'.repeat(500), env: env() });
   command.child.stdout!.destroy();
