@@ -76,11 +76,10 @@ test("exposes the backup lag to Prometheus on the archiver's own listener", asyn
   );
   assert.match(text, /\nkvorum_backup_lag_seconds 5\n/);
   assert.match(text, /\nkvorum_backup_lag_entries 3\n/);
-  assert.not.match(backupMetrics(STANDBY, 0), /lag/);
-  assert.match(
-    backupMetrics({ ...STANDBY, problem: 'no cluster', damageCount: 2 }, 0),
-    /\nkvorum_backup_failing 1\n.*\n# TYPE kvorum_backup_damage_total counter\nkvorum_backup_damage_total 2\n/,
-  );
+  assert.not.match(backupMetrics(STANDBY, 0), /^kvorum_backup_lag/m);
+  const failing = backupMetrics({ ...STANDBY, problem: 'no cluster', damageCount: 2 }, 0);
+  assert.match(failing, '\nkvorum_backup_failing 1\n');
+  assert.match(failing, '\n# TYPE kvorum_backup_damage_total counter\nkvorum_backup_damage_total 2\n');
   const server = await serveBackupMetrics('127.0.0.1:0', STANDBY);
   const url = `http://127.0.0.1:${server.port}`;
   assert.match(await (await fetch(`${url}/metrics`)).text(), /kvorum_backup_active 0/);

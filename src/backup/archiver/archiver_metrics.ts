@@ -5,7 +5,7 @@ import type { Archiver } from './archiver.ts';
 export type ArchiverView = Pick<Archiver, 'state' | 'progress' | 'problem' | 'damageCount'>;
 
 export function addArchiverMetrics(
-  metrics: Pick<Metrics, 'gauge' | 'counter'>,
+  metrics: Metrics,
   view: () => ArchiverView,
   nowMs: () => number,
 ): void {

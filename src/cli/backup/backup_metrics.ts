@@ -3,21 +3,18 @@
 import { createServer } from 'node:http';
 import { type ArchiverView, addArchiverMetrics } from '../../backup/archiver/archiver_metrics.ts';
 import { KvError, listenFailed } from '../../foundation/errors.ts';
+import { MetricsRegistry, prometheusText } from '../../foundation/observability/metrics/registry.ts';
 import { isAddress } from '../../foundation/settings/config_schema.ts';
 import { listenIfFree } from '../../foundation/streams/free_port.ts';
 
 export function backupMetrics(archiver: ArchiverView, nowMs: number): string {
-  let text = '';
-  const adder = (type: string) => (name: string, help: string, read: () => unknown) => {
-    const value = read();
-    if (value !== undefined) text += `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${name} ${value}\n`;
-  };
+  const registry = new MetricsRegistry();
   addArchiverMetrics(
-    { gauge: adder('gauge'), counter: adder('counter') },
+    registry,
     () => archiver,
     () => nowMs,
   );
-  return text;
+  return prometheusText(registry.collect());
 }
 
 /** @throws KvError INVALID_ARGUMENT, or UNAVAILABLE if the address is in use */
