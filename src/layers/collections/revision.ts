@@ -67,8 +67,9 @@ export function revised(revision: Revision): SchemaResult<unknown> {
     );
     refuse(effects.rearranged.filter(atPlacesOf(own.rearranged)), REARRANGED);
     const parentOf = ({ path }: Part): string => placeOf({ path: path.slice(0, -1) });
-    if (mayTransform)
-      refuse(again.issues ? unknown : unknown.filter(matcherOf(own.added, parentOf)), RENAMED);
+    // A value that the schema does not reproduce may derive from a field that it has renamed.
+    const isInDoubt = own.replaced.length > 0;
+    if (mayTransform) refuse(isInDoubt ? unknown : unknown.filter(matcherOf(own.added, parentOf)), RENAMED);
   }
   if (unknown.length > 0 && !again.issues) {
     const isAsBefore = matcherOf(partsWithin(again.value), ({ path }) => path.join('\0'));
@@ -83,14 +84,12 @@ export function revised(revision: Revision): SchemaResult<unknown> {
     return issues.length > 0 ? { issues } : { value: output };
   }
   const [kept, isEditedPlace] = [new Set(unknown), atPlacesOf(gone)];
+  const edited = effects.stripped.filter((part) => !kept.has(part) && isEditedPlace(part));
   refuse(
-    effects.stripped.filter((part) => !kept.has(part) && isEditedPlace(part)),
-    EDITED,
-  );
-  refuse(
-    unknown.filter(({ isPlaced }) => !isPlaced),
+    [...unknown, ...edited].filter(({ isPlaced }) => !isPlaced),
     UNPLACED,
   );
+  refuse(edited, EDITED);
   if (issues.length > 0) return { issues };
   return { value: unknown.length > 0 ? withParts(output, unknown) : output };
 }

@@ -80,6 +80,15 @@ for (const [what, [schema, stored]] of Object.entries(REFUSED))
     await rows.refuses(rows.migrated());
   });
 
+test('refuses to derive a total again without a field that the schema has renamed', async () => {
+  const schema = z
+    .object({ price: z.number(), fee: z.number().default(0) })
+    .transform(({ price, fee }) => ({ price, ...(fee > 0 && { paid: fee }), total: price + fee }));
+  await using rows = await holding({ price: 4, paid: 4, total: 8 }, { schema });
+  await rows.refuses(rows.set({ price: 8 }));
+  await rows.refuses(rows.set({ price: 5, total: undefined }));
+});
+
 test('needs no stored when the schema validates, strips, fills defaults or reproduces its output', async () => {
   const schema = z
     .object({ name: z.string().trim(), count: z.number(), tags: z.array(z.string()).default([]) })
