@@ -7,7 +7,8 @@
  * Invariants:
  * - The file says nothing about the format of the stored data, so a corrupt file is treated as missing.
  * - `release` never decreases.
- * - `firstLevel` is the feature level of the release that created the directory, and at least `BASE_LEVEL`.
+ * - `firstLevel` is the feature level of the oldest release that has created the directory or, as far as it
+ *   has heard, a peer's. It is at least `BASE_LEVEL`.
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
@@ -40,22 +41,43 @@ async function readReleaseFile(
   }
 }
 
+export interface ReleaseRecord {
+  readonly firstLevel: number;
+  /** Lowers `firstLevel` to a peer's. @throws DiskError */
+  lowerTo(level: number): Promise<void>;
+  close(): Promise<void>;
+}
+
 /**
  * Records in `release.json` that this release of Kvorum has opened the directory, unless the file names a
- * later one. Returns the directory's `firstLevel`.
+ * later one.
  * @throws DiskError
  */
-export async function recordRelease(disk: Disk, path: string, isNew: boolean): Promise<number> {
+export async function recordRelease(disk: Disk, path: string, isNew: boolean): Promise<ReleaseRecord> {
   const last = await readReleaseFile(disk, path);
-  const firstLevel = isNew ? SUPPORTED_LEVEL : Math.max(BASE_LEVEL, last?.firstLevel ?? 0);
-  if (!isNew && last !== undefined && !isLater(VERSION, last.release)) return firstLevel;
-  try {
-    await writeChecksummedJson(disk, path, FILE, { release: VERSION, firstLevel });
-  } catch (error) {
-    // Skip the update of `release.json` on a full disk, so that the node can still start.
-    if (!(error instanceof DiskError && error.code === 'NO_SPACE')) throw error;
-  }
-  return firstLevel;
+  const release = isNew || last === undefined || isLater(VERSION, last.release) ? VERSION : last.release;
+  const write = async (): Promise<void> => {
+    try {
+      await writeChecksummedJson(disk, path, FILE, { release, firstLevel: record.firstLevel });
+    } catch (error) {
+      // A node must also work on a full disk.
+      if (!(error instanceof DiskError && error.code === 'NO_SPACE')) throw error;
+    }
+  };
+  let written: Promise<unknown> = Promise.resolve();
+  const record = {
+    firstLevel: isNew ? SUPPORTED_LEVEL : Math.max(BASE_LEVEL, last?.firstLevel ?? 0),
+    async lowerTo(level: number): Promise<void> {
+      if (Math.max(level, BASE_LEVEL) >= record.firstLevel) return;
+      record.firstLevel = Math.max(level, BASE_LEVEL);
+      const writing = written.then(write);
+      written = Promise.allSettled([writing]);
+      await writing;
+    },
+    close: async (): Promise<void> => void (await written),
+  };
+  if (isNew || release !== last?.release) await write();
+  return record;
 }
 
 /**
