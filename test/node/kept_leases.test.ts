@@ -4,7 +4,7 @@ import type { Store } from '../../src/client/types/store_types.ts';
 import { open } from '../../src/index.ts';
 import { text } from '../support/bytes.ts';
 import { test } from '../support/suite.ts';
-import { useVirtualTime } from '../support/virtual_time.ts';
+import { blockFor, useVirtualTime } from '../support/virtual_time.ts';
 import { withLab } from './cluster_lab.ts';
 
 useVirtualTime();
@@ -58,6 +58,16 @@ for (const durability of ['os', 'fsync'] as const)
     await using store = await open({ memory: true, config: { storage: { durability } } });
     await checkKeeps(store);
   });
+
+test('gives a new value no lease of a key that has expired, and is not yet deleted', () =>
+  withLab(1, async (lab) => {
+    const { store } = await lab.leader();
+    await store.put('a', '1', { lease: await store.leases.grant({ ttlMs: 60_000 }) });
+    await store.touch('a', { ttlMs: 30 });
+    blockFor(31);
+    await store.put('a', '2', KEEP);
+    assert.is((await store.getEntry('a'))!.lease, undefined);
+  }));
 
 test('keeps the lease when a follower forwards the put', () =>
   withLab(3, async (lab) => checkKeeps(lab.follower(await lab.leader()).store)));

@@ -12,7 +12,7 @@ import { type Step, someStep } from '../../kv/model/steps.ts';
 import type { Uses } from '../replication/replicator.ts';
 import { readLatest } from './reads/latest_read.ts';
 
-type Host = Uses<'applier' | 'engine' | 'pendingInstall' | 'raft' | 'stateMachine'>;
+type Host = Uses<'applier' | 'engine' | 'pendingInstall' | 'raft' | 'stateMachine' | 'storeClock'>;
 
 export class KeptLeases {
   readonly #replicator: Host;
@@ -59,12 +59,13 @@ export class KeptLeases {
   }
 
   async #leased(puts: readonly PutOp[]): Promise<Set<Operation>> {
-    const { engine, stateMachine, pendingInstall } = this.#replicator;
+    const { engine, stateMachine, storeClock, pendingInstall } = this.#replicator;
     const leased = new Set<Operation>();
     await pendingInstall();
     for (const put of puts) {
       const header = await readLatest(this.#replicator, (revision) => engine.getHeader(put.key, revision));
-      if (header !== undefined && stateMachine.writer.leaseOf(header) !== 0n) leased.add(put);
+      if (header === undefined || stateMachine.writer.leaseOf(header) === 0n) continue;
+      if (header.expiresAtMs === 0 || header.expiresAtMs > storeClock.estimateMs()) leased.add(put);
     }
     return leased;
   }
