@@ -11,11 +11,11 @@ import { test } from '../support/suite.ts';
 test.after(killAll);
 
 /** Starts a node from a shell, and returns the flags of its Node.js. */
-async function flagsOf(nodeOptions: string, more = ''): Promise<string[]> {
+async function flagsOf(nodeOptions: string, more = '', runner = ''): Promise<string[]> {
   const serve = `serve --data "$2" --listen 127.0.0.1:0 --peer-listen 127.0.0.1:0 --etcd-listen none ${more}`;
   const child = spawn(
     'bash',
-    ['-c', `exec "$0" "$1" ${serve}`, process.execPath, MAIN, temporaryDirectory()],
+    ['-c', `exec ${runner} "$0" "$1" ${serve}`, process.execPath, MAIN, temporaryDirectory()],
     {
       env: { ...process.env, NODE_OPTIONS: nodeOptions, NODE_V8_COVERAGE: undefined },
       stdio: ['ignore', 'pipe', 'pipe'],
@@ -43,6 +43,12 @@ test('keeps its process ID, an own size, and a configuration from a pipe', async
   assert.match((await flagsOf('')).join(), /^--max-semi-space-size=\d$/);
   assert.equal(await flagsOf('--max-semi-space-size=32'), []);
   assert.equal(await flagsOf('', `--config <(echo '{}')`), []);
+});
+
+test('keeps a lock that it has inherited, on its directory or on another file', async () => {
+  if (process.platform !== 'linux') return skip('it reads /proc');
+  for (const path of ['"$2"', `${temporaryDirectory()}/other`])
+    assert.equal(await flagsOf('', '', `flock --no-fork ${path}`), []);
 });
 
 test.run();
