@@ -27,6 +27,8 @@ export function checkUserWords(program: Command, words: readonly string[]): void
   let asksForHelp = false;
   let unknownAt: number | undefined;
   const refuse = (problem: string): never => command.error(`error: ${problem}`);
+  const mayMeanMore = (at: number): boolean =>
+    command.registeredArguments.length > 0 || at + 1 < words.length;
   for (let at = 0; at < words.length; at++) {
     const [word = '', next = ''] = words.slice(at, at + 2);
     if (!OPTION.test(word)) {
@@ -44,7 +46,7 @@ export function checkUserWords(program: Command, words: readonly string[]): void
     const option = optionOf(command, word);
     if (word === '-h' || word === '--help') asksForHelp = true;
     else if (option === undefined) unknownAt ??= at;
-    else if (option.long === '--version' && command !== program)
+    else if (option.long === '--version' && command !== program && mayMeanMore(at))
       refuse(`word ${at + 1} is no option of ${command.name()}: ${REMEDY}, or run kvorum --version`);
     else if (word === option.long && (option.required || (option.optional && !OPTION.test(next)))) {
       if (optionOf(command.parent, word) === undefined && optionOf(command.parent, next) !== undefined)

@@ -100,6 +100,8 @@ test('fails in every command when an argument would print the help or the versio
     assert.match(outcomeOf(`--json ${path} --help`), /^0: Usage/, path);
   }
   assert.match(outcomeOf('--json -V'), /^0: \d/);
+  assert.match(outcomeOf('serve --version'), /^0: \d/);
+  assert.match(outcomeOf('upgrade finish --version 6'), /^1: /);
   assert.match(outcomeOf('help put'), /^0: Usage/);
   assert.is(outcomeOf('put k -- -Vq'), 'k -Vq');
   assert.is(outcomeOf('incr k -5 --json'), 'k -5');

@@ -4,11 +4,7 @@ import type { Archiver } from './archiver.ts';
 
 export type ArchiverView = Pick<Archiver, 'state' | 'progress' | 'problem' | 'damageCount'>;
 
-export function addArchiverMetrics(
-  metrics: Metrics,
-  view: () => ArchiverView,
-  nowMs: () => number,
-): void {
+export function addArchiverMetrics(metrics: Metrics, view: () => ArchiverView, nowMs: () => number): void {
   const ofProgress = (
     name: string,
     help: string,

@@ -197,7 +197,7 @@ export async function readSettings(
     './effective_settings.ts'
   );
   const unknown = unknownVariables(process.env);
-  if (unknown.length > 0) throw new KvError('CONFIG_INVALID', unknown.join('\n'));
+  if (unknown.length > 0) throw new KvError('CONFIG_INVALID', unknown.join('; '));
   sources.push(environmentSettings(process.env), optionSettings(options));
   const settings = effectiveSettings(sources);
   if (certsDir === undefined) return settings;

@@ -106,7 +106,7 @@ const RULES_QUERY = {
 function refuseTupleText(key: Uint8Array): void {
   if (key[1] !== 0x5b || !/^\[\s*"collection"\s*,/.test(userKey(key).toString())) return;
   throw invalidArgument(
-    "this key is text, and a record's key is a tuple: send the bytes of encodeTuple as keyBase64",
+    "this key is text, and a record's key is a tuple: send the bytes of encodeTuple as keyBase64, or add ?raw to write the text key",
   );
 }
 
