@@ -38,7 +38,7 @@ import { LogWriter } from './writer/log_writer.ts';
 import type { Durability } from './writer/segment_space.ts';
 
 /** The newest entries stay cached for backups and for the next leader. */
-const MIN_CACHED_BYTES = 1024 * 1024;
+const MIN_CACHED_BYTES = 256 * 1024;
 
 export interface SegmentedLogOptions {
   readonly disk: Disk;
