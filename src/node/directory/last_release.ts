@@ -43,8 +43,8 @@ async function readReleaseFile(
 
 export interface ReleaseRecord {
   readonly firstLevel: number;
-  /** Lowers `firstLevel` to a peer's. @throws DiskError */
-  lowerTo(level: number): Promise<void>;
+  /** Lowers `firstLevel` to `BASE_LEVEL`. @throws DiskError */
+  noteOlderPeer(): Promise<void>;
   close(): Promise<void>;
 }
 
@@ -64,17 +64,16 @@ export async function recordRelease(disk: Disk, path: string, isNew: boolean): P
       if (!(error instanceof DiskError && error.code === 'NO_SPACE')) throw error;
     }
   };
-  let written: Promise<unknown> = Promise.resolve();
+  let lowering: Promise<void> | undefined;
   const record = {
     firstLevel: isNew ? SUPPORTED_LEVEL : Math.max(BASE_LEVEL, last?.firstLevel ?? 0),
-    async lowerTo(level: number): Promise<void> {
-      if (Math.max(level, BASE_LEVEL) >= record.firstLevel) return;
-      record.firstLevel = Math.max(level, BASE_LEVEL);
-      const writing = written.then(write);
-      written = Promise.allSettled([writing]);
-      await writing;
+    async noteOlderPeer(): Promise<void> {
+      if (record.firstLevel === BASE_LEVEL) return;
+      record.firstLevel = BASE_LEVEL;
+      lowering = write();
+      await lowering;
     },
-    close: async (): Promise<void> => void (await written),
+    close: async (): Promise<void> => void (await Promise.allSettled([lowering])),
   };
   if (isNew || release !== last?.release) await write();
   return record;
