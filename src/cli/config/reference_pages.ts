@@ -83,6 +83,8 @@ An override changes only its own part, so it can take the store beyond its budge
 
 - A budget above the memory limit causes a warning.
 - A server always admits one request of the maximum size, so it may exceed a budget of less than 128 MiB.
+- The block cache grows only as blocks are read, and by default not under memory pressure; the version numbers of overwritten keys take up to an eighth more.
+- Writes also wait while the stored values that earlier ones rewrite or return take a quarter of \`node.maxPendingBytes\`.
 - Snapshots that clients download may take three eighths of the budget on top of it.
 - Allow about 2 MiB beside the budget for each open store, and the size of the largest value that it reads from disk.
 - With cgroup v2, a container cannot see a limit outside its namespace, so give it its own limit or set the budget.
