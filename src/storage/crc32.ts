@@ -6,7 +6,15 @@
  */
 import { crc32 as native } from 'node:zlib';
 
+/** V8 keeps a typed array of up to this size on its heap. */
+const MAX_ON_HEAP_BYTES = 64;
+
 export function crc32(data: string | Uint8Array, seed = 0): number {
   // For an empty array without memory behind it, zlib gets a null pointer and returns 0 instead of the seed.
-  return data.length === 0 ? seed : native(data, seed);
+  if (data.length === 0) return seed;
+  // Node.js would allocate within its fast call, and aborts if a collection then discards the caller's code.
+  return native(
+    typeof data === 'string' || data.length <= MAX_ON_HEAP_BYTES ? Buffer.from(data) : data,
+    seed,
+  );
 }
