@@ -8,7 +8,7 @@ import { KvorumNode } from '../../src/node/node.ts';
 import { type RestoreOptions, restoreDirectory } from '../../src/node/offline/restore.ts';
 import { signToken } from '../../src/security/tokens.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { sizeWithTrailer, withTrailer } from '../../src/storage/snapshot/portable_file.ts';
+import { sizeWithTrailer, withTrailer } from '../../src/storage/snapshot/trailer.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
 import { bytes } from '../support/bytes.ts';

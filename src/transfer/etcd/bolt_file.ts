@@ -15,8 +15,9 @@
 import { bufferOf } from '../../foundation/byte_views.ts';
 import { corruptFile, type KvError } from '../../foundation/errors.ts';
 import type { DiskFile } from '../../storage/disk/disk.ts';
-import { ALIGNMENT_BYTES, DIGEST_BYTES, verifyDigest } from '../../storage/snapshot/portable_file.ts';
+import { verifyDigest } from '../../storage/snapshot/portable_file.ts';
 import { readBytes } from '../../storage/snapshot/snapshot_reader.ts';
+import { ALIGNMENT_BYTES, DIGEST_BYTES } from '../../storage/snapshot/trailer.ts';
 
 export type ReadableFile = Pick<DiskFile, 'path' | 'read' | 'sizeBytes'>;
 

@@ -17,7 +17,7 @@ import { clientGoneError } from '../../../service/client_gone.ts';
 import { lacksSpace } from '../../../service/condition.ts';
 import type { CallOptions, SnapshotStream } from '../../../service/service.ts';
 import type { SnapshotClaim } from '../../../storage/snapshot/outgoing_snapshot.ts';
-import { sizeWithTrailer, withTrailer } from '../../../storage/snapshot/portable_file.ts';
+import { sizeWithTrailer, withTrailer } from '../../../storage/snapshot/trailer.ts';
 import { decodeNodeState } from '../../node_state.ts';
 import type { Uses } from '../../replication/replicator.ts';
 import { noLeaderError } from '../../waiters.ts';
