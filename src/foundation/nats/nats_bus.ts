@@ -16,6 +16,7 @@ import { propertyOf } from '../is_object.ts';
 import type { Ports } from '../ports.ts';
 import { InterruptibleSleep } from '../sleep.ts';
 import type { Bus, BusMessage, BusSubscription, PublishOptions } from './bus.ts';
+import { allocateLongMessagesOnce } from './long_messages.ts';
 import { connectToNats, type Library } from './nats_connection.ts';
 import type { NatsOptions } from './nats_options.ts';
 
@@ -57,7 +58,7 @@ export class NatsBus implements Bus {
   readonly #options: NatsBusOptions;
   readonly #subscriptions = new Set<SubscriptionEntry>();
   readonly #listeners = new Set<(connected: boolean) => void>();
-  #headers: (() => MsgHdrs) | undefined;
+  #library: Library | undefined;
   #connection: NatsConnection | undefined;
   /** The other servers that the last one in lame duck mode announced. */
   #alternatives: readonly string[] = [];
@@ -118,8 +119,8 @@ export class NatsBus implements Bus {
     try {
       const options: { reply?: string; headers?: MsgHdrs } = {};
       if (reply !== undefined) options.reply = reply;
-      if (headers !== undefined && this.#headers !== undefined) {
-        options.headers = this.#headers();
+      if (headers !== undefined && this.#library !== undefined) {
+        options.headers = this.#library.headers();
         for (const [name, value] of Object.entries(headers)) options.headers.set(name, value);
       }
       this.#connection.publish(subject, data, options);
@@ -200,10 +201,11 @@ export class NatsBus implements Bus {
     for (let failures = 0; !this.#closed; failures++) {
       try {
         const library: Library = await import(/* webpackIgnore: true */ LIBRARY);
-        this.#headers = library.headers;
+        this.#library = library;
         const connection = await connectToNats(library, this.#options, this.#alternatives);
         failures = 0;
         if (this.#closed) return await connection.close();
+        allocateLongMessagesOnce(library, connection);
         await this.#serveConnection(connection);
       } catch (error) {
         this.#hasFailed = true;
@@ -244,7 +246,7 @@ export class NatsBus implements Bus {
         this.#report('the NATS server is in lame duck mode', { server: status.server });
         this.#alternatives = connection.info?.connect_urls ?? [];
         onLameDuck();
-      } else this.#onStatus(status);
+      } else this.#onStatus(connection, status);
     }
     const error = await connection.closed();
     if (connection !== this.#connection) return;
@@ -253,13 +255,14 @@ export class NatsBus implements Bus {
     if (error !== undefined && !this.#closed) this.#fail(error);
   }
 
-  #onStatus(status: Status): void {
+  #onStatus(connection: NatsConnection, status: Status): void {
     switch (status.type) {
       case 'disconnect':
         this.#problem = `lost the connection to ${status.server}`;
         this.#setConnected(false);
         return;
       case 'reconnect':
+        allocateLongMessagesOnce(this.#library!, connection);
         this.#setConnected(true);
         return;
       case 'error':
