@@ -5,7 +5,7 @@
  * V8 reads that limit only when it starts, so the process replaces itself and keeps its ID. The new one
  * also shares one arena of glibc among its threads, each of which would keep its own free memory.
  */
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { holdsLock } from '../storage/disk/held_locks.ts';
 import { memoryLimit } from '../storage/memory_limit.ts';
 
 const MAX_SEMI_SPACE_MIB = 8;
@@ -14,17 +14,6 @@ const BYTES_PER_SEMI_SPACE_MIB = 256 * 1024 * 1024;
 const OWN_FLAGS = /semi.space|heap.size|--inspect|-prof|--permission/;
 /** Only the three standard descriptors survive, so `--config <(command)` would find no file. */
 const INHERITED_FILE = /\/(dev|proc\/self)\/fd\//;
-
-const DESCRIPTORS = '/proc/self/fdinfo';
-
-/** Whether a wrapper such as `flock` has passed on a lock, which a restart would give up. Linux only. */
-const holdsLock = (): boolean =>
-  existsSync(DESCRIPTORS) &&
-  readdirSync(DESCRIPTORS)
-    .map((fd) => `${DESCRIPTORS}/${fd}`)
-    // The listing includes its own descriptor.
-    .filter(existsSync)
-    .some((path) => /^lock:/m.test(readFileSync(path, 'utf8')));
 
 export const semiSpaceFlag = (limitBytes: number): string =>
   `--max-semi-space-size=${Math.max(1, Math.min(MAX_SEMI_SPACE_MIB, Math.floor(limitBytes / BYTES_PER_SEMI_SPACE_MIB)))}`;
@@ -35,7 +24,9 @@ export function restartWithSmallYoungGeneration(): void {
   const isNode = !('Bun' in globalThis || 'Deno' in globalThis);
   if (execve === undefined || !isNode || process.platform === 'win32' || 'send' in process) return;
   if (OWN_FLAGS.test(`${env['NODE_OPTIONS']} ${execArgv}`)) return;
-  if (INHERITED_FILE.test(`${argv} ${execArgv} ${Object.values(env)}`) || holdsLock()) return;
+  if (INHERITED_FILE.test(`${argv} ${execArgv} ${Object.values(env)}`)) return;
+  // A restart would give up the lock of a wrapper such as `flock`.
+  if (holdsLock()) return;
   const flag = semiSpaceFlag(memoryLimit().limitBytes);
   try {
     execve(execPath, [execPath, flag, ...execArgv, ...argv.slice(1)], { MALLOC_ARENA_MAX: '1', ...env });
