@@ -1,6 +1,6 @@
 /** Tests `kvorum check-history` as a process: exit status, output and visualization. */
 
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { simulate } from '../sim/check/histories.ts';
 import {
@@ -57,6 +57,14 @@ test('check-history exits with 1, prints the violation and writes an HTML report
   assert.match(html, /<svg /);
   assert.match(html, 'get &#60;x&#62; -&#62; 1');
   assert.not.match(html, /<x>|<script|https?:/);
+});
+
+test('check-history refuses a file of more than 512 MiB', async () => {
+  const path = file('long.jsonl', STALE);
+  truncateSync(path, 2 ** 29 + 1);
+  const { status, stderr } = await run([path]);
+  assert.is(status, 2);
+  assert.match(stderr, 'is too long, allowed: 536870912 bytes');
 });
 
 test('check-history honors --html, --no-html and --json', async () => {

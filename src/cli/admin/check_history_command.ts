@@ -5,7 +5,7 @@
  * violation is drawn in an HTML file next to the input, or at the `--html` path.
  */
 
-import { createReadStream, writeFileSync } from 'node:fs';
+import { createReadStream, statSync, writeFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { isError, KvError, messageOf } from '../../foundation/errors.ts';
@@ -95,13 +95,19 @@ async function checkHistoryFile(file: string, flags: Flags, json: boolean): Prom
   return result.verdict;
 }
 
+function checkSize(sizeBytes: number): void {
+  if (sizeBytes > MAX_FILE_BYTES)
+    throw new KvError('INVALID_ARGUMENT', `is too long, allowed: ${MAX_FILE_BYTES} bytes`);
+}
+
 async function readText(file: string): Promise<string> {
+  if (file !== '-') checkSize(statSync(file).size);
+  // A pipe has no size.
   const chunks: Buffer[] = [];
   let sizeBytes = 0;
   for await (const chunk of file === '-' ? inputStream() : createReadStream(file)) {
     sizeBytes += chunk.length;
-    if (sizeBytes > MAX_FILE_BYTES)
-      throw new KvError('INVALID_ARGUMENT', `is too long, allowed: ${MAX_FILE_BYTES} bytes`);
+    checkSize(sizeBytes);
     chunks.push(chunk);
   }
   return decodeTextFile(Buffer.concat(chunks));

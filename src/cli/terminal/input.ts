@@ -54,11 +54,7 @@ export function inputStream(): NodeJS.ReadStream {
   );
 }
 
-export async function standardInput(): Promise<Buffer> {
-  const chunks: Buffer[] = [];
-  for await (const chunk of inputStream()) chunks.push(chunk);
-  return Buffer.concat(chunks);
-}
+export const standardInput = async (): Promise<Buffer> => Buffer.concat(await inputStream().toArray());
 
 export async function firstLineOfInput(): Promise<string> {
   const [line = ''] = decodeTextFile(await standardInput()).split('\n');
