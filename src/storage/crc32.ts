@@ -12,7 +12,8 @@ const MAX_ON_HEAP_BYTES = 64;
 export function crc32(data: string | Uint8Array, seed = 0): number {
   // For an empty array without memory behind it, zlib gets a null pointer and returns 0 instead of the seed.
   if (data.length === 0) return seed;
-  // Node.js would allocate within its fast call, and aborts if a collection then discards the caller's code.
+  // Node.js must allocate to read a string or an array on the heap. If that starts a garbage collection while
+  // optimized code makes the call, V8 aborts the process. A Buffer needs no such allocation.
   return native(
     typeof data === 'string' || data.length <= MAX_ON_HEAP_BYTES ? Buffer.from(data) : data,
     seed,
