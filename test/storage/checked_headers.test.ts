@@ -79,7 +79,7 @@ test('gives each put the newest version, whatever happens between its check and 
 
 test('looks a key up once when other entries are applied between its check and its turn', async () => {
   const { engine, tree } = await openEngine();
-  const ids = Array.from({ length: 700 }, (_, id) => id);
+  const ids = Array.from({ length: 2_500 }, (_, id) => id);
   for (const id of ids) engine.put(keyOf(id), state(), 2, 2, 1, id, 0, 0n, 0);
   await engine.checkpoint(2, 1, state);
   const { headerNow } = tree;

@@ -9,7 +9,8 @@
  */
 import type { RecordHeader } from '../../foundation/record.ts';
 
-const SLOTS = 1024;
+/** Holds a command that expires a thousand keys, and the puts that are on their way beside it. */
+const SLOTS = 4096;
 /** A slot holds a length and a key. Longer keys are looked up twice. */
 const SLOT_BYTES = 64;
 /** How many answers a search passes: those of puts that were refused, or have found their key in memory. */
