@@ -10,7 +10,7 @@ import { NO_OPTIONS, TRANSIENT } from '../../client/store_core.ts';
 import { PAGE_BYTES } from '../../client/store_streams.ts';
 import type { Snapshot } from '../../client/transactions/snapshot.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
-import { copyRecord, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
+import { copyRecord, isDue, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import type { ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
 import { type CollectionContext, scanOf, type Tx } from './context.ts';
 import { itemsOf, storedEntriesOf } from './indexes.ts';
@@ -55,9 +55,8 @@ export const allOf = <T>(items: readonly MaybePromise<T>[]): MaybePromise<readon
 
 /** Leaves out the keys that had expired by `wallMs`. */
 export function readerOf({ core, keys }: CollectionContext, snapshot: Snapshot, wallMs: number): Reader {
-  const isDue = ({ expiresAtMs }: StoredRecord): boolean => expiresAtMs !== 0 && expiresAtMs <= wallMs;
   const live = (record: StoredRecord | undefined): MaybePromise<StoredRecord | undefined> =>
-    record && isDue(record) ? unlessGone(copyRecord(record)) : record;
+    record && isDue(record, wallMs) ? unlessGone(copyRecord(record)) : record;
   const unlessGone = async (record: StoredRecord) => ((await snapshot.isGone(record)) ? undefined : record);
   const { channel } = core;
   let key: Uint8Array = NO_KEY;

@@ -6,6 +6,7 @@
  * Invariant: the leader waits for the writes in flight only if the key has a lease, or one of them may give
  * it one. If the key expires after that wait, the put fails with KEY_NOT_FOUND.
  */
+import { isDue } from '../../foundation/record.ts';
 import type { Command, CommandResult, Operation, PutOp, TxnBody } from '../../kv/model/command.ts';
 import { hashKey } from '../../kv/model/keyspace.ts';
 import { type Step, someStep } from '../../kv/model/steps.ts';
@@ -65,7 +66,7 @@ export class KeptLeases {
     for (const put of puts) {
       const header = await readLatest(this.#replicator, (revision) => engine.getHeader(put.key, revision));
       if (header === undefined || stateMachine.writer.leaseOf(header) === 0n) continue;
-      if (header.expiresAtMs === 0 || header.expiresAtMs > storeClock.estimateMs()) leased.add(put);
+      if (!isDue(header, storeClock.estimateMs())) leased.add(put);
     }
     return leased;
   }
