@@ -1,4 +1,4 @@
-/** Lists the file locks that this process holds, also those that `flock COMMAND` has passed on. Linux only. */
+/** Finds the file locks of this process, also those that `flock COMMAND` has passed on. Linux only. */
 import * as fs from 'node:fs';
 
 const DESCRIPTORS = '/proc/self/fdinfo';
