@@ -227,8 +227,9 @@ class Http1Server implements Http1 {
         },
         declaredBytes: length === undefined ? undefined : Number(length),
         handle,
+        // After a 429 the rest of the upload is dropped, because a close would reset a client that sends on.
         reject: (status, problem, headers) =>
-          answer.send(status, PROBLEM_TYPE, problem, { ...CLOSE, ...headers }),
+          answer.send(status, PROBLEM_TYPE, problem, status === 429 ? headers : { ...CLOSE, ...headers }),
       },
     );
     let missingBytes = Number(length);
