@@ -1,5 +1,6 @@
 /** Tests that what one team stores, or may not read, costs only that team. */
 import { join } from 'node:path';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/client/connect.ts';
 import { WRAPPER_START } from '../../../src/client/plain_view.ts';
@@ -226,6 +227,8 @@ async function flood(
   const statuses = Promise.all(
     Array.from({ length: count }, async (_, at) => {
       const [path, options] = requestOf(at);
+      // `fetch` copies a body at once. All in one turn could take the 5 s that a connection may be silent.
+      if (options?.body !== undefined) for (let turn = 0; turn < at; turn++) await nextTurn();
       const response = await rest.request(path, { ...options, ...ann });
       await response.body?.pipeTo(new WritableStream());
       return response.status;
