@@ -2,6 +2,7 @@
 import cluster from 'node:cluster';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
+import { Server } from 'node:net';
 import { stringCodec } from 'kvorum';
 import { openShop } from './shop.js';
 import { openStore } from './store.js';
@@ -36,7 +37,9 @@ const stopped = Promise.race([once(process, 'SIGINT'), once(process, 'SIGTERM')]
 console.log(`listening on http://127.0.0.1:${server.address().port}`);
 
 await stopped;
-await once(server.close(), 'close');
+// `server.close()` would also drop a new connection whose request is still on its way.
+setInterval(() => server.closeIdleConnections(), 2_000).unref();
+await once(Server.prototype.close.call(server), 'close');
 await Promise.all(workers.map((worker) => worker.close({ timeoutMs: 10_000 })));
 await store.close();
 // Under cluster.js, the channel to the primary process would keep this one alive.

@@ -1,6 +1,9 @@
 /** Runs examples/shop as a user would: in its own process, on the package's entry points, over HTTP. */
+import { once } from 'node:events';
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createConnection } from 'node:net';
 import { join, resolve } from 'node:path';
+import { text } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
 import { connect, open } from '../../../src/index.ts';
 import { collection } from '../../../src/layers/collections.ts';
@@ -56,8 +59,8 @@ class Visitor {
       body: body ? JSON.stringify(body) : null,
     });
     this.#cookie = response.headers.get('set-cookie')?.split(';')[0] ?? this.#cookie;
-    const text = await response.text();
-    return { status: response.status, body: response.ok ? JSON.parse(text) : text };
+    const answer = await response.text();
+    return { status: response.status, body: response.ok ? JSON.parse(answer) : answer };
   }
 
   order(shop: Shop, product: string, quantity: number, reference: string) {
@@ -128,6 +131,26 @@ test('pages through the latest orders, searches them, and adds up a month', asyn
   assert.equal([totals.pop(), totals.reduce((sum, cents) => sum + cents)], [0, 900 + 6 * 450]);
   assert.equal([(await sales('2026-13')).status, (await sales('2026-12', 'wrong')).status], [400, 401]);
   await stopShop(shop);
+});
+
+test('answers on a connection that it had accepted when it was told to stop', async () => {
+  const shop = await startShop({ SHOP_DATA: temporaryDirectory() });
+  const dial = () => createConnection(Number(new URL(shop.url).port), '127.0.0.1');
+  const early = dial();
+  const answer = text(early);
+  await once(early, 'connect');
+  // Connections are accepted in order.
+  await Object.assign(new Visitor(), { connection: 'close' }).send(shop, 'GET /stock');
+  const stopped = stopShop(shop);
+  await until(async () => {
+    const probe = dial();
+    const [outcome] = await Promise.allSettled([once(probe, 'connect')]);
+    probe.destroy();
+    return outcome.status === 'rejected';
+  }, 'the port to close');
+  early.write('GET /stock HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n');
+  assert.match(await answer, 'HTTP/1.1 200');
+  await stopped;
 });
 
 /** @param envsOf Returns the environment of each shop, of which there are at least two. */
