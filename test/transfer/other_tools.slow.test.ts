@@ -2,7 +2,7 @@
 // needs: etcd, etcdctl, pg_ctlcluster, sqlite3, python3-pandas, Rscript, consul, mongod, mongoexport
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
+import { closeSync, openSync, readFileSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import * as assert from 'uvu/assert';
 import type { FileOptions } from '../../src/transfer/files/file_source.ts';
@@ -89,13 +89,12 @@ test('reads the tables of sqlite3, pandas and R', async () => {
 
 /** Starts a server, and waits until it has printed a text. */
 async function start(program: string, args: string[], ready: RegExp): Promise<void> {
-  const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'ignore'] });
-  killOnExit(child.pid!);
-  let log = '';
-  child.stdout.on('data', (chunk: Buffer) => {
-    log += chunk.toString();
-  });
-  await until(() => ready.test(log), `${program} starts`, 60_000);
+  // Nobody reads a pipe during `execFileSync`, so the server would block on its log and never answer.
+  const log = `${temporaryDirectory()}/log`;
+  const fd = openSync(log, 'w');
+  killOnExit(spawn(program, args, { stdio: ['ignore', fd, 'ignore'] }).pid!);
+  closeSync(fd);
+  await until(() => ready.test(readFileSync(log, 'utf8')), `${program} starts`, 60_000);
 }
 
 test("reads Consul's export, and the answer of its API", async () => {
