@@ -42,6 +42,7 @@ import type { ByteStream } from '../foundation/streams/byte_stream.ts';
 import { isSocket } from '../foundation/streams/net_streams.ts';
 import { clientGoneError } from '../service/client_gone.ts';
 import type { ResponseMemory, ResponseReservation } from '../service/service.ts';
+import { FairQueue, type QueuedConnection } from './admission/fair_queue.ts';
 
 /** A connection may hold this much even if the budget is used up. */
 const MIN_ALLOWANCE_BYTES = 64 * 1024;
@@ -113,6 +114,7 @@ export class ResponseBudget {
   #stuckTimer: TimerHandle | undefined;
   #checkedAtMs = 0;
   #admitting = false;
+  readonly #admission: QueuedConnection = { costMs: 0, resume: () => this.#admit() };
   #lastHadDeadline = false;
   /** The last connection that overdrew the limits. */
   #overdrawn: ConnectionBudget | undefined;
@@ -308,33 +310,38 @@ export class ResponseBudget {
     });
   }
 
-  /** Admits waiters after I/O, because released bytes may be about to be charged again as output. */
+  /**
+   * Admits waiters after I/O, because released bytes may be about to be charged again as output. They share
+   * the event loop with new requests, or their large responses would leave too few iterations to a flush.
+   */
   #admitSoon(): void {
     if (this.#admitting || this.#waiting.size === 0) return;
     this.#admitting = true;
-    this.#ports.timers.afterIo(() => {
-      this.#admitting = false;
-      const wasServed = ({ waiter }: ResponseHold): number =>
-        Number(waiter?.hasDeadline === this.#lastHadDeadline);
-      const nowMs = this.nowMs();
-      const isLate = ({ waiter }: ResponseHold): number => Number(nowMs > (waiter?.halfTimeMs ?? nowMs));
-      const inOrder = [...this.#waiting].toSorted(
-        (a, b) =>
-          Number(b === this.foremost) - Number(a === this.foremost) ||
-          Number(b.waiter?.isKnownToRead) - Number(a.waiter?.isKnownToRead) ||
-          a.connection.share.lastServed - b.connection.share.lastServed ||
-          wasServed(a) - wasServed(b) ||
-          isLate(a) - isLate(b) ||
-          a.ticket - b.ticket,
-      );
-      const visited = new Set<AddressShare>();
-      for (const hold of inOrder) {
-        const { share } = hold.connection;
-        hold.tryAdmit(share.admitted === undefined && !visited.has(share));
-        // A read behind its own connection's unread output cannot go first, and keeps no other from it.
-        if (hold.waiter === undefined || hold.connection.heldBytes <= MIN_ALLOWANCE_BYTES) visited.add(share);
-      }
-    });
+    FairQueue.of(this.#ports).enqueue(this.#admission);
+  }
+
+  #admit(): void {
+    this.#admitting = false;
+    const wasServed = ({ waiter }: ResponseHold): number =>
+      Number(waiter?.hasDeadline === this.#lastHadDeadline);
+    const nowMs = this.nowMs();
+    const isLate = ({ waiter }: ResponseHold): number => Number(nowMs > (waiter?.halfTimeMs ?? nowMs));
+    const inOrder = [...this.#waiting].toSorted(
+      (a, b) =>
+        Number(b === this.foremost) - Number(a === this.foremost) ||
+        Number(b.waiter?.isKnownToRead) - Number(a.waiter?.isKnownToRead) ||
+        a.connection.share.lastServed - b.connection.share.lastServed ||
+        wasServed(a) - wasServed(b) ||
+        isLate(a) - isLate(b) ||
+        a.ticket - b.ticket,
+    );
+    const visited = new Set<AddressShare>();
+    for (const hold of inOrder) {
+      const { share } = hold.connection;
+      hold.tryAdmit(share.admitted === undefined && !visited.has(share));
+      // A read behind its own connection's unread output cannot go first, and keeps no other from it.
+      if (hold.waiter === undefined || hold.connection.heldBytes <= MIN_ALLOWANCE_BYTES) visited.add(share);
+    }
   }
 
   /** Closes stuck connections that hold memory other reads are waiting for. */

@@ -102,6 +102,23 @@ test('lets work of many iterations, such as a flush, finish within a few shares 
     assert.ok(work.started < 30 * CONNECTIONS, 'the queue was full');
   }));
 
+test('lets such work finish also while reads that have waited for memory fill the iterations', async () => {
+  const work = new Work();
+  const budget = new ResponseBudget({ limitBytes: 16e6, ports: work.ports() });
+  const blocking = budget.connect('10.0.0.1', () => undefined).begin();
+  blocking.charge(16e6);
+  const reads = times(CONNECTIONS, async () => {
+    const hold = budget.connect('10.0.0.1', () => undefined).begin();
+    await hold.grow(8e6, Number.POSITIVE_INFINITY);
+    work.take(60);
+    hold.release();
+  });
+  blocking.release();
+  await turns(100);
+  assert.ok(work.started >= 1 && work.started <= 3, `${work.started} reads in 100 iterations`);
+  await Promise.all(reads);
+});
+
 test('answers a lone get after a pong ahead of large puts, and frees the requests of clients that leave', () =>
   withCrowd(1, 200_000, 50, async ({ work, clients, other, requests }) => {
     await clients[0]!.next(1);

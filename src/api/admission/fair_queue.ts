@@ -96,11 +96,12 @@ export class FairQueue {
       if (this.#requestsSinceReading >= REQUESTS_PER_READING) this.#readClock();
       return true;
     }
-    this.#enqueue(connection, Math.max(connection.costMs, requests * REQUEST_MS));
+    this.enqueue(connection, Math.max(connection.costMs, requests * REQUEST_MS));
     return false;
   }
 
-  #enqueue(connection: QueuedConnection, costMs: number): void {
+  /** Resumes work that has waited elsewhere as a connection of its own, after I/O. */
+  enqueue(connection: QueuedConnection, costMs = connection.costMs): void {
     const lane = this.#lanes.find(({ limitMs }) => costMs <= limitMs)!;
     lane.usedMs = Math.max(lane.usedMs, this.#leastUsedMs);
     lane.waiting.push(connection);
