@@ -184,7 +184,7 @@ function confirmReads(state: RaftState): void {
   state.reads.confirm(round, (read, index) => respondToRead(state, read, index));
 }
 
-export function tickLeader(state: RaftState): void {
+export function tickLeader(state: RaftState, missedTicks: number): void {
   tickTransfer(state);
   tickDeparting(state);
   if (++state.electionElapsed >= state.options.electionTicks) {
@@ -195,7 +195,8 @@ export function tickLeader(state: RaftState): void {
     }
   }
   for (const progress of state.followers) tickSnapshot(state, progress);
-  if (++state.heartbeatElapsed >= state.options.heartbeatTicks) {
+  state.heartbeatElapsed += 1 + missedTicks;
+  if (state.heartbeatElapsed >= state.options.heartbeatTicks) {
     state.heartbeatElapsed = 0;
     recoverLostAppends(state);
     sendHeartbeats(state);

@@ -96,12 +96,12 @@ export class Raft implements RaftCore {
     return this.#state.counts;
   }
 
-  tick(): void {
+  tick(missedTicks = 0): void {
     const state = this.#state;
     state.forwarded.tick(state.options.electionTicks, (context) =>
       state.readStates.push({ context, index: 0 }),
     );
-    if (state.role === 'leader') tickLeader(state);
+    if (state.role === 'leader') tickLeader(state, missedTicks);
     else tickFollower(state);
   }
 

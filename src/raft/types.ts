@@ -353,8 +353,11 @@ export type ConfigurationChange =
 
 /** The interface of the Raft core, implemented by `Raft` in raft.ts. */
 export interface RaftCore {
-  /** Advances logical time by one tick. */
-  tick(): void;
+  /**
+   * Advances logical time by one tick.
+   * @param missedTicks Those that a pause has skipped. They bring a heartbeat forward, but no timeout.
+   */
+  tick(missedTicks?: number): void;
   /** Handles a message from a peer. Unknown senders and stale terms never cause an exception. */
   step(message: Message): void;
   /** Appends one command entry per element, in order; `index` is the first one's. Leader only. */
