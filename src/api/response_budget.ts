@@ -311,8 +311,9 @@ export class ResponseBudget {
   }
 
   /**
-   * Admits waiters after I/O, because released bytes may be about to be charged again as output. They share
-   * the event loop with new requests, or their large responses would leave too few iterations to a flush.
+   * Admits waiters after I/O, because released bytes may be about to be charged again as output.
+   * Admission waits in the same queue as new requests. Otherwise large responses would make every iteration
+   * of the event loop long, and delay flushes.
    */
   #admitSoon(): void {
     if (this.#admitting || this.#waiting.size === 0) return;

@@ -355,7 +355,7 @@ export type ConfigurationChange =
 export interface RaftCore {
   /**
    * Advances logical time by one tick.
-   * @param missedTicks Those that a pause has skipped. They bring a heartbeat forward, but no timeout.
+   * @param missedTicks Ticks skipped while the process was paused. Only the heartbeat timer counts them.
    */
   tick(missedTicks?: number): void;
   /** Handles a message from a peer. Unknown senders and stale terms never cause an exception. */

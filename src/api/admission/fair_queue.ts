@@ -100,7 +100,7 @@ export class FairQueue {
     return false;
   }
 
-  /** Resumes work that has waited elsewhere as a connection of its own, after I/O. */
+  /** Queues a connection, or other work that shares the event loop. The queue resumes it after I/O. */
   enqueue(connection: QueuedConnection, costMs = connection.costMs): void {
     const lane = this.#lanes.find(({ limitMs }) => costMs <= limitMs)!;
     lane.usedMs = Math.max(lane.usedMs, this.#leastUsedMs);
