@@ -13,7 +13,13 @@
  */
 
 import { KvError } from '../../foundation/errors.ts';
-import { compareKeys, type MaybePromise, type RecordHeader, valueLengthOf } from '../../foundation/record.ts';
+import {
+  COPY_HEAP_BYTES,
+  compareKeys,
+  type MaybePromise,
+  type RecordHeader,
+  valueLengthOf,
+} from '../../foundation/record.ts';
 import type { Limits } from '../../foundation/settings/config.ts';
 import { CommandBudget } from '../../kv/command_budget.ts';
 import { type DataUse, dataUsesOf } from '../../kv/command_cost.ts';
@@ -42,8 +48,6 @@ const MIN_VALUE_BYTES = LARGE_PUT_BYTES / 4;
  * Updates of counters therefore never wait for memory.
  */
 const FREE_READ_BYTES = 1024;
-/** The heap overhead of one record's objects. A lease revocation reserves this much per key it deletes. */
-const RECORD_HEAP_BYTES = 640;
 const PAGE = { keys: 1024, bytes: 1024 * 1024 };
 /**
  * Limits the scan that estimates a write's memory. The scan is kept short because the leader reads a costly
@@ -175,7 +179,7 @@ export class WriteCosts {
     const plain = command.type === 'asUser' ? command.command : command;
     if (plain.type === 'leaseRevoke') {
       const keys = stateMachine.leases.get(plain.lease)?.keys ?? 0;
-      return { heldBytes: MIN_VALUE_BYTES + keys * RECORD_HEAP_BYTES, resultBytes: 0 };
+      return { heldBytes: MIN_VALUE_BYTES + keys * COPY_HEAP_BYTES, resultBytes: 0 };
     }
     const uses = dataUsesOf(plain);
     if (uses.length === 0 || !mayRead(command)) return undefined;
@@ -310,7 +314,7 @@ export class WriteCosts {
     const copies = Number(isWritten) + Number(isReturned);
     if (copies === 0) cost.heldBytes += bytes > FREE_READ_BYTES ? bytes : 0;
     else {
-      const heapBytes = Math.min(sizes.count, limit) * RECORD_HEAP_BYTES;
+      const heapBytes = Math.min(sizes.count, limit) * COPY_HEAP_BYTES;
       cost.heldBytes += Math.max(MIN_VALUE_BYTES, copies * bytes + heapBytes);
     }
   }
