@@ -45,6 +45,15 @@ async function withServer(
   }
 }
 
+/** Leaves a store whose clock is two hours ahead. */
+async function writeWithFastClock(name: string): Promise<void> {
+  const { now } = Date;
+  Date.now = () => now() + 2 * HOUR_MS;
+  await withServer(name, (store) => store.put('other', '1')).finally(() => {
+    Date.now = now;
+  });
+}
+
 async function archiveOnce(address: string, directory: string): Promise<void> {
   const ports = realPorts();
   const transport = await resolveTransport({ endpoints: [address] });
@@ -72,12 +81,28 @@ test("rejects a timestamp, and restores the correct TTL, when the caller's clock
     assert.ok(Math.abs(((await store.getEntry('app/a'))?.expiresAtMs ?? 0) - before) < HOUR_MS / 60);
   }));
 
+test('an export and its import keep a TTL, whichever one clock is wrong', async () => {
+  const file = `${data}/keys.jsonl`;
+  const leftHours = async (store: Store, errorMs: number) =>
+    Math.round((((await store.getEntry('session'))?.expiresAtMs ?? 0) - errorMs - Date.now()) / 60_000) / 60;
+  await writeWithFastClock('fast');
+  await withServer('right', (right, rightAddress) =>
+    withServer('fast', async (fast, fastAddress) => {
+      await fast.put('session', '1', { ttlMs: HOUR_MS });
+      const errorMs = (await fast.getEntry('session'))!.expiresAtMs! - HOUR_MS - Date.now();
+      assert.match(await run(fastAddress, ['export', file]), 'exit 0');
+      assert.match(await run(rightAddress, ['import', file], 3 * HOUR_MS), 'exit 0');
+      assert.is(await leftHours(right, 0), 1);
+      await fast.delete('session');
+      assert.match(await run(rightAddress, ['export', file], -3 * HOUR_MS), 'exit 0');
+      assert.match(await run(fastAddress, ['import', file]), 'exit 0');
+      assert.is(await leftHours(fast, errorMs), 1);
+    }),
+  );
+});
+
 test('reports the clock offset and rejects --at after a node ran with a fast clock', async () => {
-  const { now } = Date;
-  Date.now = () => now() + 2 * HOUR_MS;
-  await withServer('ahead', (store) => store.put('other', '1')).finally(() => {
-    Date.now = now;
-  });
+  await writeWithFastClock('ahead');
   await withServer('ahead', async (store, address) => {
     await store.put('app/a', 'good');
     const at = ['--at', new Date().toISOString()];

@@ -12,6 +12,7 @@ import { counted } from '../../foundation/counted.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
+import { fileTime } from '../../transfer/file_time.ts';
 import type { KeyColumns } from '../../transfer/record_parser.ts';
 import { RecordWriter, type WriteCounts, type WriteOptions } from '../../transfer/record_writer.ts';
 import type { RecordSource, TransferRecord } from '../../transfer/records.ts';
@@ -19,12 +20,11 @@ import { MAX_SEEN_KEYS } from '../../transfer/seen_keys.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { type KeyFlags, keyIn } from '../keys/key_syntax.ts';
 import { noteRefusals, refusalsJson } from '../refused_records.ts';
-import { storeClockOffsetMs } from '../store_time.ts';
 import { EXIT_FAILED, note, print, printJson, progressReporter } from '../terminal/output.ts';
 import { onSignals, signalExitStatus } from '../terminal/signals.ts';
 
 export interface WriteFlags extends KeyFlags {
-  /** Absent for a file, whose records keep their order and have their expiry from a store's clock. */
+  /** Absent for a file, whose records keep their order and have their expiry by `fileTime`. */
   readonly from?: string;
   readonly prefix?: string;
   readonly collection?: string | undefined;
@@ -58,7 +58,6 @@ export async function runImport(
     realPorts().clock,
     ({ records }: WriteCounts) => `${records} records done`,
   );
-  let offsetMs = flags.from === undefined ? undefined : 0;
   const stop = new AbortController();
   const iterator = source.read(stop.signal)[Symbol.asyncIterator]();
   // A read from a named pipe cannot be cancelled, so an interruption must not wait for it.
@@ -69,10 +68,8 @@ export async function runImport(
     });
 
   const write = async (store: Store, groups: Groups): Promise<void> => {
-    const nowMs = async (): Promise<number> => {
-      offsetMs ??= await storeClockOffsetMs(globals);
-      return Date.now() + offsetMs;
-    };
+    const nowMs = async (): Promise<number> =>
+      flags.from === undefined ? (await fileTime(store)).nowMs : Date.now();
     const report = globals.json ? () => undefined : onProgress;
     const writer = new RecordWriter(store, {
       ...(await placeOf(store, flags)),
@@ -137,7 +134,6 @@ export async function runImport(
     await withStore(globals, (store) => write(store, groups()), { creates: !dryRun }).catch(async (error) => {
       if (!dryRun || globals.data === undefined || error?.code !== 'NOT_FOUND') throw error;
       if (!globals.json) note(`${globals.data} has no store yet: the import would create one`);
-      offsetMs = 0;
       await using empty = await (await import('../../embedded/open.ts')).open({ memory: true });
       await write(empty, groups());
     });
