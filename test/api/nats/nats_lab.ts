@@ -114,7 +114,7 @@ export class NatsLab {
   }
 }
 
-function headersOf({ headers: given = {} }: RequestOptions) {
+export function headersOf({ headers: given = {} }: RequestOptions) {
   const all = headers();
   for (const [name, value] of Object.entries(given)) all.set(name, value);
   return all;

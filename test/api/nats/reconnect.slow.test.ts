@@ -5,13 +5,14 @@
 // needs: nats-server
 // waits: for clients that reconnect
 
-import type { Msg } from '@nats-io/transport-node';
+import { createInbox, type Msg } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { readGetResponse } from '../../../src/wire/client/client_codec.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { test } from '../../support/suite.ts';
-import { getPayload, NatsLab, SUBJECTS } from './nats_lab.ts';
+import { until } from '../../support/waiting.ts';
+import { getPayload, headersOf, NatsLab, SUBJECTS } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);
 const headers = { 'Content-Type': 'application/json' };
@@ -27,11 +28,10 @@ if (binaries !== undefined) {
     const { session } = (await lab.message('session-open', '{}', { headers })).json<{ session: number }>();
     const keyed = { headers: { ...headers, 'Idempotency-Key': `${session}.1` } };
     const add = JSON.stringify({ operations: [{ type: 'put', key: 'lost', value: 'x' }] });
-    // The node is disconnected while it handles the write, so the response is lost.
-    const lost = lab.message('batch', add, { ...keyed, timeoutMs: 1_000 }).catch((error: unknown) => error);
-    await lab.client.flush();
+    // Nobody listens for the response, because a fast node would deliver it before the kill.
+    lab.client.publish(SUBJECTS.call('batch'), add, { reply: createInbox(), headers: headersOf(keyed) });
+    await until(async () => (await lab.testServer.embedded().get('lost')) !== undefined, 'the write');
     await lab.nats.kill();
-    assert.instance(await lost, Error);
     await lab.nats.start();
     await lab.untilReady();
     const first = (await lab.message('batch', add, keyed)).json();
