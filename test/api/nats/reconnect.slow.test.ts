@@ -24,21 +24,24 @@ if (binaries !== undefined) {
   });
   test.after(() => lab?.stop());
 
-  test('applies a write once when it is retried over NATS after a lost response', async () => {
-    const { session } = (await lab.message('session-open', '{}', { headers })).json<{ session: number }>();
-    const keyed = { headers: { ...headers, 'Idempotency-Key': `${session}.1` } };
-    const add = JSON.stringify({ operations: [{ type: 'put', key: 'lost', value: 'x' }] });
-    // Nobody listens for the response, because a fast node would deliver it before the kill.
-    lab.client.publish(SUBJECTS.call('batch'), add, { reply: createInbox(), headers: headersOf(keyed) });
-    await until(async () => (await lab.testServer.embedded().get('lost')) !== undefined, 'the write');
-    await lab.nats.kill();
-    await lab.nats.start();
-    await lab.untilReady();
-    const first = (await lab.message('batch', add, keyed)).json();
-    assert.equal((await lab.message('batch', add, keyed)).json(), first);
-    const found = readGetResponse(await lab.request('get', getPayload('lost')));
-    assert.is(found.record!.version, 1);
-  });
+  for (const moment of ['during', 'after'])
+    test(`applies a retried write once if NATS stops ${moment} the first attempt`, async () => {
+      const { session } = (await lab.message('session-open', '{}', { headers })).json<{ session: number }>();
+      const keyed = { headers: { ...headers, 'Idempotency-Key': `${session}.1` } };
+      const add = JSON.stringify({ operations: [{ type: 'put', key: moment, value: 'x' }] });
+      // Nobody listens for the response, because a fast node would deliver it before the kill.
+      lab.client.publish(SUBJECTS.call('batch'), add, { reply: createInbox(), headers: headersOf(keyed) });
+      await lab.client.flush();
+      if (moment === 'after')
+        await until(async () => (await lab.testServer.embedded().get(moment)) !== undefined, 'the write');
+      await lab.nats.kill();
+      await lab.nats.start();
+      await lab.untilReady();
+      const first = (await lab.message('batch', add, keyed)).json();
+      assert.equal((await lab.message('batch', add, keyed)).json(), first);
+      const found = readGetResponse(await lab.request('get', getPayload(moment)));
+      assert.is(found.record!.version, 1);
+    });
 
   test('fails a NATS stream after the node reconnects, and a new stream resumes from there', async () => {
     const watch = JSON.stringify({ prefix: 'seen/', from: await lab.put('seen/1', 'x') });
