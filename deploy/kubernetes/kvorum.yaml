@@ -8,7 +8,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.9.0"
+    app.kubernetes.io/version: "0.10.0"
 spec:
   podSelector:
     matchLabels:
@@ -38,7 +38,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.9.0"
+    app.kubernetes.io/version: "0.10.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -54,7 +54,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.9.0"
+    app.kubernetes.io/version: "0.10.0"
 data:
   kvorum.json: "{}"
 ---
@@ -66,7 +66,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.9.0"
+    app.kubernetes.io/version: "0.10.0"
 data: {}
 
 ---
@@ -78,7 +78,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.9.0"
+    app.kubernetes.io/version: "0.10.0"
 spec:
   type: ClusterIP
   ports:
@@ -97,7 +97,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.9.0"
+    app.kubernetes.io/version: "0.10.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -124,7 +124,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvorum
     app.kubernetes.io/instance: kvorum
-    app.kubernetes.io/version: "0.9.0"
+    app.kubernetes.io/version: "0.10.0"
   annotations:
     kvorum/pod: "3e744292f7a94605"
 spec:
@@ -172,7 +172,7 @@ spec:
                     app.kubernetes.io/instance: kvorum
       containers:
         - name: kvorum
-          image: "kvorum:0.9.0"
+          image: "kvorum:0.10.0"
           imagePullPolicy: IfNotPresent
           args: [serve]
           env:

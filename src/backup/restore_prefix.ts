@@ -127,7 +127,7 @@ function findChanges(
   isDryRun: boolean,
 ): AsyncGenerator<KeyChange, void, undefined> {
   const leases = new Map<bigint, boolean>();
-  const guard = new CopyGuard(store, isDryRun);
+  const guard = new CopyGuard(store);
   return changesOf({
     check: ({ kind, past }) => (past && shouldRevert(kind, mode) ? guard.check([past]) : undefined),
     past: past(),

@@ -1,5 +1,5 @@
 /** The package version. test/foundation/version.test.ts checks that it matches package.json. */
-export const VERSION = '0.9.0';
+export const VERSION = '0.10.0';
 
 /** Compares two versions such as `1.2.3`. Returns false if the first part that differs is not a number. */
 export function isLater(release: string, than: string): boolean {

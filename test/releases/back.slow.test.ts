@@ -19,7 +19,7 @@ import { marksIn } from './term_marks.ts';
 
 const PREVIOUS_LEVEL = levelOf(PREVIOUS_RELEASE);
 const previous = await previousLibrary();
-const current = { open, startServer, richCodec, collection, queue };
+const current = { open, startServer, richCodec, collection, log, queue };
 type Library = typeof current;
 
 async function grantAction({ auth }: Store): Promise<void> {

@@ -4,8 +4,8 @@
  *
  *     program.json.br := brotli of { "texts": { "PATH": "..." }, "binaries": { "PATH": "BASE64" } }
  *
- * `lib/node/main.js` is the `kvorum` command, and `lib/node/index.js` is the library. `collections.js` and
- * `queue.js` lie beside it.
+ * `lib/node/main.js` is the `kvorum` command, and `lib/node/index.js` is the library. `collections.js`,
+ * `queue.js` and `log.js` lie beside it.
  */
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -33,6 +33,7 @@ const LEVELS: Readonly<Record<string, number>> = {
   '0.6.0': 5,
   '0.7.0': 5,
   '0.8.0': 5,
+  '0.9.0': 6,
 };
 
 export function levelOf(release: string): number {
@@ -81,9 +82,11 @@ export function unpackProgram(release = PREVIOUS_RELEASE): UnpackedProgram {
   return { main: join(directory, 'lib/node/main.js'), index: join(directory, 'lib/node/index.js') };
 }
 
-/** Loads the previous release's library, with its collections and queues. */
+/** Loads the previous release's library, with its collections, queues and logs. */
 export async function previousLibrary(): Promise<typeof Kvorum & Layers> {
   const index = pathToFileURL(unpackProgram().index);
-  const modules = ['index', 'collections', 'queue'].map((name) => import(new URL(`${name}.js`, index).href));
+  const modules = ['index', 'collections', 'queue', 'log'].map(
+    (name) => import(new URL(`${name}.js`, index).href),
+  );
   return Object.assign({}, ...(await Promise.all(modules)));
 }

@@ -16,8 +16,7 @@ export interface Layers {
   readonly richCodec: typeof richCodec;
   readonly collection: typeof collection;
   readonly queue: typeof queue;
-  /** Absent before level 6. */
-  readonly log?: typeof log;
+  readonly log: typeof log;
 }
 
 interface User {
@@ -53,7 +52,7 @@ function richLayers(layers: Layers, store: Store) {
 }
 
 function groupLayers(layers: Layers, store: Store) {
-  const events = layers.log!<string>(store, 'events', { keepMs: Number.POSITIVE_INFINITY });
+  const events = layers.log<string>(store, 'events', { keepMs: Number.POSITIVE_INFINITY });
   const consumed = async (): Promise<string[]> => {
     const values: string[] = [];
     await using _ = events.consume('c', (entries) => values.push(...entries.map(({ value }) => value)));

@@ -20,6 +20,7 @@ const { outputFiles } = await build({
     index: 'build/src/index.js',
     collections: 'build/src/layers/collections.js',
     queue: 'build/src/layers/queue.js',
+    log: 'build/src/layers/log.js',
   },
   bundle: true,
   splitting: true,

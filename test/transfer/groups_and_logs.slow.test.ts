@@ -183,36 +183,6 @@ test('keeps a group in order when a worker waits at a paused queue during the re
   assert.equal(ran, ids);
 });
 
-test('refuses the keys of the new feature level in a store below it', async () => {
-  const fills: ((store: Store) => Promise<unknown>)[] = [
-    (store) => jobsOf(store).setRules({ rate: { limit: 1, windowMs: 1_000 } }),
-    (store) => eventsOf(store).append(''),
-    (store) => jobsOf(store).enqueue('', { group: 'acme' }),
-    async (store) => {
-      await jobsOf(store).enqueue('', { group: 'acme' });
-      await (await jobsOf(store).claim({ waitMs: 30_000 }))!.postpone(0);
-    },
-  ];
-  await using store = await open({ memory: true, config: { upgrade: { finish: 'manual' } } });
-  for (let count = 0; count < 20; count++) await store.put('n', '');
-  const copy = async (use: (from: Store) => Promise<unknown>): Promise<void> => {
-    await using from = await open({ memory: true });
-    await use(from);
-    const { entries } = await from.range({ prefix: '' });
-    const writer = new RecordWriter(store, { nowMs: async () => Date.now(), onProgress: () => undefined });
-    const refusal = await failureIfAny(() => restore(store, 'missing', 0, from));
-    assert.is((await failureIfAny(() => writer.write(Readable.from([entries]))))?.code, refusal?.code);
-    if (refusal !== undefined) throw refusal;
-  };
-  for (const use of fills) assert.match((await failureOf(copy(use))).message, 'upgrade finish');
-  assert.equal([await store.count({ prefix: ['queue'] }), await store.count({ prefix: ['log'] })], [0, 0]);
-  await copy(async (from) => {
-    await jobsOf(from).setRules({ maxAttempts: 2 });
-    await jobsOf(from).enqueue('', { maxAttempts: 3 });
-  });
-  assert.is((await jobsOf(store).length()).ready, 1);
-});
-
 test('leaves the lock of a running consumer alone', async () => {
   await using store = await open({ memory: true });
   const revision = await fill(store);
