@@ -73,7 +73,7 @@ export async function prefixDifference(options: PrefixRestoreOptions): Promise<P
     contender: [],
     same: [],
   };
-  for await (const unit of unitsOf(findChanges(options, true))) {
+  for await (const unit of unitsOf(findChanges(options))) {
     for (const { kind, key } of unit) {
       counts[kind]++;
       if (examples[kind].length < MAX_EXAMPLE_KEYS) examples[kind].push(key);
@@ -91,7 +91,7 @@ export async function restorePrefix(
   onProgress: (done: number) => void = () => undefined,
 ): Promise<PrefixRestoreResult> {
   const writer = new ChangeWriter(options);
-  for await (const unit of unitsOf(findChanges(options, false))) {
+  for await (const unit of unitsOf(findChanges(options))) {
     const item = itemOf(unit[0]!, options);
     if (item !== undefined) await writer.addItem(item);
     else if (unit.some(({ kind }) => shouldRevert(kind, options.mode))) await writer.add(unit);
@@ -122,10 +122,13 @@ interface ItemToUndo extends Item {
   readonly isUndone: boolean;
 }
 
-function findChanges(
-  { store, clock, prefix, past, mode }: PrefixRestoreOptions,
-  isDryRun: boolean,
-): AsyncGenerator<KeyChange, void, undefined> {
+function findChanges({
+  store,
+  clock,
+  prefix,
+  past,
+  mode,
+}: PrefixRestoreOptions): AsyncGenerator<KeyChange, void, undefined> {
   const leases = new Map<bigint, boolean>();
   const guard = new CopyGuard(store);
   return changesOf({

@@ -7,7 +7,7 @@ import { log } from '../../src/layers/log.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { codeOf } from '../support/outcomes.ts';
-import { temporaryDirectory } from '../support/processes.ts';
+import { kvorum, temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { until } from '../support/waiting.ts';
 import { contentOf, fill, stateOf } from './content.ts';
@@ -48,7 +48,7 @@ const inStore =
     await use(store, library);
   };
 
-/** The previous release records a feature level for each of these, and this one does not. */
+/** Each of these logs a command or a record that an early release lacks. */
 const USES: Readonly<Record<string, (library: Library, path: string) => Promise<void>>> = {
   'granted an action': inStore(grantAction),
   'emptied a queue at its quota': inStore(claimAtQuota),
@@ -119,16 +119,17 @@ test("the previous release reads this one's rich values, indexes, marks, jobs an
   await checkLayers(previous, store, PREVIOUS_LEVEL);
 });
 
-test('the previous release refuses a store that has used a new feature, and harms none of it', async () => {
-  const [path, layers] = [temporaryDirectory(), { ...current, log }];
+test('the previous release refuses a store at the new level, and harms none of it', async () => {
+  const path = temporaryDirectory();
   await (await previous.open({ path })).close();
   {
     await using store = await open({ path });
-    await fillLayers(layers, store, SUPPORTED_LEVEL);
+    await fillLayers(current, store, SUPPORTED_LEVEL);
   }
+  assert.is((await kvorum(['upgrade', 'finish', '--data', path])).status, 0);
   assert.is(await codeOf(previous.open({ path })), 'UNSUPPORTED_VERSION');
   await using store = await open({ path });
-  await checkLayers(layers, store, SUPPORTED_LEVEL);
+  await checkLayers(current, store, SUPPORTED_LEVEL);
 });
 
 test.run();

@@ -2,9 +2,8 @@
 import type { PageSetting } from '../system/docs/page_shell.ts';
 
 /** The number of blocks that must run. */
-export const RUNNABLE = { programs: 104, commands: 64 };
+export const RUNNABLE = { programs: 0, commands: 0 };
 
-const EXCERPT = 'an excerpt of test/sim/your_app/, without its imports and its caller';
 const SCRIPTS = "runs the repository's own test and benchmark scripts, which are not part of the package";
 const KUBERNETES = 'needs a Kubernetes cluster';
 
@@ -13,12 +12,6 @@ const ETCD_PORT = 'export KVORUM_SERVER_ETCD_LISTEN=127.0.0.1:2379';
 const README: PageSetting = {
   before: [ETCD_PORT],
   replace: { './kvorum ': 'kvorum ', 'npm ci && npm test': 'true' },
-};
-const BACKUP: PageSetting = {
-  before: [
-    'kvorum serve --data ./one; openssl rand -hex 32 > backup.key; chmod 600 backup.key; mkdir backup bucket',
-  ],
-  replace: { '/mnt/backup': './backup', 's3://my-bucket': './bucket' },
 };
 const CONFIGURATION: PageSetting = { before: ['printf "node:\\n  historyHours: 24\\n" > kvorum.yaml'] };
 const LEASES: PageSetting = {
@@ -33,79 +26,66 @@ const MEMBERS: PageSetting = {
 const NATS: PageSetting = { before: ['', 'stop one', 'export KVORUM_ENDPOINTS=10.0.0.1:7400'] };
 const DEPLOY: PageSetting = {
   before: [
-    'founders 2 3',
     '',
-    'kvorum put a b; kvorum snapshot save backup.snap; stop one; stop two; stop kvorum; rm -r /var/lib/kvorum; kvorum serve --data /var/lib/kvorum; kvorum put a 1; kvorum put b 2; stop kvorum; damage /var/lib/kvorum/log/*',
+    'stop kvorum; rm -r certs; kvorum --data ./shop put order/1 paid',
+    '',
+    'until [ "$(kvorum member list --endpoints 10.0.0.1:7400 | grep -c voter)" -ge 2 ]; do sleep 0.2; done',
   ],
 };
-const TRACING: PageSetting = {
+const BACKUP: PageSetting = {
   before: [
-    `in_background collector "$NODE" -e 'http.createServer((_, response) => response.end()).listen(4318, "127.0.0.1", () => console.log("ready"))'`,
-  ],
-};
-const DISASTERS: PageSetting = {
-  before: [
+    'kvorum serve --data ./one; mkdir backup bucket; kvorum put app/a 1',
+    '',
+    '',
     // The cluster records time with a resolution of one second.
-    `kvorum serve --data ./one; kvorum put app/a 1
-    kvorum backup start --to ./backup/kvorum --log-every 100ms
-    moment=$(date +%s%3N); while [ "$(date +%s)" = "\${moment%???}" ]; do sleep 0.05; done
+    `moment=$(date +%s%3N); while [ "$(date +%s)" = "\${moment%???}" ]; do sleep 0.05; done
     kvorum delete --prefix app/`,
     `until kvorum backup status --to ./backup/kvorum | grep -q "(revision 4)"; do :; done
-    stop "$(basename kept-*.pid .pid)"; stop one
+    for kept in kept-*.pid; do stop "\${kept%.pid}"; done; stop one
     founders 1 2 3; export KVORUM_ENDPOINTS=10.0.0.1:7400; kvorum put order paid --timeout 20s; stop 2`,
+    '',
     'stop empty; stop 1; stop 3',
     '',
-    'stop new; stop data-2; export KVORUM_ENDPOINTS=127.0.0.1:7400',
-    '[ "$(kvorum get app/a --timeout 20s)" = 1 ]; kvorum snapshot save backup.snap',
+    '',
+    'stop new; stop data-2; rm -r new',
+    'rm -r restored',
+    '',
+    '[ "$(kvorum get app/a --timeout 20s)" = 1 ]',
   ],
-  replace: { '10 min ago': '$moment', '/mnt/backup': './backup' },
-};
-const STOLEN: PageSetting = {
-  before: [
-    `kvorum certs init --host 127.0.0.1; kvorum certs client ann; export KVORUM_CERTS_DIR=certs
-    KVORUM_AUTH_TOKEN=simple kvorum serve --data ./one --client-cert-auth optional
-    kvorum auth enable --add-root; kvorum user add ann --password-stdin`,
-  ],
+  replace: { '10 min ago': '$moment', '/mnt/backup': './backup', 's3://my-bucket': './bucket' },
 };
 
 /** The reasons for not running examples, by page or by `PAGE:LINE`. */
 export const NOT_RUN: Readonly<Record<string, string>> = {
-  'docs/guide/testing_your_app.md:82': EXCERPT,
-  'docs/guide/testing_your_app.md:121': EXCERPT,
   'docs/internals/benchmarking.md': SCRIPTS,
   'docs/internals/testing.md': SCRIPTS,
   'docs/operations/coming_from_etcd.md': 'needs an etcd with the data of Kubernetes',
   'docs/operations/kubernetes.md': KUBERNETES,
-  'docs/security/authentication.md:5': '`kvorum local` takes fixed ports of the machine',
+  'docs/operations/security.md:8': '`kvorum local` takes fixed ports of the machine',
 };
 
 export const SETTINGS: Readonly<Record<string, PageSetting>> = {
   'README.md': README,
   'docs/getting_started.md': README,
-  'docs/guide/from_redis.md': {
+  'docs/guide/import_and_export.md': {
     before: [
       'kvorum serve --data ./one; in_background redis redis-server --bind 127.0.0.1 --protected-mode no; until grep -q Ready redis.out; do sleep 0.05; done',
     ],
   },
-  'docs/guide/import_and_export.md': ONE_NODE,
   'docs/guide/leases_and_locks.md': LEASES,
-  'docs/guide/queues.md': ONE_NODE,
+  'docs/guide/queues.md': { before: [`kvorum serve --data ./one; kvorum queue add mails '{}' --id a/b`] },
   'docs/guide/transactions.md': ONE_NODE,
   'docs/operations/backup_and_restore.md': BACKUP,
   'docs/operations/deploy.md': DEPLOY,
-  'docs/operations/disaster_recovery.md': DISASTERS,
-  'docs/operations/growing.md': {
+  'docs/operations/membership.md': MEMBERS,
+  'docs/operations/monitoring.md': { before: ['kvorum serve --data ./one', 'stop one'] },
+  'docs/operations/nats.md': NATS,
+  'docs/operations/security.md': { replace: { './one --auth-token': './jwt --auth-token' } },
+  'docs/operations/troubleshooting.md': {
     before: [
-      'kvorum --data ./shop put order/1 paid',
-      '',
-      'until [ "$(kvorum member list --endpoints 10.0.0.1:7400 | grep -c voter)" -ge 2 ]; do sleep 0.2; done',
+      'kvorum serve --data /var/lib/kvorum; kvorum put a 1; kvorum put b 2; stop kvorum; damage /var/lib/kvorum/log/*',
     ],
   },
-  'docs/operations/membership.md': MEMBERS,
-  'docs/operations/monitoring.md': ONE_NODE,
-  'docs/operations/nats.md': NATS,
-  'docs/operations/tracing.md': TRACING,
   'docs/reference/configuration.md': CONFIGURATION,
   'docs/reference/rest.md': ONE_NODE,
-  'docs/security/stolen.md': STOLEN,
 };

@@ -8,14 +8,4 @@ export interface IntendedBreak {
   readonly steps: readonly (readonly [page: string, before: string, after: string])[];
 }
 
-export const INTENDED_BREAKS: readonly IntendedBreak[] = [
-  {
-    // The tests move these addresses to loopback, so they show only that the examples run after the step.
-    reason: 'a node beyond loopback needs authentication and peer TLS, or --insecure',
-    steps: ['deploy', 'disaster_recovery', 'growing', 'membership', 'nats'].map((name) => [
-      `docs/operations/${name}.md`,
-      '--listen 10.0.0.',
-      '--insecure --listen 10.0.0.',
-    ]),
-  },
-];
+export const INTENDED_BREAKS: readonly IntendedBreak[] = [];

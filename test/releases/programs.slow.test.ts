@@ -45,7 +45,7 @@ const COMMANDS: readonly (readonly [words: string, status: number, printed: RegE
   // The program has left this learner.
   ['member remove 3 --force', 0, /^id +role .*\n1 +leader .*\n$/],
   ['status --json', 0, /^\{"nodes":\[\{"id":1,.*"role":"leader"/],
-  ['upgrade finish', 0, /active feature level: [5-9]/],
+  ['upgrade finish', 0, /active feature level: [6-9]/],
 ];
 
 reuseCommandProcess();

@@ -1,13 +1,10 @@
 /** Tests that the groups of a queue and a log survive an export and its import, and every restore. */
-import { Readable } from 'node:stream';
 import * as assert from 'uvu/assert';
 import { prefixDifference, type RestoreMode, restorePrefix } from '../../src/backup/restore_prefix.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { open, type Store } from '../../src/index.ts';
 import { log } from '../../src/layers/log.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { RecordWriter } from '../../src/transfer/record_writer.ts';
-import { failureIfAny, failureOf } from '../support/outcomes.ts';
 import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { until } from '../support/waiting.ts';

@@ -1,4 +1,4 @@
-/** Uses the types that release 0.8.0 added. It is compiled, and never run. */
+/** Uses the types that the manual of release 0.9.0 shows. It is compiled, and never run. */
 import {
   type Codec,
   connect,
@@ -13,6 +13,8 @@ import {
   startServer,
 } from 'kvorum';
 import { collection } from 'kvorum/collections';
+import { type Log, type LogEntry, log } from 'kvorum/log';
+import { queue } from 'kvorum/queue';
 
 interface User {
   name: string;
@@ -44,3 +46,15 @@ export const members: readonly MemberStatus[] = await server.members();
 const removal: RemovalOptions = { timeoutMs: 30_000 };
 await server.leave(removal);
 await server.close();
+
+const orders: Log<User> = log<User>(store, 'orders', { keepMs: 60_000 });
+export const entries: LogEntry<User>[] = await orders.read({ limit: 10 });
+for await (const { position, value } of orders.follow()) console.log(position.length, value.name);
+await store.transaction((tx) => tx.add('revenue', { by: 12 }));
+
+const hooks = queue<User>(store, 'hooks');
+await hooks.setRules({ rate: { limit: 10, windowMs: 1_000 }, groupConcurrency: 2, keepDoneMs: 60_000 });
+await hooks.enqueue({ name: 'Ann' }, { id: 'a', group: 'acme' });
+await (await hooks.claim())?.fail(new Error('later'), { delayMs: 1_000 });
+export const state: string | undefined = (await hooks.wait('a', { timeoutMs: 1_000 }))?.state;
+await startServer({ path: 'archived', backup: { to: 'backup' } });

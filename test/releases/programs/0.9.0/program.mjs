@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { writeFile } from 'node:fs/promises';
 import { connect, jsonCodec, open, restoreSnapshot, richCodec, startServer, stringCodec } from 'kvorum';
 import { collection } from 'kvorum/collections';
+import { log } from 'kvorum/log';
 import { queue } from 'kvorum/queue';
 
 const [endpoint, path] = process.argv.slice(2);
@@ -27,6 +28,36 @@ async function useLayers(store) {
   const mails = queue(store, 'mails');
   await mails.enqueue({ to: 'ann' }, { id: 'welcome' });
   await (await mails.claim({ waitMs: 30_000 })).fail(new Error('no address'), { retry: false });
+}
+
+async function useGroups(store) {
+  const hooks = queue(store, 'hooks');
+  await hooks.setRules({ keepDoneMs: 60_000, groupRate: { limit: 100, windowMs: 1_000 } });
+  for (const id of ['opened', 'closed']) await hooks.enqueue(id, { id, group: 'acme' });
+  const seen = [];
+  const worker = hooks.work(
+    async (job) => {
+      await job.progress(50);
+      return seen.push(job.payload);
+    },
+    { concurrency: 2 },
+  );
+  assert.equal((await hooks.wait('closed', { timeoutMs: 30_000 })).result, 2);
+  assert.deepEqual([seen, (await hooks.getDone('opened')).result], [['opened', 'closed'], 1]);
+  await worker.close();
+}
+
+async function useLog(store) {
+  const orders = log(store, 'orders', { keepMs: 60_000 });
+  await orders.append({ cents: 5 });
+  await store.transaction(async (tx) => {
+    await orders.in(tx).append({ cents: 7 });
+    await tx.add('revenue', { by: 12 });
+  });
+  const [first, second] = await orders.read();
+  assert.deepEqual(await orders.read({ after: first.position }), [second]);
+  assert.deepEqual([second.value, await store.increment('revenue')], [{ cents: 7 }, 13]);
+  assert.equal(await orders.lag('billing'), 2);
 }
 
 async function readWithoutWriting() {
@@ -61,7 +92,7 @@ async function joinAndLeave() {
 }
 
 for (const store of [await connect({ endpoints: [endpoint], wait: false }), await open({ path })]) {
-  for (const use of [useValues, useLayers]) await use(store);
+  for (const use of [useValues, useLayers, useGroups, useLog]) await use(store);
   await store.close();
 }
 for (const use of [readWithoutWriting, restore, joinAndLeave]) await use();
