@@ -24,6 +24,8 @@ function envOf(profile: string, variables: Variables = {}): Variables {
 
 const URLS: [profile: string, url: string, variables?: Variables, bucket?: string][] = [
   ['', 'https://b-1.s3.us-east-2.amazonaws.com/'],
+  ['', 'https://b-1.s3.cn-north-1.amazonaws.com.cn/', { AWS_REGION: 'cn-north-1' }],
+  ['', 'https://b-1.s3.eusc-de-east-1.amazonaws.eu/', { AWS_REGION: 'eusc-de-east-1' }],
   ['', 'https://s3.us-east-2.amazonaws.com/b.1/', {}, 'b.1'],
   ['', 'https://s3.us-east-2.amazonaws.com/B_1/', {}, 'B_1'],
   [`${OTHER}\n${SERVICES}`, 'https://store.test/b-1/'],
@@ -66,8 +68,8 @@ for (const [profile, problem, variables] of REFUSALS)
   });
 
 /** Returns the host that would get a web identity token, or the error. */
-async function tokenHostOf(profile: string): Promise<string> {
-  const base = envOf(profile);
+async function tokenHostOf(profile: string, variables?: Variables): Promise<string> {
+  const base = envOf(profile, variables);
   const env = { ...base, AWS_ROLE_ARN: 'role', AWS_WEB_IDENTITY_TOKEN_FILE: base['AWS_CONFIG_FILE'] };
   let host: string | undefined;
   const source = new CredentialSource({
@@ -86,6 +88,7 @@ async function tokenHostOf(profile: string): Promise<string> {
 test('sends a web identity token only to an endpoint that is set for STS', async () => {
   assert.is(await tokenHostOf(`${SERVICES}\nsts =\n  endpoint_url = https://sts.test`), 'sts.test');
   assert.is(await tokenHostOf(STORE), 'sts.us-east-2.amazonaws.com');
+  assert.is(await tokenHostOf('', { AWS_REGION: 'eusc-de-east-1' }), 'sts.eusc-de-east-1.amazonaws.eu');
   assert.match(await tokenHostOf('use_fips_endpoint = true'), /use_fips_endpoint.*AWS_ENDPOINT_URL_STS/);
 });
 

@@ -9,8 +9,14 @@ import { type Environment, envValue, profileOf, regionOf, serviceSettings } from
 
 const invalid = (message: string): KvError => new KvError('CONFIG_INVALID', message);
 
+/** The domains of the partitions that AWS runs apart, by the first word of their regions. */
+const DOMAINS: ReadonlyMap<string | undefined, string> = new Map([
+  ['cn', 'amazonaws.com.cn'],
+  ['eusc', 'amazonaws.eu'],
+]);
+
 const awsHost = (service: string, region: string): string =>
-  `${service}.${region}.amazonaws.com${region.startsWith('cn-') ? '.cn' : ''}`;
+  `${service}.${region}.${DOMAINS.get(region.split('-')[0]) ?? 'amazonaws.com'}`;
 
 const isOn = (env: Environment, name: string): boolean =>
   (envValue(env, `AWS_${name.toUpperCase()}`) ?? serviceSettings(env).get(name))?.toLowerCase() === 'true';
