@@ -4,7 +4,10 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../src/client/connect.ts';
 import type { StoreSnapshot } from '../../src/client/types/maintenance_types.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import { type Server, startServer } from '../../src/server/start_server.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
+import type { KvorumNode } from '../../src/node/node.ts';
+import { type Server, startServerOn } from '../../src/server/start_server.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { failureOf } from '../support/outcomes.ts';
 import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
@@ -14,6 +17,7 @@ reuseCommandProcess();
 
 const folder = temporaryDirectory();
 const servers: Server[] = [];
+const nodes: KvorumNode[] = [];
 const run = (...args: string[]) => kvorum([...args, '--endpoints', servers[0]!.clientAddress]);
 const untilStatus = (status: number, ...args: string[]) =>
   eventually(`status ${args.join(' ')} exits with ${status}`, async () => {
@@ -37,8 +41,13 @@ test.before(async () => {
   };
   for (const name of 'abc') {
     const join = servers[0]?.clientAddress;
-    servers.push(await startServer({ path: `${folder}/${name}`, config, logger: silentLogger, join }));
-    await servers.at(-1)!.whenLed();
+    const { server, node } = await startServerOn(
+      { ports: realPorts(), disk: new NodeDisk() },
+      { path: `${folder}/${name}`, config, logger: silentLogger, ...(join && { join: [join] }) },
+    );
+    servers.push(server);
+    nodes.push(node);
+    await server.whenLed();
   }
   await eventually('three voters', async () =>
     (await servers[0]!.members()).every(({ role }) => role !== 'learner') ? true : undefined,
@@ -62,6 +71,20 @@ test('status --check fails for an alarm, and says so', async () => {
   assert.match((await untilStatus(1, '--check')).stderr, 'check failed: alarm nospace');
   assert.is((await run('status')).status, 0);
   await maintenance.changeAlarm('clear', { type: 'nospace', member: 1 });
+  await untilStatus(0, '--check');
+});
+
+test('status --check fails while a voter lacks a write', async () => {
+  const { applier } = nodes[2]!.parts.replication;
+  await applier.pause();
+  try {
+    await servers[0]!.store.put('before the check', '');
+    const { status, stdout } = await run('status', '--check', '--json');
+    assert.is(status, 1);
+    assert.match(JSON.parse(stdout).problems.join(), /^voter 3 is behind: it has applied index \d+ of \d+/);
+  } finally {
+    applier.resume();
+  }
   await untilStatus(0, '--check');
 });
 

@@ -1,5 +1,6 @@
 /** `kvorum status`, `member ...` and `move-leader`: inspect and reconfigure a cluster. */
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -15,6 +16,10 @@ import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts'
 import { deleteAliases, EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { addDiscardCopy } from './discard_copy_command.ts';
 
+/** How long `--check` waits for the voters to apply what was committed when it began. */
+const CATCH_UP_MS = 3_000;
+const POLL_MS = 100;
+
 const hasLeader = (nodes: readonly NodeStatus[]): boolean => nodes.some(({ role }) => role === 'leader');
 
 /** Each answer is one node's view, and one behind a slow link may miss the leader that the others have. */
@@ -28,6 +33,24 @@ async function statusesOf(admin: Pick<AdminClient, 'clusterStatus'>): Promise<No
   return [...byId.values()].sort((a, b) => a.id - b.id);
 }
 
+const votersBehind = (nodes: readonly NodeStatus[], index: number): NodeStatus[] =>
+  nodes.filter(({ role, appliedIndex }) => role !== 'learner' && appliedIndex < index);
+
+/** Returns the statuses once every voter has applied `index`, or the last ones after `CATCH_UP_MS`. */
+async function afterCatchUp(
+  admin: Pick<AdminClient, 'clusterStatus'>,
+  first: NodeStatus[],
+  index: number,
+): Promise<NodeStatus[]> {
+  const endMs = performance.now() + CATCH_UP_MS;
+  let nodes = first;
+  while (hasLeader(nodes) && votersBehind(nodes, index).length > 0 && performance.now() < endMs) {
+    await sleep(POLL_MS);
+    nodes = await statusesOf(admin);
+  }
+  return nodes;
+}
+
 export function addClusterCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
 
@@ -36,7 +59,10 @@ export function addClusterCommands(program: Command): void {
     .description(
       'show the role and replication progress of each reachable node; exit status 1 without a leader',
     )
-    .option('--check', 'exit with 1 also if a voter is missing, a node has a trouble, or an alarm is active')
+    .option(
+      '--check',
+      'exit with 1 also if a voter is missing or behind, a node has a trouble, or an alarm is active',
+    )
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum status\n  kvorum status --check\n  kvorum status --json --endpoints 127.0.0.1:7400',
@@ -44,13 +70,19 @@ export function addClusterCommands(program: Command): void {
     .action(({ check }: { check?: boolean }) =>
       withAdmin(globals(), async (admin) => {
         const { json } = globals();
-        const nodes = await statusesOf(admin);
+        const first = await statusesOf(admin);
+        const index = Math.max(...first.map(({ commitIndex }) => commitIndex));
+        const nodes = check ? await afterCatchUp(admin, first, index) : first;
         const isLed = hasLeader(nodes);
         if (!json) print(statusTable(nodes));
         // Only a leader has the member list.
         const list =
           isLed && (check || !json) ? await undefinedIfRetryable(() => admin.members()) : undefined;
-        const problems = !isLed ? [noLeaderText(nodes)] : check ? problemsOf(nodes, list?.members) : [];
+        const problems = !isLed
+          ? [noLeaderText(nodes)]
+          : check
+            ? problemsOf(nodes, list?.members, index)
+            : [];
         if (problems.length > 0) process.exitCode = EXIT_FAILED;
         if (json) {
           const described = nodes.map((node) => statusJson(node, nodes));
@@ -164,10 +196,17 @@ function memberNotes(nodes: readonly NodeStatus[], members: readonly MemberInfo[
 }
 
 /** Returns what fails `--check` in a cluster that has a leader. */
-function problemsOf(nodes: readonly NodeStatus[], members: readonly MemberInfo[] | undefined): string[] {
+function problemsOf(
+  nodes: readonly NodeStatus[],
+  members: readonly MemberInfo[] | undefined,
+  index: number,
+): string[] {
   const missing = members
     ?.filter(({ id, role }) => role !== 'learner' && !nodes.some((node) => node.id === id))
     .map(({ id }) => `voter ${id} is missing`) ?? ['the leader does not list the members'];
+  const behind = votersBehind(nodes, index).map(
+    ({ id, appliedIndex }) => `voter ${id} is behind: it has applied index ${appliedIndex} of ${index}`,
+  );
   const troubles = nodes.flatMap((node) => {
     const condition = conditionOf(node);
     const parts = PARTS.filter((part) => condition[part] !== HEALTHY[part]).map(
@@ -176,7 +215,7 @@ function problemsOf(nodes: readonly NodeStatus[], members: readonly MemberInfo[]
     if (node.leader === 0) parts.push('it follows no leader');
     return parts.length === 0 ? [] : `node ${node.id} has a trouble: ${parts.join(', ')}`;
   });
-  return [...missing, ...troubles, ...notesOf(nodes)];
+  return [...missing, ...behind, ...troubles, ...notesOf(nodes)];
 }
 
 function statusJson(node: NodeStatus, nodes: readonly NodeStatus[]): Record<string, unknown> {
