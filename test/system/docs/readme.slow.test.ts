@@ -1,16 +1,16 @@
 /** Runs the README's commands in a fresh clone and checks their output. */
-// needs: etcdctl
+// needs: etcdctl, npm12
 // last: `npm start` needs etcd's port, which the nodes of other tests take when it is free
 import { spawn } from 'node:child_process';
 import { cpSync, mkdirSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../../support/binaries.ts';
 import { listenOn } from '../../support/free_ports.ts';
 import { killAll, temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 import { eventually } from '../../support/waiting.ts';
-import { INSTALL_LINE, installLineFor, UserShell } from '../package/user_shell.ts';
+import { INSTALL_BLOCK, installLineFor, UserShell } from '../package/user_shell.ts';
 import { blocksOf, ROOT } from './blocks.ts';
 
 const LIMIT_MS = 240_000;
@@ -23,6 +23,7 @@ const blocks = blocksOf('README.md').map(({ text }) => text);
 const start = blocks.find((text) => text.startsWith('npm ci '));
 const tryIt = blocks.find((text) => text.startsWith('./kvorum '));
 const shell = new UserShell();
+const binaries = requireBinaries(['etcdctl', 'npm12']);
 
 test.before(async () => {
   const files = await shell.run('git ls-files -z --cached --others --exclude-standard', ROOT);
@@ -64,7 +65,11 @@ test('starts three nodes in a fresh clone, which respond as the README says', as
 });
 
 for (const [source, command] of [
-  ["the README's git URL", INSTALL_LINE],
+  ["the README's git URL", INSTALL_BLOCK],
+  [
+    "the README's git URL, with npm 12",
+    `PATH="${dirname(binaries?.npm12 ?? '')}:$PATH"; ${INSTALL_BLOCK}; npm install`,
+  ],
   ['a link to its folder', installLineFor('../kvorum')],
 ] as const)
   test(`runs the program of the README when an unbuilt clone is installed by ${source}`, async () => {
@@ -76,4 +81,4 @@ for (const [source, command] of [
 
 test.after(killAll);
 
-if (requireBinaries(['etcdctl']) !== undefined) test.run();
+if (binaries !== undefined) test.run();

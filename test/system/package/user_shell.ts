@@ -13,7 +13,8 @@ const SET_FOR_OUR_SCRIPTS =
   /^npm_(?!config_)|^npm_config_(loglevel|(ignore|allow)_scripts|local_prefix)$|^NODE_V8_COVERAGE$|^KVORUM_/;
 
 const readme = blocksOf('README.md').map(({ text }) => text);
-export const INSTALL_LINE = readme.find((text) => text.startsWith('npm install '))!.trim();
+export const INSTALL_BLOCK = readme.find((text) => /^npm install /m.test(text))!.trim();
+export const INSTALL_LINE = INSTALL_BLOCK.split('\n').at(-1)!;
 
 /** Returns the README's line with another source in place of its last word. */
 export const installLineFor = (source: string): string => INSTALL_LINE.replace(/\S+$/, source);
