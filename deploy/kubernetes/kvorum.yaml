@@ -1,4 +1,4 @@
-# Three nodes, which need the secret kvorum-tls: kubectl apply --namespace NAMESPACE --filename kvorum.yaml
+# Three nodes, which need the secret kvorum-tls with ca.crt, tls.crt, tls.key and revoked.pem: kubectl apply --namespace NAMESPACE --filename kvorum.yaml
 # Made by render.sh from the chart in ../helm/kvorum. docs/operations/kubernetes.md explains it.
 ---
 apiVersion: networking.k8s.io/v1

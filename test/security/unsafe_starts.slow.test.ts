@@ -1,6 +1,6 @@
 /** Tests that a node refuses to start with less protection than its operator has asked for. */
 import { execFileSync } from 'node:child_process';
-import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { initFolder, issueForClient } from '../../src/cli/certificates/certificate_folder.ts';
@@ -72,6 +72,20 @@ test('refuses a certificate folder without its revocation list, however it is na
   assert.match(await refusalOf({ tls: files }), why);
   assert.match(await refusalOf({ peerTls: files }), why);
   assert.match(await serveOutcome({}, '--certs-dir', folder), why);
+});
+
+test('refuses the CA of a certificate folder without its list when the file has another name', async () => {
+  const { folder, files } = await newFolder();
+  const mount = temporaryDirectory();
+  const renamed = { ...files, trustedCaFile: join(mount, 'ca.crt') };
+  copyFileSync(files.trustedCaFile, renamed.trustedCaFile);
+  for (const config of [{ tls: renamed }, { peerTls: renamed }])
+    assert.match(await refusalOf(config), /revoked\.pem is missing/);
+  copyFileSync(join(folder, 'client-root.pem'), join(mount, 'revoked.pem'));
+  assert.match(await refusalOf({ tls: renamed }), /revoked\.pem is no revocation list/);
+  copyFileSync(join(folder, 'revoked.pem'), join(mount, 'revoked.pem'));
+  const config = { server: ANY_PORTS, tls: renamed, peerTls: renamed };
+  await (await startServer({ path: temporaryDirectory(), logger: silentLogger, config })).stop();
 });
 
 test('refuses a misspelt setting, but not the variables of a Kubernetes service', async () => {

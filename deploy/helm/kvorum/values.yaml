@@ -59,8 +59,9 @@ resources:
 # Choose the protection: both secrets of `tls`, or `tls.peers` and `clientsLogIn`, or `insecure`.
 tls:
   # Secrets with tls.crt, tls.key and ca.crt, as cert-manager makes them; "": no TLS.
+  # With the CA of `kvorum certs init`, they also need its revoked.pem, or nodes do not start.
   # The certificate must be valid for servers and clients, and cover *.kvorum-peers.NAMESPACE.svc and kvorum.NAMESPACE.svc.
-  # Nodes reload a renewed one.
+  # Nodes reload a renewed one, and a new revoked.pem.
   clients:
     secret: ""
     # yes: clients must show a certificate; optional; no.

@@ -8,7 +8,7 @@
  */
 import { constants, createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { existsSync, readFileSync, statSync } from 'node:fs';
-import { basename, dirname, join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import { checkPrivateFile } from '../../foundation/private_file.ts';
@@ -52,6 +52,8 @@ export interface Expiry {
   readonly untilMs: number;
 }
 
+/** `kvorum://CLUSTER`. The URI of a node, whose certificate may be trusted directly, continues with its id. */
+const AUTHORITY_URI = /kvorum:\/\/[^/,]*(?:,|$)/;
 const DER_SEQUENCE = 0x30;
 const MIN_TLS_VERSION = 'TLSv1.3';
 /** Key exchange groups, fastest first. Some systems prefer secp384r1, which doubles the handshake time. */
@@ -119,18 +121,19 @@ const defaultCrlFile = ({ caFile }: TlsFiles): string | undefined =>
   caFile === undefined ? undefined : join(dirname(caFile), CRL_FILE_NAME);
 
 /**
- * Refuses a certificate folder without its list, because a node would accept revoked certificates.
- * @param isFolder By default, a folder is recognized by the `ca.pem` that `kvorum certs init` writes.
+ * Refuses a CA of `kvorum certs init` without its list, because a node would accept revoked certificates.
+ * @param isFolder By default, such a CA is recognized by its URI, whatever the name of its file.
  * @throws KvError CONFIG_INVALID
  */
 export function requireRevocationList(files: TlsFiles, isFolder = false): void {
   const [{ caFile, crlFile }, list] = [files, defaultCrlFile(files)];
-  if (caFile === undefined || list === undefined || crlFile !== undefined || existsSync(list)) return;
-  const isOurs = ({ subjectAltName }: X509Certificate): boolean => /kvorum:\/\//.test(subjectAltName ?? '');
-  if (isFolder || (basename(caFile) === 'ca.pem' && readCertificates(caFile, false).some(isOurs)))
+  if (caFile === undefined || list === undefined || (crlFile ?? findRevocationList(files)) !== undefined)
+    return;
+  const isOurs = ({ subjectAltName }: X509Certificate): boolean => AUTHORITY_URI.test(subjectAltName ?? '');
+  if (isFolder || readCertificates(caFile, false).some(isOurs))
     throw fileError(
       list,
-      'is missing, so revoked certificates would be accepted: copy it from the folder that has ca-key.pem. If nothing was ever revoked, `kvorum certs revoke` without a file creates it there',
+      `is ${existsSync(list) ? 'no revocation list' : 'missing'}, so revoked certificates would be accepted: copy it from the folder that has ca-key.pem, on Kubernetes into the secret. If nothing was ever revoked, \`kvorum certs revoke\` without a file creates it there`,
     );
 }
 

@@ -158,7 +158,12 @@ test("the plain manifests run with the manual's certificate, including a pod tha
   const read = (stem: string): string => readFileSync(join(folder, `${stem}.pem`), 'utf8');
   writeSecret(
     join(files, 'kvorum-tls'),
-    { 'ca.crt': read('ca'), 'tls.crt': read('node-shared'), 'tls.key': read('node-shared-key') },
+    {
+      'ca.crt': read('ca'),
+      'tls.crt': read('node-shared'),
+      'tls.key': read('node-shared-key'),
+      'revoked.pem': read('revoked'),
+    },
     image.user,
   );
   mayJoin(pods[3]!);
