@@ -61,7 +61,8 @@ export class Imports {
 
   /** Call before each command while there is a `state`. Returns a refusal if the command must wait. */
   admit(command: Command): Refusal | undefined {
-    if (this.state === 'restored') return this.#open();
+    // A restore may log a command offline, at time 0, which would let every lease expire at the start.
+    if (this.state === 'restored') return this.#options.writer.timeMs > 0 ? this.#open() : undefined;
     const { type } = command.type === 'asUser' ? command.command : command;
     if (type === 'import' || type === 'compact' || !(changesKeys(command) || type === 'authChange'))
       return undefined;

@@ -3,10 +3,12 @@ import { createHash } from 'node:crypto';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
+import type { ImportStep } from '../../src/kv/model/import_types.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { KvorumNode } from '../../src/node/node.ts';
-import { type RestoreOptions, restoreDirectory } from '../../src/node/offline/restore.ts';
+import { type RestoreOptions, restoreDirectory, restoreImported } from '../../src/node/offline/restore.ts';
 import { signToken } from '../../src/security/tokens.ts';
+import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { sizeWithTrailer, withTrailer } from '../../src/storage/snapshot/trailer.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
@@ -15,6 +17,7 @@ import { bytes } from '../support/bytes.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
+import { sleep } from '../support/waiting.ts';
 import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
 
 useVirtualTime();
@@ -170,7 +173,7 @@ test('forms one cluster from three members restored from the same snapshot', asy
   }
 });
 
-test('gives all restored members one new token secret when the snapshot has one', async () => {
+test('gives all restored members one new token secret that the snapshot does not determine', async () => {
   const lab = await ClusterLab.start(1);
   const nodes: KvorumNode[] = [];
   try {
@@ -180,26 +183,82 @@ test('gives all restored members one new token secret when the snapshot has one'
     await service.auth.change({ type: 'enable' });
     const { identity } = await service.auth.authenticate('root', 'secret');
     const snapshot = await concatChunks((await service.snapshot({ identity })).chunks);
-    const network = new MemoryNetwork({ ports });
-    for (const { id } of MEMBERS) {
-      const disk = await diskWith('/backup', snapshot);
-      await restoreDirectory(restoreOptions(disk, { nodeId: id, members: MEMBERS }));
-      nodes.push(await startOn(disk, '/new', network));
-    }
-    await nodes[0]!.whenLed(10_000);
-    const restored = await nodes[0]!.service.auth.authenticate('root', 'secret');
-    const signedWithOld = signToken(
-      (await lab.leader()).node.parts.replication.stateMachine.auth.secret,
-      restored.identity,
+    const restoreAll = async (): Promise<KvorumNode[]> => {
+      const network = new MemoryNetwork({ ports });
+      for (const { id } of MEMBERS) {
+        const disk = await diskWith('/backup', snapshot);
+        await restoreDirectory(restoreOptions(disk, { nodeId: id, members: MEMBERS }));
+        nodes.push(await startOn(disk, '/new', network));
+      }
+      const members = nodes.slice(-MEMBERS.length);
+      for (const node of members) await node.service.auth.status({ timeoutMs: 10_000 });
+      return members;
+    };
+    const [members, twins] = [await restoreAll(), await restoreAll()];
+    const restored = await members[0]!.service.auth.authenticate('root', 'secret');
+    const signedByOthers = [(await lab.leader()).node, twins[0]!].map(({ parts }) =>
+      signToken(parts.replication.stateMachine.auth.secret, restored.identity),
     );
-    for (const { service: one } of nodes) {
+    for (const { service: one } of members) {
       assert.is((await one.auth.identify(restored.token))?.user, 'root');
-      assert.is(await codeOf(() => one.auth.identify(signedWithOld)), 'UNAUTHENTICATED');
+      for (const token of signedByOthers)
+        assert.is(await codeOf(() => one.auth.identify(token)), 'UNAUTHENTICATED');
     }
   } finally {
     for (const node of nodes) await node.stop();
     await lab.stop();
   }
+});
+
+test('starts imported leases with the cluster when any two of three members elect the first leader', async () => {
+  const source = { clusterId: 0n, revision: 1, compactRevision: 0, settledRevision: 0, enablesAuth: true };
+  const accounts = [
+    { type: 'userAdd', user: 'root', passwordHash: undefined },
+    { type: 'userGrantRole', user: 'root', role: 'root' },
+  ] as const;
+  async function* steps(): AsyncGenerator<ImportStep> {
+    yield { run: 1, step: 'begin', source, accounts };
+    yield {
+      run: 1,
+      step: 'changes',
+      from: { revision: 0, sub: 0 },
+      to: { revision: 2, sub: 0 },
+      changes: [],
+    };
+    yield { run: 1, step: 'leases', leases: [{ lease: 7n, ttlMs: 3_600_000 }] };
+    yield { run: 1, step: 'finish', secret: new Uint8Array(32) };
+  }
+  const secrets = new Set<string>();
+  for (const isolated of MEMBERS) {
+    const network = new MemoryNetwork({ ports });
+    const nodes: KvorumNode[] = [];
+    const call = { identity: INTERNAL_IDENTITY, timeoutMs: 10_000 };
+    try {
+      for (const { id } of MEMBERS) {
+        const disk = new MemoryDisk();
+        await restoreImported(restoreOptions(disk, { nodeId: id, members: MEMBERS }), bytes('etcd'), steps());
+        nodes.push(await startOn(disk, '/new', network));
+      }
+      // A first start waits for an answer from every peer, but elects no leader this soon.
+      await sleep(100);
+      const majority = nodes.filter(({ identity }) => identity.nodeId !== isolated.id);
+      network.partition(
+        [isolated.id],
+        majority.map(({ identity }) => identity.nodeId),
+      );
+      await majority[0]!.service.write(encodePut('a', '1', 0, 0, 0, 0), call);
+      network.heal();
+      for (const { service, parts } of nodes) {
+        await service.auth.status(call);
+        const { auth, leases, timeMs } = parts.replication.stateMachine;
+        assert.ok(leases.get(7n)!.expiresAtMs > timeMs + 3_000_000);
+        secrets.add(auth.secret.join());
+      }
+    } finally {
+      for (const node of nodes) await node.stop();
+    }
+  }
+  assert.is(secrets.size, MEMBERS.length, 'one secret for each cluster');
 });
 
 test('refuses a restore cleanly for a corrupt snapshot, a used directory or invalid numbers', async () => {

@@ -10,6 +10,7 @@
  * Invariant: evidence of a fork overrules either proof.
  */
 import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
+import { isSameEntry } from '../../security/withheld_secret.ts';
 import type { LogPage } from '../../wire/client/log_page_codec.ts';
 import {
   EMPTY_LINEAGE,
@@ -131,7 +132,7 @@ export class HistoryAnchor {
     if (found === 'unknown' && !isOpen) return 'unknown';
     if (typeof found === 'string') {
       if (!isOpen && timeMs !== 0) return 'other';
-    } else if (data !== undefined) return Buffer.compare(found.data, data) === 0 ? 'same' : 'other';
+    } else if (data !== undefined) return isSameEntry(found.data, data) ? 'same' : 'other';
     // The store's time is the highest so far, and an entry's may be lower after a leader change.
     else if (timeMs !== undefined && entryTimeMs(found) !== timeMs)
       return entryTimeMs(found) > timeMs ? 'other' : 'unknown';

@@ -72,5 +72,5 @@ export interface RunningImport {
   readonly ownsAccounts: boolean;
 }
 
-/** 'restored': the store was built offline, and its leases start with its first command. */
+/** 'restored': the store was built offline, and its leases start with the first command of a leader. */
 export type ImportState = RunningImport | 'restored';

@@ -16,6 +16,7 @@
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { StorageConfig } from '../../foundation/settings/config.ts';
+import type { Entry } from '../../raft/types.ts';
 import { addGitignore, SYSTEM_ENTRY } from '../../storage/disk/data_directory.ts';
 import { type Disk, makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
@@ -143,15 +144,20 @@ export function openSyncedLog({ disk, path, ports, config }: LogOptions): Promis
   return SegmentedLog.open({ ...settings, disk, path, ports, durability: 'fsync' });
 }
 
-/** Creates an empty log that continues after the entry at `index` and `term`. */
-export async function createLogAt(options: LogOptions, index: number, term: number): Promise<void> {
+/** Creates a log that continues after the entry at `index` and `term`, with `entries` uncommitted. */
+export async function createLogAt(
+  options: LogOptions,
+  index: number,
+  term: number,
+  { currentTerm, entries }: { currentTerm: number; entries: Entry[] } = { currentTerm: term, entries: [] },
+): Promise<void> {
   // Preallocate little: the disk may be nearly full, and the node preallocates more when it runs.
   const preallocateBytes = Math.min(options.config.preallocateBytes, EMPTY_LOG_BYTES);
   const log = await openSyncedLog({ ...options, config: { ...options.config, preallocateBytes } });
   try {
     await log.reset(index, term);
-    // Save `term` as Raft's current term, so that the node never votes or leads in an earlier term.
-    await log.append({ term, vote: 0, commit: index }, [], true);
+    // Save Raft's current term, so that the node never votes or leads in an earlier term.
+    await log.append({ term: currentTerm, vote: 0, commit: index }, entries, true);
   } finally {
     await log.close();
   }

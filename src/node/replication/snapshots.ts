@@ -11,11 +11,13 @@
  * - At most one snapshot is being created at a time, and none while an install or a repair leaves the local
  *   state incomplete.
  * - While disk space is low, a snapshot that pins a replaced table is dropped.
+ * - Only peers get the secret that signs tokens.
  */
 
 import { ByteSemaphore } from '../../foundation/byte_semaphore.ts';
 import { hasCode, isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { SnapshotMeta, SnapshotSource } from '../../raft/types.ts';
+import { stateWithoutSecret } from '../../security/withheld_secret.ts';
 import { OutgoingSnapshot, type SnapshotClaim } from '../../storage/snapshot/outgoing_snapshot.ts';
 import { decodeNodeState } from '../node_state.ts';
 import type { SnapshotHost } from './snapshot_host.ts';
@@ -30,6 +32,9 @@ const MAX_SNAPSHOTS = 3;
  */
 const CLAIMS_SHARE = 1 / 4;
 const CHUNKS_SHARE = 1 / 8;
+
+const redactState = (state: Uint8Array): Uint8Array =>
+  stateWithoutSecret(state, decodeNodeState(state).kv.auth);
 
 export class Snapshots implements SnapshotSource {
   readonly installer: SnapshotInstaller;
@@ -170,8 +175,9 @@ export class Snapshots implements SnapshotSource {
     const { appliedIndex } = this.#host.applier;
     for (let isJoined = this.#creating !== undefined; ; isJoined = false) {
       const snapshot = await this.#create();
-      if (snapshot.acceptsReaders && !(isJoined && snapshot.applied.index < appliedIndex))
-        return { sizeBytes: snapshot.sizeBytes, state: snapshot.applied.state, claim: snapshot.claim() };
+      const { sizeBytes, applied } = snapshot;
+      if (snapshot.acceptsReaders && !(isJoined && applied.index < appliedIndex))
+        return { sizeBytes, state: applied.state, claim: snapshot.claim(redactState) };
     }
   }
 

@@ -276,15 +276,18 @@ export function decodeLimits(bytes: Uint8Array, start: number, end: number): Sta
   return limits;
 }
 
+/** Returns the offset of the kind of the command at `start`, or of the command that it wraps. */
+export function kindOffset(bytes: Uint8Array, start: number): number {
+  if (bytes[start + 1] !== KIND_AS_USER) return start + 1;
+  const user = new ByteReader(bytes, start + 2);
+  user.skip(user.varint());
+  user.varint();
+  return user.offset + 1;
+}
+
 /** Returns whether the outcome of an encoded command depends on the limits. */
 export function dependsOnLimits(command: Uint8Array): boolean {
-  let at = 1;
-  if (command[at] === KIND_AS_USER) {
-    const user = new ByteReader(command, at + 1);
-    user.skip(user.varint());
-    user.varint();
-    at = user.offset + 1;
-  }
+  const at = kindOffset(command, 0);
   switch (command[at]) {
     case KIND_WRITE:
       return !isPlainWrite(command, at + 1);

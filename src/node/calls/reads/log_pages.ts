@@ -5,11 +5,15 @@
  * Both follow the Raft log by long polling. For example, a backup asks for the entries from index 501 and
  * reports that it has archived up to 500. `LogPages` waits for entry 501 and returns a page. `ArchiveHold`
  * keeps the log after 500 from being truncated.
+ *
+ * Invariant: no page contains the secret that signs tokens.
  */
 
 import { KvError } from '../../../foundation/errors.ts';
 import { weighty } from '../../../foundation/observability/logger.ts';
 import type { Clock } from '../../../foundation/ports.ts';
+import { ENTRY_COMMAND, type Entry } from '../../../raft/types.ts';
+import { entryWithoutSecrets } from '../../../security/withheld_secret.ts';
 import { backupMetrics } from '../../../service/backup_progress.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { type Disk, DiskError } from '../../../storage/disk/disk.ts';
@@ -97,7 +101,7 @@ export class LogPages {
     const hasEntries = from >= firstIndex && from <= appliedIndex;
     const span = [from, appliedIndex + 1, Math.max(1, Math.min(maxBytes, MAX_PAGE_BYTES))] as const;
     if (hasEntries) reserve(log.sizeOfEntries(...span));
-    const entries = hasEntries ? log.entries(...span) : [];
+    const entries = hasEntries ? log.entries(...span).map(withoutSecrets) : [];
     const last = entries.at(-1)?.index ?? from - 1;
     return {
       clusterId,
@@ -112,6 +116,11 @@ export class LogPages {
       lineage: lineage.at(applier),
     };
   }
+}
+
+function withoutSecrets(entry: Entry): Entry {
+  const data = entry.kind === ENTRY_COMMAND ? entryWithoutSecrets(entry.data) : entry.data;
+  return data === entry.data ? entry : { ...entry, data };
 }
 
 /**
