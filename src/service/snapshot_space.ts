@@ -5,8 +5,8 @@
  *     snapshot_missing_bytes    how much of that the node cannot free by itself
  *     snapshot_lacking_copies   how many more voters must have the node's data before it may delete its own;
  *                               absent unless that would make the space
- *     snapshot_directory=PATH   1, beside the last one; it names the node's data directory for the command
- *                               that deletes its copy, because a status has no field for such text
+ *
+ * A status needs no login, so only the node's log names its data directory.
  */
 import { oneLine } from '../foundation/observability/text_lines.ts';
 import { shellQuote } from '../foundation/shell_quote.ts';
@@ -18,19 +18,12 @@ export interface SnapshotShortage {
   readonly lackingCopies?: number | undefined;
 }
 
-const DIRECTORY_METRIC = 'snapshot_directory=';
-
 export const DISCARD_RISK =
   'until the transfer ends, the sender may have the only copy, so the data may be lost if its disk fails';
 
 const mib = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)} MiB`;
 
-/** @param directory Undefined for a node whose release cannot discard its copy. */
-export function describeShortage(
-  shortage: SnapshotShortage,
-  id: number,
-  directory: string | undefined,
-): string {
+export function describeShortage(shortage: SnapshotShortage, id: number, directory = 'DIR'): string {
   const { neededBytes, missingBytes, lackingCopies } = shortage;
   const voters = lackingCopies === 1 ? '1 more voter confirms' : `${lackingCopies} more voters confirm`;
   const remedy =
@@ -38,20 +31,17 @@ export function describeShortage(
       ? 'free'
       : `the node keeps its data until ${voters} an intact copy: restore the other voters or free`;
   const problem = `no disk space for a snapshot: it needs ${mib(neededBytes)}; ${remedy} ${mib(missingBytes)} more, and the node catches up by itself`;
-  if (lackingCopies === undefined || directory === undefined) return problem;
+  if (lackingCopies === undefined) return problem;
   const command = `kvorum member discard-copy ${id} --data ${oneLine(shellQuote(directory))}`;
   return `${problem}. As a last resort, run \`${command}\` on its host to delete its data first; ${DISCARD_RISK}`;
 }
 
-export function shortageMetrics(
-  shortage: SnapshotShortage | undefined,
-  directory: string,
-): Record<string, number> {
+export function shortageMetrics(shortage: SnapshotShortage | undefined): Record<string, number> {
   if (shortage === undefined) return {};
   const { neededBytes, missingBytes, lackingCopies } = shortage;
   const metrics = { snapshot_needed_bytes: neededBytes, snapshot_missing_bytes: missingBytes };
   if (lackingCopies === undefined) return metrics;
-  return { ...metrics, snapshot_lacking_copies: lackingCopies, [DIRECTORY_METRIC + directory]: 1 };
+  return { ...metrics, snapshot_lacking_copies: lackingCopies };
 }
 
 /** Returns a warning with its remedy for each node that lacks the space. */
@@ -60,7 +50,6 @@ export function snapshotNotes(nodes: readonly NodeStatus[]): string[] {
     const { snapshot_needed_bytes: neededBytes, snapshot_missing_bytes: missingBytes = 0 } = metrics;
     if (neededBytes === undefined) return [];
     const shortage = { neededBytes, missingBytes, lackingCopies: metrics['snapshot_lacking_copies'] };
-    const named = Object.keys(metrics).find((name) => name.startsWith(DIRECTORY_METRIC));
-    return `node ${id} has ${describeShortage(shortage, id, named?.slice(DIRECTORY_METRIC.length))}`;
+    return `node ${id} has ${describeShortage(shortage, id)}`;
   });
 }

@@ -55,7 +55,7 @@ test('names the missing disk space when a start waits for a snapshot that does n
   life.opened(service);
   const reason = async (path: string): Promise<string> => (await probePage(life, path, QUERY))!.body;
   assert.match(await reason('/startupz'), 'log_replay failed: replaying the log');
-  const metrics = shortageMetrics({ neededBytes: 26 * 2 ** 20, missingBytes: 9 * 2 ** 20 }, '/data');
+  const metrics = shortageMetrics({ neededBytes: 26 * 2 ** 20, missingBytes: 9 * 2 ** 20 });
   const status = { ...service.status(), metrics };
   service.status = () => status;
   for (const path of ['/startupz', '/readyz/startup'])
@@ -100,6 +100,17 @@ test('shares one read among concurrent health probes, and reports its error when
   for (const page of await Promise.all(pages))
     assert.match(page!.body, /failed: the read failed: no majority/);
   assert.is(reads, 1);
+});
+
+test('gives only the code of a failure when authentication is enabled', async () => {
+  const service = new FakeService();
+  service.store.leader = service.id;
+  service.auth.isEnforced = () => true;
+  service.get = () => Promise.reject(new KvError('CORRUPT', '/data/tree/7.table: the key "payroll"'));
+  const life = NodeLifecycle.of(service);
+  life.failed('STORAGE_FAILED: cannot sync /data/log');
+  assert.match((await probePage(life, '/readyz', QUERY))!.body, /the read failed: CORRUPT\n/);
+  assert.match((await probePage(life, '/livez', QUERY))!.body, /node_failure failed: STORAGE_FAILED\n/);
 });
 
 test.run();

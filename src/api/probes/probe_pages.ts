@@ -2,11 +2,14 @@
  * The probes `/livez`, `/readyz` and `/startupz` for liveness, readiness and startup
  * (docs/operations/monitoring.md), in the format of Kubernetes' own health endpoints.
  *
- * Invariant: `/livez` fails only if a restart helps. It passes during quorum loss, a full or stalled disk, a
- * repair or a slow start, which a restart would only prolong.
+ * Invariants:
+ * - `/livez` fails only if a restart helps. It passes during quorum loss, a full or stalled disk, a repair or
+ *   a slow start, which a restart would only prolong.
+ * - With authentication enabled, an error shows only as its code, because its message may name files and
+ *   keys.
  */
 
-import { messageOf } from '../../foundation/errors.ts';
+import { messageOf, outcomeCode } from '../../foundation/errors.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
 import { conditionOf } from '../../service/condition.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
@@ -33,10 +36,17 @@ const requireService =
   ({ service }) =>
     service === undefined ? NOT_OPEN : check(service);
 
+const hidesMessages = (service: Service | undefined): boolean => service?.auth.isEnforced() !== false;
+
+const describeError = (service: Service | undefined, error: unknown): string =>
+  hidesMessages(service) ? outcomeCode(error, undefined) : messageOf(error);
+
 const serializableRead = requireService((service) => readFailure(service, 'eventual'));
 
 const PROBES: Readonly<Record<string, Checks>> = {
-  livez: { node_failure: ({ failure }) => failure },
+  livez: {
+    node_failure: ({ failure, service }) => (hidesMessages(service) ? failure?.split(':')[0] : failure),
+  },
   readyz: {
     startup: ({ step, service }) => (step === undefined ? undefined : describeStep(step, service)),
     shutdown: ({ isStopping }) => (isStopping ? 'the node is shutting down' : undefined),
@@ -116,7 +126,9 @@ async function reportChecks(
   const results = await Promise.all(
     Object.entries(checks).map(async ([check, run]) => {
       if (isExcluded(check)) return { line: `[+]${check} excluded: ok`, ok: true };
-      const reason = await (async () => run(lifecycle))().catch(messageOf);
+      const reason = await (async () => run(lifecycle))().catch((error) =>
+        describeError(lifecycle.service, error),
+      );
       return reason === undefined
         ? { line: `[+]${check} ok`, ok: true }
         : { line: `[-]${check} failed: ${reason}`, ok: false };
@@ -156,6 +168,6 @@ async function probeRead(service: Service, level: Level): Promise<string | undef
     await service.get({ key: PROBED_KEY, level, minRevision: 0, revision: 0 }, call);
     return undefined;
   } catch (error) {
-    return `the read failed: ${messageOf(error)}`;
+    return `the read failed: ${describeError(service, error)}`;
   }
 }

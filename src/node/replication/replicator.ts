@@ -201,7 +201,7 @@ export class Replicator {
     this.storeClock = storeClock;
     this.clockCheck = new ClockCheck({ disk, path, clock, logger, storeClock, store: stateMachine });
     this.metrics.push(() => clockMetrics(this.clockCheck.status));
-    this.metrics.push(() => shortageMetrics(this.snapshots.installer.space.shortage, options.path));
+    this.metrics.push(() => shortageMetrics(this.snapshots.installer.space.shortage));
     this.readyLoop = new ReadyLoop(this);
     this.applier = this.readyLoop.applier;
     const writesWithinCall = options.batching === 'turn' && log.supportsSyncAppend;

@@ -10,6 +10,7 @@ import {
 } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { KvorumNode } from '../../node/node.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { ServerSecurity } from '../security/server_security.ts';
 import { addEtcdMetrics } from './etcd_metrics.ts';
 import { addMemoryMetrics } from './memory_metrics.ts';
@@ -21,7 +22,7 @@ import { addStorageMetrics } from './storage_metrics.ts';
 
 interface ServerMetrics {
   /** Other components register their families here. */
-  readonly registry: MetricsRegistry;
+  readonly registry: MetricsRegistry<Identity>;
   /** Middleware to install in the service pipeline. */
   readonly calls: CallMetrics;
   close(): void;
@@ -33,7 +34,7 @@ export function serverMetrics(
   ports: Ports,
   logger: Logger,
 ): ServerMetrics {
-  const registry = new MetricsRegistry((metric, error) =>
+  const registry = new MetricsRegistry<Identity>((metric, error) =>
     logger.warn('a metric could not be read', { metric, error }),
   );
   const { parts } = node;

@@ -45,7 +45,7 @@ if (binaries !== undefined) {
       const get = stats.endpoints?.find(({ name }) => name === 'get');
       assert.is(get?.num_requests, 3);
       assert.is(get?.num_errors, 1);
-      assert.match(get!.last_error!, /malformed/);
+      assert.is(get!.last_error, 'PROTOCOL');
       assert.ok(get!.processing_time > 0);
       assert.is(get?.average_processing_time, Math.round(get!.processing_time / 3));
     }

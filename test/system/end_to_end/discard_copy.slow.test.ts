@@ -64,12 +64,15 @@ test('two nodes of three write again, and lose no write, after the command that 
   assert.match(stopped.stderr, /no node is running/);
   const { command } = await cluster.start(3, { config });
 
-  const named = await eventually('the status to name the command', async () => {
+  const noted = await eventually('the status to name the command', async () => {
     const { stdout } = await kvorum(['status', '--endpoints', cluster.member(1).endpoint, '--timeout', '1s']);
     return /`kvorum (member discard-copy [^`]+)` on its host .* may be lost/.exec(stdout)?.[1];
   });
+  const named = noted.replace(/DIR$/, data);
   assert.match(command.stderr, named);
-  assert.match(await (await fetch(`http://${endpoint}/readyz?verbose`)).text(), named);
+  const readiness = await (await fetch(`http://${endpoint}/readyz?verbose`)).text();
+  assert.match(readiness, noted);
+  assert.not.match(readiness, data);
   assert.is.not(await codeOf(store.put('stuck', '1', { timeoutMs: 1_000 })), 'fine');
 
   const tables = (): string[] => readdirSync(join(data, 'tree', 'tables'));

@@ -114,6 +114,12 @@ const ALERT_CASES: readonly AlertCase[] = [
     on: 'one node',
     values: { 'kvorum_queue_oldest_job_seconds{queue="q"}': growing(60) },
   },
+  // The totals of a scrape without a login.
+  {
+    alert: 'KvorumQueueStalled',
+    on: 'one node',
+    values: { kvorum_queue_oldest_job_seconds: growing(60), kvorum_queue_paused: steady(0) },
+  },
   { alert: 'KvorumDiskStalled', on: 'one node', values: { kvorum_disk_stalled: steady(1) } },
   { alert: 'KvorumNodeUnhealthy', on: 'one node', values: { kvorum_healthy: steady(0) } },
   {

@@ -266,8 +266,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A job or scheduled run of the queue {{ $labels.queue }} in {{ $labels.job }} has waited for {{ $value | humanizeDuration }}
-          description: The queue {{ $labels.queue }} has no workers, or too few for its jobs. Its schedules fire only while a worker asks for jobs.
+          summary: A job or scheduled run of {{ with $labels.queue }}the queue {{ . }}{{ else }}a queue{{ end }} in {{ $labels.job }} has waited for {{ $value | humanizeDuration }}
+          description: The queue has no workers, or too few for its jobs. Its schedules fire only while a worker asks for jobs.
           remedy: Run `kvorum queue list`. If no job is active, start the workers or read their errors; `kvorum queue schedules NAME` shows overdue schedules. Otherwise add workers or concurrency, look for a limit with `kvorum queue rules NAME`, and set `timeoutMs` if handlers hang. Raise the threshold if jobs of a low priority are meant to wait.
           runbook_url: docs/operations/troubleshooting.md#queues
 

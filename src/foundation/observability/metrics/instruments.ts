@@ -39,6 +39,16 @@ export class Histogram implements Observer {
     return this.#sum[0] as number;
   }
 
+  /** REQUIRES: at least one histogram, and all have the same bounds. */
+  static sumOf(histograms: readonly Histogram[]): Histogram {
+    const total = new Histogram(histograms[0]!.bounds);
+    for (const { counts, sum } of histograms) {
+      for (const [at, count] of counts.entries()) (total.counts[at] as number) += count;
+      (total.#sum[0] as number) += sum;
+    }
+    return total;
+  }
+
   observe(value: number): void {
     const bounds = this.#bounds;
     let at = 0;
