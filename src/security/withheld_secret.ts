@@ -57,7 +57,7 @@ function changeSecrets(data: Uint8Array, change: (secret: Uint8Array) => void): 
   return changed;
 }
 
-/** A secret is the last field of its command. The checks before decoding spare all other commands the cost. */
+/** A secret is the last field of its command. The first checks spare other commands the decoding. */
 function endsWithSecret({ bytes, start, end }: EntryReader): boolean {
   if (bytes[end - SECRET_BYTES - 1] !== SECRET_BYTES) return false;
   const kind = bytes[kindOffset(bytes, start)];

@@ -52,7 +52,7 @@ export interface Expiry {
   readonly untilMs: number;
 }
 
-/** `kvorum://CLUSTER`. The URI of a node, whose certificate may be trusted directly, continues with its id. */
+/** `kvorum://CLUSTER`. A node, whose certificate may be trusted directly, has its id after that. */
 const AUTHORITY_URI = /kvorum:\/\/[^/,]*(?:,|$)/;
 const DER_SEQUENCE = 0x30;
 const MIN_TLS_VERSION = 'TLSv1.3';
