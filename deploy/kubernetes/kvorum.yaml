@@ -126,7 +126,7 @@ metadata:
     app.kubernetes.io/instance: kvorum
     app.kubernetes.io/version: "0.10.0"
   annotations:
-    kvorum/pod: "3e744292f7a94605"
+    kvorum/pod: "4d4d12ad12c07593"
 spec:
   replicas: 3
   serviceName: kvorum-peers
