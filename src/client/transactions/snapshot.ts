@@ -49,7 +49,7 @@ export class Snapshot {
 
   #get(key: Uint8Array, at: ReadOptions, options?: ChannelOptions): MaybePromise<GetResponse> {
     const { channel, isRemote } = this.#core;
-    if (options === TRANSIENT && isRemote && channel.getMany !== undefined) return this.#gather(key, at);
+    if (options?.isTransient && isRemote && channel.getMany !== undefined) return this.#gather(key, at);
     return channel.get(new KeyRequest(key, at), this.callOptions(options));
   }
 

@@ -164,8 +164,9 @@ test('the package runs without node_modules when bundled by esbuild or webpack',
   await tool('esbuild', 'bundled.cjs', ...flags, '--minify', '--format=cjs', '--outfile=bundles/esbuild.cjs');
   file(
     'webpack.config.js',
-    `module.exports = { target: 'node26', mode: 'production', entry: './bundled.mjs',
-      output: { filename: 'webpack.cjs', path: __dirname + '/bundles' } };`,
+    `module.exports = { target: 'node26', mode: 'production',
+      entry: { webpack: './bundled.mjs', webpack_required: './bundled.cjs' },
+      output: { filename: '[name].cjs', path: __dirname + '/bundles' } };`,
   );
   const said = await tool('webpack', '--no-color');
   assert.match(said, 'compiled successfully', said.slice(-2_000));
@@ -175,7 +176,7 @@ test('the package runs without node_modules when bundled by esbuild or webpack',
   const installed = join(project, 'node_modules', 'kvorum');
   renameSync(installed, `${installed}-away`);
   try {
-    for (const name of ['esbuild.mjs', 'esbuild.cjs', 'webpack.cjs'])
+    for (const name of ['esbuild.mjs', 'esbuild.cjs', 'webpack.cjs', 'webpack_required.cjs'])
       assert.is(await run(process.execPath, [name], elsewhere), EXPECTED_OUTPUT, name);
   } finally {
     renameSync(`${installed}-away`, installed);
