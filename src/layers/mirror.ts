@@ -400,14 +400,16 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
         );
         if (!update.more) this.#swapIn(loading, revision, sent);
       } else if (update.type === 'changes') {
-        const writes = update.events.map(({ key, value }) => this.#write(key, value, revision));
-        this.#copy.apply(writes);
-        this.#advance(
-          revision,
-          writes.map(({ id }) => id),
-        );
+        this.#advance(revision, this.#apply(update.events, revision));
       } else if (revision > this.#revision) this.#advance(revision, []);
     }
+  }
+
+  /** Returns the changed ids. It is a separate method, so that a waiting `#follow` keeps no pooled key. */
+  #apply(events: readonly { key: K; value: Uint8Array | undefined }[], revision: number): string[] {
+    const writes = events.map(({ key, value }) => this.#write(key, value, revision));
+    this.#copy.apply(writes);
+    return writes.map(({ id }) => id);
   }
 
   #write(key: K, bytes: Uint8Array | undefined, revision: number): CopyWrite {

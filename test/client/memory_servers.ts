@@ -95,6 +95,14 @@ export class Servers {
     return this.server(id).service;
   }
 
+  watchCount(id: number): number {
+    return this.#running[id - 1]!.node.parts.watches.count;
+  }
+
+  kill(id: number): Promise<void> {
+    return this.#running[id - 1]!.kill();
+  }
+
   readonly dial = (address: string) => {
     const [near, far] = streamPair();
     if ([...this.unreachable].map(addressOf).includes(address)) near.destroy(new Error('unreachable'));

@@ -7,9 +7,10 @@
  * - Buffered data is bounded by the flow-control credit.
  */
 import { backoffMs } from '../../foundation/backoff.ts';
+import { unpooled } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
-import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import { readBatch, wireTimeoutMs, writeWatch } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import type { WatchBatch, WatchRequest } from '../../wire/messages/messages.ts';
@@ -23,6 +24,8 @@ import type { ConnectionStream } from './tcp_connection.ts';
  * so delaying the grant never blocks it.
  */
 const GRANT_FRACTION = 1 / 4;
+/** An idle watch keeps its last events, and a view would keep all that was received together with them. */
+const MAX_COPIED_BYTES = 16 * 1024;
 const FIRST_PAUSE_MS = 25;
 const MAX_PAUSE_MS = 1_000;
 /**
@@ -115,7 +118,7 @@ async function* receiveBatches(
       deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Number.POSITIVE_INFINITY);
     if (clock.monotonicMs() >= deadlineMs) throw error;
     const pauseMs = backoffMs(FIRST_PAUSE_MS, MAX_PAUSE_MS, failures) * random.next();
-    await cluster.pause(attempts, pauseMs);
+    await cluster.pause(attempts, pauseMs, signal);
   }
 }
 
@@ -148,7 +151,7 @@ class WatchReceiver implements ConnectionStream {
   }
 
   data(reader: ByteReader, sizeBytes: number): void {
-    const part = readBatch(reader);
+    const part = readBatch(sizeBytes > MAX_COPIED_BYTES ? reader : new ByteReader(unpooled(reader.rest())));
     this.#partBytes += sizeBytes;
     if (part.partial || this.#partEvents.length > 0) {
       for (const event of part.events) this.#partEvents.push(event);

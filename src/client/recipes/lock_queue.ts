@@ -11,6 +11,7 @@
  * - The create revision is the fencing token, since it increases with every holder.
  */
 
+import { unpooled } from '../../foundation/byte_views.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../foundation/record.ts';
 import type { Compare, Operation, TxnBody, TxnResult } from '../../kv/model/command.ts';
@@ -60,7 +61,7 @@ export function queueOf(name: Uint8Array): LockQueue {
 
 /** Returns the queue key for a lease. The lease id is in signed hexadecimal, as etcd clients write it. */
 export function queueEntryKey({ start }: LockQueue, lease: bigint): Uint8Array {
-  return Buffer.concat([start, Buffer.from(lease.toString(16))]);
+  return unpooled(Buffer.concat([start, Buffer.from(lease.toString(16))]));
 }
 
 /** Returns whether the key names its own lease. Clients of etcd spell the id in several ways. */

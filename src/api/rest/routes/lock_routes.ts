@@ -14,6 +14,7 @@ import {
 } from '../../../client/recipes/lock_queue.ts';
 import { WaitDeadline, withWaitDeadline } from '../../../client/recipes/waiting.ts';
 import { isContenderKey } from '../../../client/requests/contender_keys.ts';
+import { unpooled } from '../../../foundation/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import { withRestarts } from '../../../foundation/restarted_read.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
@@ -101,7 +102,7 @@ async function leaveQueue(call: Request, name: Uint8Array, lease: bigint): Promi
 }
 
 const LOCK = '/v1/locks/{name}';
-const PATH_PARAMS = { name: keyInPath };
+const PATH_PARAMS = { name: keyInPath.transform(unpooled).describe(keyInPath.description!) };
 const NO_BYTES = new Uint8Array(0);
 
 const SEARCH_QUERY = {
