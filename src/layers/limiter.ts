@@ -15,6 +15,7 @@ import { internalsOf } from '../client/internals.ts';
 import { KeyRequest } from '../client/requests/get_many.ts';
 import { checkKey, flatKey, storedKeyOf } from '../client/requests/key_range.ts';
 import { KnownOptions } from '../client/requests/known_options.ts';
+import { amountOf } from '../client/requests/operations.ts';
 import { CALL, wholeFrom } from '../client/requests/option_names.ts';
 import { readOptionsOf } from '../client/requests/ranges.ts';
 import { isTuple } from '../client/requests/tuples.ts';
@@ -40,7 +41,7 @@ export interface RateLimitOptions extends CallOptions {
    * nothing and begins no window; before one, `count` is 0 and `resetAtMs` is one window from now. A cost
    * above `limit` is always refused.
    */
-  readonly cost?: number | undefined;
+  readonly cost?: number;
 }
 
 /** Whether `rateLimit` allows a call, and the state of the window. */
@@ -83,7 +84,8 @@ export async function rateLimit<In, Out, K>(
 ): Promise<RateLimitResult> {
   const { core, limits } = internalsOf(store);
   const checked = core.checked(OPTIONS, options, undefined);
-  const { limit, windowMs, cost = 1, signal } = checked;
+  const { limit, windowMs, signal } = checked;
+  const cost = amountOf(checked, 'cost');
   if (limit === undefined || windowMs === undefined)
     throw invalidArgument('rateLimit needs limit and windowMs, such as { limit: 100, windowMs: 60_000 }');
   checkKey(flatKey(key), limits.maxKeyBytes);

@@ -32,7 +32,7 @@ export function cursorAfter(range: RangeRequest, lastKey: Uint8Array): string {
  * Narrows a range to the keys after a cursor. Null and '', as a URL's missing parameter gives, are no cursor.
  * @throws KvError INVALID_ARGUMENT
  */
-export function continuedRequest(range: RangeRequest, cursor: string | undefined): RangeRequest {
+export function continuedRequest(range: RangeRequest, cursor: string | null | undefined): RangeRequest {
   if ((cursor ?? '') === '') return range;
   const suffix = Buffer.from(String(cursor), 'base64url').subarray(CHECK_BYTES);
   const lastKey = Buffer.concat([sharedBytes(range), suffix]);

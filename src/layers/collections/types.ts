@@ -136,7 +136,7 @@ export interface ListOptions {
   /** The maximum number of records. Defaults to 100. */
   readonly limit?: number | undefined;
   /** The `cursor` of the previous page, which had the same value or prefix, and order. Bounds may move. */
-  readonly cursor?: string | undefined;
+  readonly cursor?: string | null | undefined;
   readonly reverse?: boolean | undefined;
 }
 /** Selects records by the first parts of their ids. */
@@ -202,7 +202,7 @@ export interface CollectionCalls<
   ): Promise<Out | undefined>;
   delete(id: IdArgument<RecordId>, options?: RecordCondition & Call): Promise<{ readonly deleted: boolean }>;
   /** Reads records at one revision, in the order of `ids`. */
-  getMany(ids: readonly IdArgument<RecordId>[], options?: Call): Promise<(Out | undefined)[]>;
+  getMany(ids: Iterable<IdArgument<RecordId>> & object, options?: Call): Promise<(Out | undefined)[]>;
   /**
    * Puts records in order, in as many transactions as they need. It stops at the first record that fails. It
    * takes any iterable, also a `scan`, and `timeoutMs` applies to each thousand records. After an error with
@@ -286,7 +286,7 @@ export interface Collection<
     options?: CallOptions & Pick<ReadCallOptions, 'level'>,
   ): Promise<RecordEntry<Out, RecordId> | undefined>;
   getMany(
-    ids: readonly IdArgument<RecordId>[],
+    ids: Iterable<IdArgument<RecordId>> & object,
     options?: CallOptions & Pick<ReadCallOptions, 'level'>,
   ): Promise<(Out | undefined)[]>;
   /**

@@ -12,6 +12,7 @@ import { type AnyTransaction, internalsOf, transactionInternalsOf } from '../../
 import { storedKeyOf } from '../../client/requests/key_range.ts';
 import { incrementOperation, valueBytes } from '../../client/requests/operations.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
+import { endlessIterator } from '../../client/store_streams.ts';
 import { PLAIN, scopeOf } from '../../client/transactions/write_scope.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { BatchSize } from '../../foundation/batch_size.ts';
@@ -75,22 +76,24 @@ export class LogEntries {
     attempt.checkOpen();
     const put = this.#put(value, attempt.writes.appendedCount);
     attempt.roundedNumbers.check(put.value);
+    // Take the counter's place first, so that no entry is buffered without it.
+    joined.add(COUNT_KEY, { by: 0 });
     attempt.write([put]);
     joined.add(COUNT_KEY);
   }
 
   /** Returns fewer entries than `limit` if they exceed the size of a response. */
-  async page(after: string, limit: number): Promise<EntryPage> {
+  async page(after: string, limit: number, signal?: AbortSignal): Promise<EntryPage> {
     for (const size = new BatchSize(limit); ;)
       try {
-        return await this.#page(after, size.items);
+        return await this.#page(after, size.items, signal);
       } catch (error) {
         if (!size.halveFor(error)) throw error;
       }
   }
 
-  async #page(after: string, limit: number): Promise<EntryPage> {
-    const read = await this.view.range({ gte: keyOf(after), lt: END_KEY, limit: limit + 1 });
+  async #page(after: string, limit: number, signal: AbortSignal | undefined): Promise<EntryPage> {
+    const read = await this.view.range({ gte: keyOf(after), lt: END_KEY, limit: limit + 1, signal });
     const all = read.entries.map(({ key, value }) => ({ position: positionOf(key), value }));
     const isJoined = all[0]?.position === after;
     const entries = isJoined ? all.slice(1) : all.slice(0, limit);
@@ -103,8 +106,8 @@ export class LogEntries {
   }
 
   /** @throws KvError COMPACTED */
-  async joinedPage(after: string, limit: number): Promise<EntryPage> {
-    const page = await this.page(after, limit);
+  async joinedPage(after: string, limit: number, signal?: AbortSignal): Promise<EntryPage> {
+    const page = await this.page(after, limit, signal);
     if (page.isJoined || after === START) return page;
     throw new KvError(
       'COMPACTED',
@@ -126,17 +129,25 @@ export class LogEntries {
     }
   }
 
-  async *follow({ after = START, signal }: LogFollowOptions): AsyncGenerator<LogEntry<unknown>> {
-    const closed = internalsOf(this.view).core.closeController.signal;
-    while (!signal?.aborted) {
-      const { entries, more, revision } = await this.joinedPage(after, PAGE_ENTRIES);
-      for (const source of more ? [entries] : [entries, this.appendedAfter(revision, signal)])
-        for await (const entry of source) {
-          if (signal?.aborted) return;
-          after = entry.position;
-          yield entry;
-        }
-      if (!more && closed.aborted) return;
+  follow({ after, signal }: LogFollowOptions): AsyncGenerator<LogEntry<unknown>> {
+    return endlessIterator(internalsOf(this.view).core, signal, (ended) =>
+      this.#follow(after ?? START, ended),
+    );
+  }
+
+  async *#follow(after: string, signal: AbortSignal): AsyncGenerator<LogEntry<unknown>> {
+    try {
+      while (!signal.aborted) {
+        const { entries, more, revision } = await this.joinedPage(after, PAGE_ENTRIES, signal);
+        for (const source of more ? [entries] : [entries, this.appendedAfter(revision, signal)])
+          for await (const entry of source) {
+            if (signal.aborted) return;
+            after = entry.position;
+            yield entry;
+          }
+      }
+    } catch (error) {
+      if (!signal.aborted) throw error;
     }
   }
 }

@@ -58,4 +58,13 @@ test('REST increment rejects a non-numeric value, an invalid key or an unknown f
   assert.is((await rest.post('increment', { key: 'k'.repeat(100_000) }, 413)).code, 'KEY_TOO_LARGE');
 });
 
+test('rounds a fractional ttlMs up in a body and in a query', async () => {
+  const put = { type: 'put', key: 'part', value: '1', ttlMs: 60_000.25 };
+  await rest.post('increment', { key: 'part', ttlMs: 60_000.25 });
+  await rest.post('batch', { operations: [put] });
+  await rest.post('txn', { then: [put] });
+  await rest.post('txn', { then: [{ ...put, ttlMs: -0.25 }] }, 400);
+  assert.is((await rest.json('leases?ttlMs=60000.25', { method: 'POST' })).ttlMs, 60_001);
+});
+
 test.run();
