@@ -56,8 +56,6 @@ export interface TransactionInternals {
   checkOpen(): void;
   readonly writes: { find(key: Uint8Array): PutOp | DeleteOp | undefined; readonly appendedCount: number };
   readonly snapshot: { readonly at: { readonly revision: number } | undefined };
-  /** Refuses JSON that holds a number which this transaction has read rounded. */
-  readonly roundedNumbers: { check(json: Uint8Array): void };
   /** Buffers writes of stored keys. */
   write(writes: readonly (PutOp | DeleteOp)[]): void;
   /** Reads a stored key from the snapshot, without this transaction's writes. */

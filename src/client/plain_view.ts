@@ -8,14 +8,7 @@
  */
 
 import { invalidArgument, KvError } from '../foundation/errors.ts';
-import { isObject, propertyOf } from '../foundation/is_object.ts';
-import {
-  parseExact,
-  roundedNumberError,
-  roundedNumberIn,
-  roundedNumbersIn,
-  stringifyExact,
-} from '../foundation/json_numbers.ts';
+import { parseExact } from '../foundation/json_numbers.ts';
 import { isPlain, isWrapped, MARK, pathText, revived, richTypeOf, split, wrapped } from './stored_value.ts';
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -29,7 +22,7 @@ const MAX_MODELS = 16;
 
 function parsed(bytes: Uint8Array): unknown {
   try {
-    return JSON.parse(utf8.decode(bytes));
+    return parseExact(utf8.decode(bytes));
   } catch {
     // A value may be any bytes.
     return undefined;
@@ -62,9 +55,7 @@ export function plainView(stored: Uint8Array): PlainView {
   const { value, damage } = unwrapped(stored);
   if (value === undefined) return damage === undefined ? { bytes: stored } : { bytes: stored, damage };
   try {
-    const text = utf8.decode(stored);
-    if (roundedNumbersIn(text).length === 0) return { bytes: bytesOf(textOf(value)), value };
-    return { bytes: bytesOf(stringifyExact(propertyOf(parseExact(text), 'json'))), value };
+    return { bytes: bytesOf(textOf(value)), value };
   } catch (error) {
     return { bytes: stored, damage: damageOf(error) };
   }
@@ -145,13 +136,7 @@ export function edited(stored: Uint8Array | undefined, written: Uint8Array): Edi
   } catch (error) {
     throw damageOf(error);
   }
-  if (!isWrapped(result)) return { bytes: written, losses };
-  const rounded = roundedNumberIn(utf8.decode(written));
-  if (rounded === undefined) return { bytes: bytesOf(JSON.stringify(result)), losses };
-  if (roundedNumberIn(utf8.decode(stored)) === undefined)
-    throw roundedNumberError(rounded, 'write it in quotes');
-  // Another language has stored such numbers. Parsing the text exactly keeps their digits.
-  return { bytes: bytesOf(stringifyExact({ ...result, json: parseExact(utf8.decode(written)) })), losses };
+  return { bytes: isWrapped(result) ? bytesOf(JSON.stringify(result)) : written, losses };
 }
 
 /** Gives JSON the types of `models`, which are the old values that it may stem from. */
@@ -164,7 +149,7 @@ function typedLike(
   if (json === null || models.length === 0) return json;
   let value = json;
   if (Array.isArray(json)) value = itemsLike(json, models, path, losses);
-  else if (isObject(json))
+  else if (isPlain(json))
     value = Object.fromEntries(
       Object.entries(json).map(([name, field]) => {
         const olds = models.flatMap((one) => (isPlain(one) && Object.hasOwn(one, name) ? [one[name]] : []));

@@ -6,7 +6,6 @@
  * 0.1000000000000000055 are rounded, and 0.1, 1.10 and 1e3 are not. It also runs in the web console.
  */
 import { invalidArgument, type KvError, shortened } from './errors.ts';
-import { isObject } from './is_object.ts';
 
 const NUMBER = /^-?(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?\d+))?$/;
 /** A double keeps 15 digits, unless a long exponent takes it out of its range. */
@@ -92,39 +91,81 @@ export function quoteNumbers(json: string, matches: (number: string) => boolean)
 
 const LONG_NUMBER = /[\d.]{16}|\de[+-]?\d{3}/i;
 
-/** Returns the sources of all numbers that are rounded as doubles. It is fast if none is long. */
-export function roundedNumbersIn(json: string): string[] {
-  const all: string[] = [];
-  let found = LONG_NUMBER.test(json) ? findNumber(json, 0, isRoundedAsDouble) : undefined;
-  for (; found; found = findNumber(json, found[0] + found[1].length, isRoundedAsDouble)) all.push(found[1]);
-  return all;
-}
-
-/** A value that is kept as it is written, because parsing it would round a number. It must be JSON. */
-export class JsonSource {
-  readonly text: string;
-
-  constructor(text: string) {
-    this.text = text;
-  }
-}
-
-/** Like `JSON.parse`, but a number that would be rounded becomes a `JsonSource`. */
-export function parseExact(json: string): unknown {
-  if (roundedNumbersIn(json).length === 0) return JSON.parse(json);
-  return JSON.parse(json, (_, value: unknown, { source = '' }: { source?: string } = {}) =>
-    typeof value === 'number' && isRoundedAsDouble(source) ? new JsonSource(source) : value,
+function parseKeeping(json: string, isKept: (number: string) => boolean): unknown {
+  return JSON.parse(json, (_, value: unknown, { source = '' }) =>
+    typeof value === 'number' && isKept(source) ? JSON.rawJSON(source) : value,
   );
 }
 
-/** Like `JSON.stringify`, but writes a `JsonSource` as its text. */
-export function stringifyExact(value: unknown): string {
-  if (value instanceof JsonSource) return value.text;
-  if (Array.isArray(value)) return `[${Array.from(value, (item) => stringifyExact(item) ?? 'null').join()}]`;
-  if (!isObject(value) || typeof value['toJSON'] === 'function') return JSON.stringify(value);
-  const fields = Object.entries(value).flatMap(([name, field]) => {
-    const text: string | undefined = stringifyExact(field);
-    return text === undefined ? [] : `${JSON.stringify(name)}:${text}`;
-  });
-  return `{${fields.join()}}`;
+/**
+ * For tools that show or copy a value. Like `parseStored`, but a fraction that would be rounded is a
+ * `JSON.rawJSON` too.
+ */
+export function parseExact(json: string): unknown {
+  const isKept = (number: string): boolean => isRoundedAsDouble(number) || isLargeInteger(number);
+  return LONG_NUMBER.test(json) && findNumber(json, 0, isKept)
+    ? parseKeeping(json, isKept)
+    : JSON.parse(json);
+}
+
+/**
+ * Like `JSON.parse`, but a large integer is a `JSON.rawJSON`. Programs read all stored JSON through this.
+ * @param bytes The same text in UTF-8, which is faster to search.
+ */
+export const parseStored = (json: string, bytes: Uint8Array): unknown =>
+  mayHaveLargeInteger(bytes) ? parseKeeping(json, isLargeInteger) : JSON.parse(json);
+
+/**
+ * Whether a number lies beyond the safe integers, and has digits that JavaScript would not write back. A
+ * double that JavaScript has written is none, nor is one that C has printed with `%.17g`.
+ */
+export function isLargeInteger(text: string): boolean {
+  const value = Number(text);
+  if (!(Math.abs(value) > Number.MAX_SAFE_INTEGER) || String(value) === text) return false;
+  if (/^-?\d+$/.test(text)) return true;
+  return /^-?[\d.]{16}/.test(text) && isRounded(text) && canonical(text) !== canonical(value.toPrecision(17));
+}
+
+/** The mantissa of a large integer has at least this many characters. */
+const LARGE_LENGTH = MAX_SAFE_LENGTH + 1;
+const [SPACE, MINUS, NINE, UPPER_E, LOWER_E] = [0x20, 0x2d, 0x39, 0x45, 0x65];
+const BEFORE_VALUE = Array.from(':,[', (char) => char.charCodeAt(0));
+const utf8 = new TextDecoder();
+
+/**
+ * Looks at every 16th byte, and at a few more if that is part of a number. A pattern would cost up to several
+ * times as much as parsing. A walk through the parsed value would make V8 box the numbers of its arrays.
+ */
+function mayHaveLargeInteger(json: Uint8Array): boolean {
+  const { length } = json;
+  for (let end = LARGE_LENGTH - 1; end < length; end += LARGE_LENGTH) {
+    if (!isInMantissa(json[end]!)) continue;
+    do end++;
+    while (end < length && isInMantissa(json[end]!));
+    // If the mantissa that ends here is long, it includes this byte.
+    let start = end - LARGE_LENGTH;
+    if (!isInMantissa(json[start]!)) continue;
+    while (start > 0 && isInMantissa(json[start - 1]!)) start--;
+    let digits = 0;
+    while (digits < LARGE_LENGTH && isDigit(json[start + digits]!)) digits++;
+    const hasExponent = end < length && (json[end] === LOWER_E || json[end] === UPPER_E);
+    // A time in microseconds has 16 digits, and is safe.
+    const isLong = digits === LARGE_LENGTH && (end - start > LARGE_LENGTH || json[start] === NINE);
+    if ((hasExponent ? json[end + 1] !== MINUS : isLong) && isLargeIntegerAt(json, start, end)) return true;
+  }
+  return false;
+}
+
+// These have literals, because a bundle turns constants into variables, which the loop would load each time.
+const isDigit = (byte: number): boolean => (byte - 0x30) >>> 0 < 10;
+/** A digit or a point. Only strings have the slash that lies between them. */
+const isInMantissa = (byte: number): boolean => (byte - 0x2e) >>> 0 < 12;
+
+/** Takes the bounds of a mantissa. It may hold for text inside a string, which only costs time. */
+function isLargeIntegerAt(json: Uint8Array, start: number, end: number): boolean {
+  let before = start - 1;
+  while (before >= 0 && (json[before]! <= SPACE || json[before] === MINUS)) before--;
+  if (before >= 0 && !BEFORE_VALUE.includes(json[before]!)) return false;
+  const text = utf8.decode(json.subarray(start, end + LARGE_LENGTH));
+  return isLargeInteger(/^[-+./\deE]+/.exec(text)![0]);
 }

@@ -3,10 +3,15 @@
 /** Decodes part of any byte array. The two views that `toString` needs would cost more than the decoding. */
 export const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
 
+const parsePlain = (json: string): unknown => JSON.parse(json);
+
 /** Returns undefined for bytes that are no JSON. */
-export function tryParseJson(bytes: Uint8Array, parse: (json: string) => unknown = JSON.parse): unknown {
+export function tryParseJson(
+  bytes: Uint8Array,
+  parse: (json: string, bytes: Uint8Array) => unknown = parsePlain,
+): unknown {
   try {
-    return parse(utf8Slice.call(bytes, 0, bytes.length));
+    return parse(utf8Slice.call(bytes, 0, bytes.length), bytes);
   } catch {
     // The caller uses defaults, or reports the value as damaged.
     return undefined;

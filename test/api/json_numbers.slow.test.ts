@@ -7,6 +7,7 @@ import { parseTuple } from '../../src/client/requests/tuple_syntax.ts';
 import { decodeTuple } from '../../src/client/requests/tuples.ts';
 import { richCodec } from '../../src/client/rich_codec.ts';
 import { parseKey, showKey } from '../../src/console/bytes.ts';
+import { queue } from '../../src/layers/queue.ts';
 import type { FileOptions } from '../../src/transfer/files/file_source.ts';
 import { requireBinaries } from '../support/binaries.ts';
 import { drawNumbers, isSameNumber, survivesDouble } from '../support/json_numbers.ts';
@@ -222,8 +223,11 @@ if (binaries !== undefined) {
       { numbers: FEW_NUMBERS },
     );
     const rich = Buffer.from(richCodec().encode({ at: new Date(0), n: 77 })).toString();
-    const { stderr } = await command('queue', 'add', 'b', rich.replace('77', '9007199254740993'));
-    assert.match(stderr, 'would be rounded');
+    await command('queue', 'add', 'b', rich.replace('77', '9007199254740993'));
+    assert.match(
+      JSON.stringify((await queue(lab.testServer.embedded(), 'b').claim())?.payload),
+      '"n":9007199254740993',
+    );
   });
 
   test('keeps or refuses a number as the id of an imported record', async () => {

@@ -89,4 +89,16 @@ test.after(async () => {
   await server.stop();
   await killAll();
 });
+test('finds an instant to the nanosecond, and a plain date', async () => {
+  const view = server.embedded().withPrefix('times/');
+  const users = collection(view, 'users', { codec: richCodec(), indexes: { v: {} } });
+  const texts = ['2030-01-01T00:00:00.000001Z', '2030-01-01T00:00:00.000000Z', '2030-01-01'];
+  for (const [id, text] of texts.entries())
+    await users.put(id, {
+      v: text.includes('T') ? Temporal.Instant.from(text) : Temporal.PlainDate.from(text),
+    });
+  await users.ready();
+  for (const [id, text] of texts.entries()) assert.equal(await find('v', text, '--prefix', 'times/'), [id]);
+});
+
 test.run();

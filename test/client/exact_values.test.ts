@@ -23,6 +23,8 @@ class Hidden {
   }
 }
 class Stack extends Array<number> {}
+class Link extends URL {}
+class Vector extends Float32Array {}
 class Day extends Date {}
 class Registry extends Map<string, number> {}
 class Moment {
@@ -35,9 +37,10 @@ class Moment {
 const RICH: readonly unknown[] = [
   ...[new Date(0), Number.NaN, Number.NEGATIVE_INFINITY, 1n],
   ...[Buffer.from('a'), Uint8Array.of(1), new Map(), new Set([1])],
+  ...[new URL('a:b'), new Float32Array(1), new Temporal.Instant(1n)],
 ];
 const UNSTORABLE: readonly unknown[] = [
-  ...[new Date('?'), new Error('a'), /a/, new URL('a:b'), new Moment(), new Float32Array(1)],
+  ...[new Date('?'), new Error('a'), /a/, new Link('a:b'), new Moment(), new Vector(1)],
   ...[new ArrayBuffer(1), new WeakMap(), Promise.resolve(), () => 1, Symbol('a')],
   ...[Object(1), Object('a'), Object(true), Object(1n), [undefined], new Array(1)],
   ...[new Point(), new Hidden(), new Stack(), new Day(0), new Registry(), Object.create({ inherited: 1 })],

@@ -5,7 +5,6 @@ import * as assert from 'uvu/assert';
 import { edited, plainStart } from '../../src/client/plain_view.ts';
 import { parseTuple } from '../../src/client/requests/tuple_syntax.ts';
 import { richCodec } from '../../src/index.ts';
-import { rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 
 const codec = richCodec<unknown>();
@@ -56,24 +55,22 @@ test('reports each part that no longer fits its type, unless it is null or gone'
   assert.is(edited(codec.encode(old), Buffer.from('no JSON')).losses.length, 1);
 });
 
-test('refuses an edit when it would round a number', async () => {
+test('keeps every digit when an edit gives a bigint without quotes', () => {
   const written = Buffer.from('{"at":"2026-05-01","n":12345678901234567891}');
-  const { message } = await rejects(
-    () => edited(codec.encode({ at: A, n: 1n }), written),
-    'INVALID_ARGUMENT',
-  );
-  assert.match(message, 'would be rounded');
+  const { bytes, losses } = edited(codec.encode({ at: A, n: 1n }), written);
+  assert.equal([codec.decode(bytes), losses], [{ at: new Date('2026-05-01'), n: 12345678901234567891n }, []]);
 });
 
-test('takes a fraction that spells its double with 17 digits, and no other long one', async () => {
+test('takes a fraction of 17 digits for its double, and keeps the digits of any other long number', () => {
   const stored = codec.encode({ at: A, n: 1 });
-  const withNumber = (n: string) => edited(stored, Buffer.from(`{"at":"2026-05-01","n":${n}}`));
+  const withNumber = (n: string): string =>
+    String(Buffer.from(edited(stored, Buffer.from(`{"at":"2026-05-01","n":${n}}`)).bytes));
   for (const n of ['0.10000000000000001', '52.520007999999997', '-1.0000000000000001e-05']) {
-    await withNumber(n);
+    assert.match(withNumber(n), `"n":${Number(n)}}`);
     assert.equal(parseTuple(`["geo", ${n}]`), ['geo', Number(n)]);
   }
   for (const n of ['0.10000000000000002001', '52.520007999999998', '36028797018963968', '1e-400'])
-    await rejects(() => withNumber(n), 'INVALID_ARGUMENT');
+    assert.match(withNumber(n), `"n":${n}}`);
 });
 
 test('previews a value without its wrapper', () => {

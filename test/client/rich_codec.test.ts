@@ -82,14 +82,13 @@ test('names the path when a value would not read back', async () => {
     /x/,
     undefined,
     () => 1,
-    new Float32Array(1),
+    new DataView(new ArrayBuffer(1)),
     circular,
   ])
     assert.match(
       (await rejects(() => codec.encode({ a: [bad] }), 'INVALID_ARGUMENT')).message,
       'cannot store "a.0',
     );
-  await rejects(() => codec.encode({ constructor: new Date() }), 'INVALID_ARGUMENT');
   await rejects(
     () => codec.decode(Buffer.from('{"$kvorum":"rich/1","json":"x","meta":{"values":["bigint"]}}')),
     'INVALID_ARGUMENT',

@@ -24,6 +24,11 @@ export const CONTRADICTIONS = [
   ...[null, 'ab', [1, 1]].map((one) => typed(one, 'set')),
   ...[null, {}, [[1]], ['ab']].map((one) => typed(one, 'map')),
   ...[null, 'no base64!', [1]].map((one) => typed(one, ['custom', 'bytes'])),
+  typed('AAA=', ['custom', 'Float32Array']),
+  typed('no URL', 'URL'),
+  ...['2026-02-30', { year: 2026, month: 5, day: 1 }].map((one) =>
+    typed(one, ['custom', 'Temporal.PlainDate']),
+  ),
   ...['regexp', 'undefined', 'constructor', ['custom', 'Date'], null].map((type) => typed('/a/', type)),
   ...['b', 'a.b', 'a.1', 'a.length', 'toString', '__proto__.x'].map((path) =>
     wrapper({ a: [1] }, { [path]: ['bigint'] }),

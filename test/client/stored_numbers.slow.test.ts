@@ -1,10 +1,11 @@
-/** Tests that stored JSON with numbers beyond a double is never written back or shown with other digits. */
+/** Tests that stored JSON with integers beyond a double is never written back or shown with other digits. */
 import * as assert from 'uvu/assert';
 import { jsonCodec, richCodec, stringCodec } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
+import { log } from '../../src/layers/log.ts';
+import { mirror } from '../../src/layers/mirror.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { useStores } from '../layers/collections/collection_lab.ts';
-import { rejects } from '../support/outcomes.ts';
 import { killAll, kvorum, reuseCommandProcess } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 
@@ -18,33 +19,50 @@ const liked = (post: Post | undefined): Post => ({ ...post, likes: 1 });
 const printed = async (...words: string[]): Promise<string> =>
   (await kvorum(['--endpoints', lab.server.tcp, ...words])).stdout;
 
-testBoth('refuses to write back a number that it has read rounded', async (store) => {
+testBoth('keeps every digit through each way to read and write a key', async (store) => {
   const texts = store.withCodec(stringCodec);
-  for (const number of [ID, `-${ID}`, '9007199254740993', '0.12345678901234567890', '1e-400'])
+  for (const number of [ID, `-${ID}`, '9007199254740993'])
     for (const codec of [jsonCodec<Post>(), richCodec<Post>()]) {
-      const [posts, text] = [store.withCodec(codec), `{"author":${number}}`];
-      await texts.put('post', text);
+      const posts = store.withCodec(codec);
       for (const write of [
+        async () => posts.put('post', liked(await posts.get('post'))),
         () => posts.update('post', liked),
-        () => posts.update('post', (post) => ({ author: String(post?.author) })),
         () => posts.transaction(async (tx) => tx.put('post', liked(await tx.get('post')))),
         () =>
-          posts.transaction(async (tx) =>
-            queue(store, 'q')
-              .in(tx)
-              .enqueue(await tx.get('post')),
-          ),
-        () =>
           posts.transaction(async (tx) => {
-            for await (const { value } of tx.scan('post')) tx.batch([{ type: 'put', key: 'copy', value }]);
+            for await (const { value } of tx.scan('post')) tx.put('post', liked(value));
           }),
-      ])
-        assert.match((await rejects(write, 'INVALID_ARGUMENT')).message, `${number} in the value of`);
-      assert.equal(await texts.getMany(['post', 'copy']), [text, undefined]);
+        async () => {
+          await using copy = await mirror(posts, 'post');
+          await posts.put('post', liked(copy.get('post')));
+        },
+        async () => {
+          const fromRevision = (await posts.getEntry('post'))!.modRevision;
+          for await (const change of posts.watch({ prefix: 'post', fromRevision }))
+            if (change.type === 'put') return void (await posts.put('post', liked(change.value)));
+        },
+      ]) {
+        await texts.put('post', `{"author":${number}}`);
+        await write();
+        assert.is(await texts.get('post'), `{"author":${number},"likes":1}`);
+      }
     }
 });
 
-testBoth('writes when the rounded number is dropped, replaced or edited as text', async (store) => {
+testBoth('keeps every digit of a job, a schedule and an entry of a log', async (store) => {
+  const [jobs, events, id] = [queue(store, 'q'), log(store, 'events', { keepMs: 60_000 }), JSON.rawJSON(ID)];
+  await jobs.enqueue(id, { id: 'a' });
+  await jobs.schedule('s', id, { everyMs: 86_400_000 });
+  await events.append(id);
+  const read = [(await jobs.get('a'))?.payload, (await jobs.schedules())[0]?.payload];
+  read.push((await jobs.claim())?.payload, (await events.read())[0]?.value);
+  assert.equal(
+    read.map((one) => JSON.stringify(one)),
+    [ID, ID, ID, ID],
+  );
+});
+
+testBoth('writes when the large integer is dropped, replaced or edited as text', async (store) => {
   const [texts, posts] = [store.withCodec(stringCodec), store.withCodec(jsonCodec<Post>())];
   for (const next of [{ likes: 1 }, { author: ID }]) {
     await texts.put('post', `{"author":${ID}}`);
@@ -58,18 +76,19 @@ testBoth('writes when the rounded number is dropped, replaced or edited as text'
   assert.is((await posts.update('post', liked)).likes, 1);
 });
 
-testBoth('refuses to round a number of a record', async (store) => {
+testBoth('keeps every digit of a record', async (store) => {
   const [texts, posts] = [store.withCodec(stringCodec), collection<Post>(store, 'posts')];
   const [key, text] = [['collection', 'posts', 'record', 1], `{"author":${ID}}`];
-  await texts.put(key, text, { raw: true });
   for (const write of [
     () => posts.update(1, liked),
     () => posts.migrate(liked),
     () => store.transaction(async (tx) => posts.in(tx).put(1, liked(await posts.in(tx).get(1)))),
-    () => store.transaction((tx) => posts.in(tx).putMany(posts.in(tx).scan())),
-  ])
-    assert.match((await rejects(write, 'INVALID_ARGUMENT')).message, ID);
-  assert.is(await texts.get(key), text);
+  ]) {
+    await texts.put(key, text, { raw: true });
+    await write();
+    await store.transaction((tx) => posts.in(tx).putMany(posts.in(tx).scan()));
+    assert.is(await texts.get(key), `{"author":${ID},"likes":1}`);
+  }
 });
 
 test('prints every digit of a job, also after its failure and retry', async () => {

@@ -45,7 +45,7 @@ test('keeps the types when jsonCodec reads a rich value and puts it, changed or 
   assert.equal(await store.get('copy'), await store.get('k'));
   await json.put('changed', { ...read, url: 'a:b', gone: undefined });
   deepStrictEqual(await rich.get('changed'), { ...EVERY_TYPE, url: 'a:b' });
-  await rejects(json.put('changed', { ...read, url: new URL('a:b') }), 'INVALID_ARGUMENT');
+  await rejects(json.put('changed', { ...read, url: /a:b/ }), 'INVALID_ARGUMENT');
   await json.update('k', () => ({ plain: true }));
   assert.is(String(Buffer.from((await store.get('k'))!)), '{"plain":true}');
   await rejects(json.put('other', { map: new Map([[1, 2]]) }), 'INVALID_ARGUMENT');

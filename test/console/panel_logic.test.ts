@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { rangeOf } from '../../src/client/requests/key_range.ts';
 import { keyOfParts } from '../../src/console/bytes.ts';
-import { fieldsOf, readingsOf } from '../../src/console/collections/records.ts';
+import { fieldsOf, readingsOf, spansOf } from '../../src/console/collections/records.ts';
 import { guessDelimiter, isPartOfQueue } from '../../src/console/keys/folders.ts';
 import {
   backupVerdictOf,
@@ -13,6 +13,7 @@ import {
 } from '../../src/console/panels/cluster_state.ts';
 import { queryOf, selectionOf, typedSelection } from '../../src/console/panels/grants.ts';
 import { LockSearch, MAX_LOCKS, MAX_PLACES } from '../../src/console/panels/lock_search.ts';
+import { encodedValue } from '../../src/layers/collections/indexes.ts';
 import { test } from '../support/suite.ts';
 
 const member = (role: Member['role'], isUp = true, more: Partial<Member> = {}): Member => ({
@@ -140,6 +141,20 @@ test('guesses the delimiter of most keys, and knows a part of a queue', () => {
     false,
     true,
   ]);
+});
+
+test('seeks the plain date and the instants of a typed day', () => {
+  const spans = spansOf({ typed: '2030-01-01', from: '', to: '' });
+  const isSought = (value: unknown): boolean => {
+    const key = encodedValue(value, 'at');
+    return spans.some(({ start, end }) => key >= start && key < end);
+  };
+  const [day, last] = [
+    Temporal.PlainDate.from('2030-01-01'),
+    Temporal.Instant.from('2030-01-01T23:59:59.999999999Z'),
+  ];
+  const values = [day, last, day.add({ days: 1 }), last.add({ nanoseconds: 1 })];
+  assert.equal(values.map(isSought), [true, true, false, false]);
 });
 
 test.run();

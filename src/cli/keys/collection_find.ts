@@ -11,6 +11,7 @@ import { parseTuple, tupleIfAny } from '../../client/requests/tuple_syntax.ts';
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { PAGE_RECORDS } from '../../client/store_streams.ts';
+import { dateOf } from '../../client/stored_value.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -38,6 +39,9 @@ interface Found {
   readonly value: Uint8Array;
 }
 type Parts = readonly unknown[];
+
+/** Some builds of Node.js lack it. */
+const hasTemporal = typeof Temporal !== 'undefined';
 
 /** @throws KvError NOT_FOUND, UNAVAILABLE, INVALID_ARGUMENT */
 export async function findRecords(view: Store, query: Query): Promise<void> {
@@ -85,13 +89,26 @@ function readingsOf({ value, tuple }: Query): Parts[] {
     typed?.some((one) => typeof one === 'object' || (typeof one === 'number' && !Number.isFinite(one)))
   )
     return [[value]];
-  const dated = (typed ?? [value]).map((one) => {
-    const timeMs =
-      typeof one === 'string' && /^\d{4}-\d\d-\d\d/.test(one) ? parseReadTimeMs(one) : Number.NaN;
-    return Number.isNaN(timeMs) ? one : new Date(timeMs);
-  });
-  const hasDate = dated.some((one) => one instanceof Date);
-  return [!tuple && [value], typed, hasDate && dated].filter((parts) => Array.isArray(parts));
+  const parts = typed ?? [value];
+  const dated = parts.map(timeOf);
+  const days = dated.map((one) =>
+    typeof one === 'string' && one.length === 'YYYY-MM-DD'.length && dateOf(one) && hasTemporal
+      ? Temporal.PlainDate.from(one)
+      : one,
+  );
+  const differ = (a: Parts, b: Parts): boolean => a.some((one, at) => one !== b[at]);
+  const readings = [!tuple && [value], typed, differ(dated, parts) && dated, differ(days, dated) && days];
+  return readings.filter((one) => Array.isArray(one));
+}
+
+/** Returns the part itself unless it is a time with its zone. */
+function timeOf(part: unknown): unknown {
+  if (typeof part !== 'string' || !/^\d{4}-\d\d-\d\d/.test(part)) return part;
+  const timeMs = parseReadTimeMs(part);
+  if (Number.isNaN(timeMs)) return part;
+  const restNs = /:\d\d\.\d{3}(\d{1,6})/.exec(part)?.[1]?.padEnd(6, '0');
+  if (restNs === undefined || !hasTemporal) return new Date(timeMs);
+  return Temporal.Instant.fromEpochMilliseconds(timeMs).add({ nanoseconds: Number(restNs) });
 }
 
 /** Returns each record once. The entries of an index on fields count only if their record implies them. */

@@ -12,7 +12,6 @@
 
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { isError, KvError } from '../../foundation/errors.ts';
-import { stringifyExact } from '../../foundation/json_numbers.ts';
 import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { withoutCredentials } from '../../foundation/settings/hidden_credentials.ts';
@@ -84,7 +83,7 @@ export function exitOnBrokenPipe(keepRunning: boolean): void {
 }
 
 export function printJson(value: unknown): void {
-  print(escapeJson(stringifyExact(value)));
+  print(escapeJson(JSON.stringify(value)));
 }
 
 /** Formats rows with each column padded to its widest cell. The first row is the header. */

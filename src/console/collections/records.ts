@@ -69,6 +69,7 @@ const MIN_TIME_MS = 1e11;
 const hexOf = (key: Key): string => Array.from(key, (char) => hexByte(char.charCodeAt(0))).join('');
 const bytesPart = (bytes: Key): Key => parseKey(`[0x${hexOf(bytes)}]`);
 const datePart = (ms: number): Key => bytesPart(`D${keyOfParts(ms).slice(1)}`);
+const plainDatePart = (ms: number): Key => bytesPart(`P${keyOfParts(ms).slice(1)}`);
 /** Encodes the start of every text that begins so. */
 const textStart = (text: string): Key => keyOfParts(text).slice(0, -1);
 
@@ -96,7 +97,7 @@ function typeBounds(part: Key): Bounds {
   return { start: part[0]!, end: String.fromCharCode(code + 1) };
 }
 
-/** An index may hold a time as a date, as ISO text or as milliseconds. A day is a whole day in UTC. */
+/** An index may hold a time as a date, a plain date, ISO text or milliseconds. A day is a whole day in UTC. */
 function timeBounds(from: string, to: string): Bounds[] {
   const [first, last] = [from, to].map((text) => typedDate(text)?.getTime());
   if ((from !== '' && first === undefined) || (to !== '' && last === undefined)) return [];
@@ -110,6 +111,7 @@ function timeBounds(from: string, to: string): Bounds[] {
   });
   return [
     bounds(datePart, '\x01D', '\x01E'),
+    bounds(plainDatePart, '\x01P', '\x01Q'),
     bounds(text, textStart('0'), textStart(':')),
     bounds(keyOfParts, keyOfParts(MIN_TIME_MS), '\x22'),
   ];
@@ -147,7 +149,10 @@ export function spansOf({ typed, from, to }: Question): Span[] {
     isDated,
   });
   const date = typedDate(typed);
-  const prefixes = [...(date ? [datePart(Number(date))] : []), ...allReadingsOf(typed)];
+  const prefixes = [
+    ...(date ? [datePart(Number(date)), plainDatePart(Number(date))] : []),
+    ...allReadingsOf(typed),
+  ];
   if (isBounded) return prefixes.flatMap((prefix) => boundsOf(from, to).map((one) => within(prefix, one, 1)));
   const days = date ? timeBounds(typed, typed).map((one) => within('', one, 1)) : [];
   const exact = prefixes.map((prefix) => within(prefix, { start: '', end: AFTER_PARTS }, 0));
@@ -156,7 +161,9 @@ export function spansOf({ typed, from, to }: Question): Span[] {
 
 /** Whether encoded parts begin with a date, or with the ISO text of one. */
 export const beginsWithDate = (encoded: Key): boolean =>
-  encoded.startsWith('\x01D') || (encoded[0] === STRING_TAG && /^\d{4}-\d\d-\d\d/.test(encoded.slice(1)));
+  encoded.startsWith('\x01D') ||
+  encoded.startsWith('\x01P') ||
+  (encoded[0] === STRING_TAG && /^\d{4}-\d\d-\d\d/.test(encoded.slice(1)));
 
 /** Counts the parts of the value in an entry's key, which may end with an id as one part. */
 export function valueParts(encoded: Key, isUnique: boolean): number {

@@ -1,11 +1,24 @@
 /** Derives the paths of a record's fields, and the types of an index's values, for the compiler. */
 
-/** The values of an index that JSON can hold. `IndexPart` adds bigints and dates. */
+import type { TemporalInstant, TemporalPlainDate } from '../../client/types/temporal_types.ts';
+
+/** The values of an index that JSON can hold. `IndexPart` adds bigints and times. */
 export type IndexValue = string | number | boolean;
 /** An index value, or one part of a compound value. */
-export type IndexPart = IndexValue | bigint | Date;
+export type IndexPart = IndexValue | bigint | Date | TemporalInstant | TemporalPlainDate;
 
-type Leaf = IndexPart | null | undefined | Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>;
+/** Temporal values and URLs, whose getters are no fields. A program may lack their global types. */
+type Opaque =
+  | { readonly [Symbol.toStringTag]: `Temporal.${string}` }
+  | { readonly href: string; readonly searchParams: object; toJSON(): string };
+type Leaf =
+  | IndexPart
+  | null
+  | undefined
+  | Opaque
+  | ArrayBufferView
+  | ReadonlyMap<unknown, unknown>
+  | ReadonlySet<unknown>;
 type ItemOf<T> = T extends readonly (infer Item)[] ? Item : T extends ReadonlySet<infer Item> ? Item : T;
 
 type Named<T> = { [Name in keyof T as string extends Name ? never : Name]: T[Name] };
@@ -34,15 +47,15 @@ type PathOfFields<T, Levels extends unknown[]> = {
 
 type FieldOf<T, Name> = unknown extends T
   ? unknown
-  : T extends unknown
-    ? Name extends keyof Declared<T>
+  : T extends Opaque
+    ? never
+    : Name extends keyof Declared<T>
       ? Declared<T>[Name]
       : T extends readonly (infer Item)[]
         ? Name extends `${number}`
           ? Item
           : FieldOf<Item, Name>
-        : never
-    : never;
+        : never;
 /** The type at a field or dotted path, or never. */
 type At<T, Path> = Path extends `${infer Head}.${infer Rest}` ? At<FieldOf<T, Head>, Rest> : FieldOf<T, Path>;
 export type HasPath<T, Path> = [At<T, Path>] extends [never] ? false : true;
@@ -56,9 +69,11 @@ type Widened<T> = T extends string
       ? boolean
       : T extends bigint
         ? bigint
-        : T extends Date
-          ? Date
-          : never;
+        : T extends Date | TemporalInstant
+          ? Date | TemporalInstant
+          : T extends TemporalPlainDate
+            ? TemporalPlainDate
+            : never;
 type PartOf<T> = [Widened<T>] extends [never] ? IndexPart : Widened<T>;
 type PartsOfValue<T> = T extends readonly unknown[]
   ? { -readonly [At in keyof T]: PartOf<T[At]> }

@@ -1,8 +1,9 @@
 /**
  * The entries that an index has for a record.
  *
- * A value is one part or a tuple of them. A date is stored as the bytes 'D' and its time, and a missing part
- * after the first as empty bytes. Like NULL in SQL, a value with a missing part is never a duplicate.
+ * A value is one part or a tuple of them. A date or an instant is stored as the bytes 'D', its milliseconds
+ * and six digits for any further nanoseconds, and a plain date as 'P' and the milliseconds of its day in UTC.
+ * A missing part after the first is empty bytes. Like NULL in SQL, a value with one is never a duplicate.
  *
  * Invariants:
  * - An entry never expires before its record.
@@ -40,7 +41,12 @@ export type Entries = ReadonlyMap<string, boolean>;
 
 export const NO_ENTRIES: Entries = new Map();
 export const MAX_VALUES = 1000;
-const DATE = 0x44;
+const [DATE, PLAIN_DATE] = [0x44, 0x50];
+const DAY_MS = 86_400_000;
+const NS_PER_MS = 1_000_000n;
+/** The tag and the milliseconds. */
+const TIME_BYTES = 9;
+const INSTANTS: KeyRange = { start: '\x01D', end: '\x01E' };
 const MISSING = encodedPart(new Uint8Array(0));
 /** The encoded parts of each type (tuples.ts). */
 const TYPE_RANGES: Readonly<Record<string, KeyRange>> = {
@@ -48,7 +54,9 @@ const TYPE_RANGES: Readonly<Record<string, KeyRange>> = {
   Number: { start: '\x21', end: '\x22' },
   Boolean: { start: '\x26', end: '\x28' },
   BigInt: { start: '\x0b', end: '\x1e' },
-  Date: { start: '\x01D', end: '\x01E' },
+  Date: INSTANTS,
+  'Temporal.Instant': INSTANTS,
+  'Temporal.PlainDate': { start: '\x01P', end: '\x01Q' },
 };
 
 export const isMissing = (part: unknown): boolean => part === undefined || part === null;
@@ -98,13 +106,41 @@ function keyPartOf(part: unknown, what: string): KeyPart {
   if (typeof part === 'string' || typeof part === 'boolean' || typeof part === 'bigint') return part;
   // As a key, -0 would differ from 0.
   if (Number.isFinite(part)) return Number(part) || 0;
-  if (typeName(part) !== 'Date' || Number.isNaN(Number(part)))
-    throw invalidArgument(
-      `${what} is ${describe(part)}, allowed: a string, a finite number, a boolean, a bigint or a Date`,
+  const type = typeName(part);
+  if (type === 'Date' && !Number.isNaN(Number(part))) return timePart(DATE, Number(part));
+  if (type === 'Temporal.Instant') {
+    const { epochMilliseconds, epochNanoseconds } = part as Temporal.Instant;
+    const restNs = epochNanoseconds - BigInt(epochMilliseconds) * NS_PER_MS;
+    const bytes = timePart(DATE, epochMilliseconds);
+    return restNs === 0n ? bytes : Buffer.concat([bytes, Buffer.from(String(restNs).padStart(6, '0'))]);
+  }
+  if (type === 'Temporal.PlainDate')
+    return timePart(
+      PLAIN_DATE,
+      firstDay().until((part as Temporal.PlainDate).withCalendar('iso8601')).days * DAY_MS,
     );
-  const bytes = encodeTuple([Number(part)]);
-  bytes[0] = DATE;
+  // As a bigint it would sort apart from the numbers of its field, and their ranges would miss it.
+  const remedy = JSON.isRawJSON(part)
+    ? '; index every value of the field with by, as BigInt(JSON.stringify(value))'
+    : '';
+  throw invalidArgument(
+    `${what} is ${describe(part)}, allowed: a string, a finite number, a boolean, a bigint, a Date, ` +
+      `a Temporal.Instant or a Temporal.PlainDate${remedy}`,
+  );
+}
+
+const firstDay = (): Temporal.PlainDate => new Temporal.PlainDate(1970, 1, 1);
+
+function timePart(tag: number, ms: number): Uint8Array {
+  const bytes = encodeTuple([ms]);
+  bytes[0] = tag;
   return bytes;
+}
+
+function timeText(part: Uint8Array): string {
+  const ms = Number(decodeTuple(Uint8Array.of(0x21, ...part.subarray(1, TIME_BYTES)))?.[0]);
+  if (part[0] === PLAIN_DATE) return String(firstDay().add({ days: ms / DAY_MS }));
+  return new Date(ms).toJSON()?.replace('Z', `${Buffer.from(part.subarray(TIME_BYTES))}Z`);
 }
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
@@ -127,7 +163,7 @@ export const typeRangeOf = (bound: unknown): KeyRange => TYPE_RANGES[typeName(bo
 export function shownValue(encoded: string): readonly [string | number | boolean, string] {
   const parts = partsOf(encoded)!.map((part) => {
     if (typeof part !== 'object') return typeof part === 'bigint' ? `${part}` : part;
-    return new Date(Number(decodeTuple(Uint8Array.of(0x21, ...part.subarray(1)))?.[0])).toJSON();
+    return timeText(part);
   });
   const text = JSON.stringify(parts.length === 1 ? parts[0] : parts);
   return [parts.length === 1 ? parts[0]! : text, text];

@@ -6,7 +6,7 @@
  * - Instances of the application's classes cannot be copied, and stay shared.
  * - An object that many records point to, such as their parent, is copied once.
  */
-import { isPlain, typeName } from '../../client/stored_value.ts';
+import { copyOfLeaf, isPlain, typeName } from '../../client/stored_value.ts';
 
 /** Deeper values cannot be stored. */
 const MAX_DEPTH = 200;
@@ -73,7 +73,7 @@ function shallowCopyOf(value: object): object {
   const type = typeName(value);
   if (type === 'Date') return new Date(Number(value));
   if (type === 'Uint8Array') return Uint8Array.prototype.slice.call(value);
-  return type === 'Map' ? new Map() : type === 'Set' ? new Set() : value;
+  return type === 'Map' ? new Map() : type === 'Set' ? new Set() : copyOfLeaf(value);
 }
 
 function matches(value: unknown, copy: unknown, compared: Seen, depth: number): boolean {
@@ -87,6 +87,9 @@ function matches(value: unknown, copy: unknown, compared: Seen, depth: number): 
   compared.set(copy, undefined);
   return false;
 }
+
+const bytesIn = ({ buffer, byteOffset, byteLength }: ArrayBufferView): Buffer =>
+  Buffer.from(buffer, byteOffset, byteLength);
 
 function hasSameParts(value: object, copy: object, compared: Seen, depth: number): boolean {
   if (Array.isArray(value) && Array.isArray(copy))
@@ -103,7 +106,8 @@ function hasSameParts(value: object, copy: object, compared: Seen, depth: number
   const type = typeName(value);
   if (type !== typeName(copy)) return false;
   if (type === 'Date') return Object.is(Number(value), Number(copy));
-  if (type === 'Uint8Array') return Buffer.compare(value as Uint8Array, copy as Uint8Array) === 0;
+  if (type === 'URL') return String(value) === String(copy);
+  if (ArrayBuffer.isView(value)) return bytesIn(value).equals(bytesIn(copy as ArrayBufferView));
   if (type !== 'Map' && type !== 'Set') return false;
   return matches([...(value as Iterable<unknown>)], [...(copy as Iterable<unknown>)], compared, depth + 1);
 }

@@ -1,6 +1,7 @@
 /** Addresses, compares and replaces the parts of a record: its fields, items and entries. */
 import { typeName } from '../../client/codecs.ts';
 import { isPlain } from '../../client/rich_codec.ts';
+import { richTypeOf } from '../../client/stored_value.ts';
 import { isObject } from '../../foundation/is_object.ts';
 import { fieldOf } from './indexes.ts';
 
@@ -57,17 +58,26 @@ export function groupsOf<Item, Key>(items: readonly Item[], keyOf: (item: Item) 
 const fieldsOf = (value: object): [string, unknown][] =>
   Object.entries(value).filter(([, field]) => field !== undefined);
 
+/** The stored text of an object without parts, such as a URL. Undefined for any other value. */
+function leafTextOf(value: unknown): string | undefined {
+  if (typeof value !== 'object' || isContainer(value)) return undefined;
+  return JSON.stringify(JSON.isRawJSON(value) ? value : richTypeOf(value)?.write(value as never));
+}
+
 /** Whether two values are stored alike, in any order of fields. */
 export function isSame(a: unknown, b: unknown): boolean {
   if (a === b || Object.is(a, b)) return true;
   const type = typeName(a);
   if (type !== typeName(b)) return false;
   if (type === 'Date') return Object.is(Number(a), Number(b));
-  if (type === 'Map' || type === 'Set' || type === 'Uint8Array')
+  if (type === 'Map' || type === 'Set')
     return isSame([...(a as Iterable<unknown>)], [...(b as Iterable<unknown>)]);
   if (Array.isArray(a) && Array.isArray(b))
     return a.length === b.length && a.every((item, at) => isSame(item, b[at]));
-  if (!isPlain(a) || !isPlain(b)) return false;
+  if (!isPlain(a) || !isPlain(b)) {
+    const text = leafTextOf(a);
+    return text !== undefined && text === leafTextOf(b);
+  }
   const fields = fieldsOf(a);
   return fields.length === fieldsOf(b).length && fields.every(([name, it]) => isSame(it, fieldOf(b, name)));
 }
@@ -75,7 +85,8 @@ export function isSame(a: unknown, b: unknown): boolean {
 /** Values that are the same have the same digest. It ends above any cycle in a caller's value. */
 export function digestOf(value: unknown, levels = 4): string {
   if (typeName(value) === 'Date') return `@${Number(value)}`;
-  if (typeName(value) === 'Uint8Array') return Buffer.from(value as Uint8Array).toString('base64');
+  const text = leafTextOf(value);
+  if (text !== undefined) return text;
   if (!isObject(value) && !Array.isArray(value)) return `${typeof value} ${String(value)}`;
   return [...(levels > 0 ? partsOf(value) : [])]
     .filter(([, part]) => part !== undefined)

@@ -22,6 +22,7 @@ import { revived, storedValueOf } from '../../client/rich_codec.ts';
 import type { Write } from '../../client/transactions/write_buffer.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { fieldsOf } from '../../foundation/is_object.ts';
+import { parseStored } from '../../foundation/json_numbers.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { plainPut } from '../../kv/model/steps.ts';
@@ -90,7 +91,7 @@ const MAX_EXACT_DIGITS = 15;
 
 /** `before` is the record as the index last saw it, and may be any value. */
 function markOf(mark: StoredRecord | undefined): { readonly sweep: boolean; readonly before: unknown } {
-  const { sweep, before } = fieldsOf(mark && tryParseJson(mark.value));
+  const { sweep, before } = fieldsOf(mark && tryParseJson(mark.value, parseStored));
   return { sweep: sweep === true, before };
 }
 

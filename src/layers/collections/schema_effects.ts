@@ -5,6 +5,7 @@
  */
 import { typeName } from '../../client/codecs.ts';
 import { isPlain } from '../../client/rich_codec.ts';
+import { richTypeOf } from '../../client/stored_value.ts';
 import {
   atPlacesOf,
   digestOf,
@@ -109,6 +110,7 @@ function compareUnordered(given: unknown[], made: unknown[], path: Path, effects
 function isEquivalent(value: unknown, by: unknown): boolean {
   if (typeof value !== 'string' && typeof value !== 'number') return isSame(value, by);
   if (typeName(by) === 'Date') return Number(new Date(value)) === Number(by);
+  if (/^(URL|Temporal\..+)$/.test(typeName(by))) return isSame(richTypeOf(by)?.read(value), by);
   const textOf = (one: unknown): string => String(one).trim().toLowerCase();
   return by !== undefined && typeof by !== 'object' && textOf(value) === textOf(by);
 }

@@ -9,6 +9,7 @@ import { transactionInternalsOf } from '../../client/internals.ts';
 import { isPlain, revived } from '../../client/rich_codec.ts';
 import type { Page, Transaction } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { parseExact } from '../../foundation/json_numbers.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { type Clocks, isValidId, partsOfText } from '../../wire/queue/job_keys.ts';
 import {
@@ -60,7 +61,7 @@ export async function schedule(
   if (timeZone !== undefined && cron === undefined) throw invalidArgument('timeZone needs cron');
   if ((everyMs === undefined) === (cron === undefined))
     throw invalidArgument('a schedule takes either everyMs or cron, in the options after its payload');
-  const payload = tryParseJson(queue.encode(given));
+  const payload = tryParseJson(queue.encode(given), parseExact);
   const rule = { everyMs, cron, timeZone };
   await change(queue, name, async (tx) => {
     const old = scheduleOf(await tx.get(['schedule', name]));

@@ -9,7 +9,6 @@
  * `check` examines every schedule when a dispatcher starts, when the schedule is written, and when the wall
  * clock goes back.
  */
-import { stringifyExact } from '../../foundation/json_numbers.ts';
 import { keyAfter } from '../../foundation/record.ts';
 import {
   type ClockName,
@@ -164,7 +163,7 @@ export class ScheduleRuns {
 
   #run(name: string, record: ScheduleRecord, clock: ClockName, now: Clocks, isLeftOut: boolean) {
     const { moves } = this.#store;
-    // Build the writes inside `#tried`, which logs an exception and skips the schedule. Even `stringifyExact`
+    // Build the writes inside `#tried`, which logs an exception and skips the schedule. Even `JSON.stringify`
     // can throw, on a payload that is nested too deeply for the stack.
     return this.#tried(() => {
       const dueMs = correctedRunMs(record, record.nextRunMs!, now);
@@ -176,7 +175,7 @@ export class ScheduleRuns {
       if (isLeftOut) return moves.schedule(name, record, { ...record, ...position });
       const job: NewJob = {
         id,
-        payload: Buffer.from(stringifyExact(record.payload)),
+        payload: Buffer.from(JSON.stringify(record.payload)),
         place: { section: 'ready', atMs: storeMsOf(dueMs, clock, now), priority: record.priority ?? 0 },
         rememberMs: 0,
       };

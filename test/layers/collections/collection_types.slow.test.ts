@@ -72,7 +72,8 @@ const CASES = [
   '<I, O>(c: Collection<I, O>, one: I) => c.putMany([{ id, value: «one|1» }]);',
   "users.withIds<[string, number]>().getMany([['a', «1|'b'»]]);",
 ];
-const chosen = (choice: '$1' | '$2'): string[] => CASES.map((line) => line.replace(/«(.*?)\|(.*)»/, choice));
+const chosen = (choice: '$1' | '$2', cases = CASES): string[] =>
+  cases.map((line) => line.replace(/«(.*?)\|(.*)»/, choice));
 
 for (const compiler of COMPILERS)
   test(`${compiler} rejects a call only when it has a misspelt field or a value of the wrong type`, () => {
@@ -80,5 +81,38 @@ for (const compiler of COMPILERS)
     const errors = compile(compiler, { 'app.ts': lines.join('\n') });
     assert.equal([...new Set(errors.map(({ line, message }) => lines[line - 1] ?? message))], chosen('$2'));
   });
+
+test('takes instants and plain dates where they fit, and no path into them', () => {
+  const head = [
+    ...HEAD.slice(0, 2),
+    "import { queue } from 'kvorum/queue';",
+    'declare const store: Store, at: Temporal.Instant, on: Temporal.PlainDate, zoned: Temporal.ZonedDateTime;',
+    'const schema = z.custom<{ at: Temporal.Instant; on: Temporal.PlainDate; url: URL }>();',
+    "import { z } from 'zod';",
+    "const events = collection(store, 'e', { schema, indexes: { at: {}, on: {} } });",
+  ];
+  const cases = [
+    "events.findRange('at', { gte: new Date(), lt: «at|on» });",
+    "events.find('on', «on|at»);",
+    "collection(store, 'e', { schema, indexes: { '«on|on.year»': {} } });",
+    "collection(store, 'e', { schema, indexes: { '«at|url.host»': {} } });",
+    "queue(store, 'q').enqueue(1, { runAt: «at|zoned» });",
+  ];
+  const lines = [...head, ...chosen('$1', cases), ...chosen('$2', cases)];
+  const errors = compile('typescript', { 'app.ts': lines.join('\n') });
+  assert.equal(
+    [...new Set(errors.map(({ line, message }) => lines[line - 1] ?? message))],
+    chosen('$2', cases),
+  );
+});
+
+test('declares collections and queues without the library of Temporal', () => {
+  const app = ['kvorum', 'kvorum/collections', 'kvorum/queue'].map((name) => `import '${name}';`).join('\n');
+  const errors = compile('typescript-5.9', { 'app.ts': app }, { skipLibCheck: false });
+  assert.equal(
+    errors.filter(({ file }) => file.includes('kvorum/build/')),
+    [],
+  );
+});
 
 test.run();
