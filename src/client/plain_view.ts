@@ -8,7 +8,7 @@
  */
 
 import { invalidArgument, KvError } from '../foundation/errors.ts';
-import { parseExact } from '../foundation/json_numbers.ts';
+import { parseExact, roundedFractionIn, roundedNumberError } from '../foundation/json_numbers.ts';
 import { isPlain, isWrapped, MARK, pathText, revived, richTypeOf, split, wrapped } from './stored_value.ts';
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -136,7 +136,12 @@ export function edited(stored: Uint8Array | undefined, written: Uint8Array): Edi
   } catch (error) {
     throw damageOf(error);
   }
-  return { bytes: isWrapped(result) ? bytesOf(JSON.stringify(result)) : written, losses };
+  if (!isWrapped(result)) return { bytes: written, losses };
+  const rounded = roundedFractionIn(utf8.decode(written));
+  // If another language has stored such numbers, they keep their digits.
+  if (rounded !== undefined && roundedFractionIn(utf8.decode(stored)) === undefined)
+    throw roundedNumberError(rounded, 'write it in quotes');
+  return { bytes: bytesOf(JSON.stringify(result)), losses };
 }
 
 /** Gives JSON the types of `models`, which are the old values that it may stem from. */

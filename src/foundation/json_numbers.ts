@@ -75,6 +75,10 @@ function endOfString(json: string, opening: number): number {
 export const roundedNumberIn = (json: string): string | undefined =>
   findNumber(json, 0, isRoundedAsDouble)?.[1];
 
+/** Like `roundedNumberIn`, but passes over the large integers, whose digits `parseStored` keeps. */
+export const roundedFractionIn = (json: string): string | undefined =>
+  findNumber(json, 0, (number) => isRoundedAsDouble(number) && !isLargeInteger(number))?.[1];
+
 /** Turns the numbers for which `matches` holds into strings. Text that is no JSON does not become JSON. */
 export function quoteNumbers(json: string, matches: (number: string) => boolean): string {
   const parts: string[] = [];

@@ -82,7 +82,7 @@ test('keeps or refuses a number in an edit of a rich value', () => {
   const stored = Buffer.from(richCodec().encode({ at: new Date(0), n: 1 }));
   const edit = (number: string): unknown => {
     const { bytes } = edited(stored, Buffer.from(`{"at":"1970-01-01T00:00:00.000Z","n":${number}}`));
-    return richCodec<{ n: number }>().decode(bytes).n;
+    return JSON.stringify(richCodec<{ n: unknown }>().decode(bytes).n);
   };
   return check((number) => unlessRefused(() => edit(number)), survivesDouble, AS_DOUBLE);
 });

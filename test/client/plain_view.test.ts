@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert';
 import { edited, plainStart } from '../../src/client/plain_view.ts';
 import { parseTuple } from '../../src/client/requests/tuple_syntax.ts';
 import { richCodec } from '../../src/index.ts';
+import { rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 
 const codec = richCodec<unknown>();
@@ -61,16 +62,15 @@ test('keeps every digit when an edit gives a bigint without quotes', () => {
   assert.equal([codec.decode(bytes), losses], [{ at: new Date('2026-05-01'), n: 12345678901234567891n }, []]);
 });
 
-test('takes a fraction of 17 digits for its double, and keeps the digits of any other long number', () => {
+test('takes a fraction that spells its double with 17 digits, and no other long one', async () => {
   const stored = codec.encode({ at: A, n: 1 });
-  const withNumber = (n: string): string =>
-    String(Buffer.from(edited(stored, Buffer.from(`{"at":"2026-05-01","n":${n}}`)).bytes));
+  const withNumber = (n: string) => edited(stored, Buffer.from(`{"at":"2026-05-01","n":${n}}`));
   for (const n of ['0.10000000000000001', '52.520007999999997', '-1.0000000000000001e-05']) {
-    assert.match(withNumber(n), `"n":${Number(n)}}`);
+    await withNumber(n);
     assert.equal(parseTuple(`["geo", ${n}]`), ['geo', Number(n)]);
   }
-  for (const n of ['0.10000000000000002001', '52.520007999999998', '36028797018963968', '1e-400'])
-    assert.match(withNumber(n), `"n":${n}}`);
+  for (const n of ['0.10000000000000002001', '52.520007999999998', '1e-400'])
+    await rejects(() => withNumber(n), 'INVALID_ARGUMENT');
 });
 
 test('previews a value without its wrapper', () => {

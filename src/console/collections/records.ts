@@ -97,7 +97,7 @@ function typeBounds(part: Key): Bounds {
   return { start: part[0]!, end: String.fromCharCode(code + 1) };
 }
 
-/** An index may hold a time as a date, a plain date, ISO text or milliseconds. A day is a whole day in UTC. */
+/** An index may hold a date, a plain date, ISO text or milliseconds. A day is a whole day in UTC. */
 function timeBounds(from: string, to: string): Bounds[] {
   const [first, last] = [from, to].map((text) => typedDate(text)?.getTime());
   if ((from !== '' && first === undefined) || (to !== '' && last === undefined)) return [];
