@@ -56,13 +56,10 @@ test('reports each part that no longer fits its type, unless it is null or gone'
   assert.is(edited(codec.encode(old), Buffer.from('no JSON')).losses.length, 1);
 });
 
-test('refuses an edit when it would round a number', async () => {
+test('keeps every digit when an edit gives a bigint without quotes', () => {
   const written = Buffer.from('{"at":"2026-05-01","n":12345678901234567891}');
-  const { message } = await rejects(
-    () => edited(codec.encode({ at: A, n: 1n }), written),
-    'INVALID_ARGUMENT',
-  );
-  assert.match(message, 'would be rounded');
+  const { bytes, losses } = edited(codec.encode({ at: A, n: 1n }), written);
+  assert.equal([codec.decode(bytes), losses], [{ at: new Date('2026-05-01'), n: 12345678901234567891n }, []]);
 });
 
 test('takes a fraction that spells its double with 17 digits, and no other long one', async () => {
@@ -72,7 +69,7 @@ test('takes a fraction that spells its double with 17 digits, and no other long 
     await withNumber(n);
     assert.equal(parseTuple(`["geo", ${n}]`), ['geo', Number(n)]);
   }
-  for (const n of ['0.10000000000000002001', '52.520007999999998', '36028797018963968', '1e-400'])
+  for (const n of ['0.10000000000000002001', '52.520007999999998', '1e-400'])
     await rejects(() => withNumber(n), 'INVALID_ARGUMENT');
 });
 
