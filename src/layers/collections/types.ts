@@ -84,7 +84,7 @@ export interface CollectionOptions<In, Out, Index extends string, Changed = In> 
    * derive a field. Let your functions omit a derived field, or they fail on records of another formula.
    */
   readonly stored?: StandardSchema<Changed, Out> | undefined;
-  /** `richCodec()` lets records hold dates, maps, sets, bigints and bytes. Default: rich if the store is. */
+  /** `richCodec()` lets records hold dates, maps and other built-in types. Default: rich if the store is. */
   readonly codec?: Pick<Codec<never>, 'encode'> | undefined;
   /**
    * An index that is not named after a field needs `fields` or `by`. The limits are 64 indexes, 1,000 values

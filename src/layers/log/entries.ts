@@ -75,7 +75,6 @@ export class LogEntries {
     const [attempt, joined] = [transactionInternalsOf(tx), tx.join(this.view)];
     attempt.checkOpen();
     const put = this.#put(value, attempt.writes.appendedCount);
-    attempt.roundedNumbers.check(put.value);
     // Take the counter's place first, so that no entry is buffered without it.
     joined.add(COUNT_KEY, { by: 0 });
     attempt.write([put]);
