@@ -7,7 +7,7 @@ import { log } from '../../src/layers/log.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { codeOf } from '../support/outcomes.ts';
-import { kvorum, temporaryDirectory } from '../support/processes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { until } from '../support/waiting.ts';
 import { contentOf, fill, stateOf } from './content.ts';
@@ -119,14 +119,13 @@ test("the previous release reads this one's rich values, indexes, marks, jobs an
   await checkLayers(previous, store, PREVIOUS_LEVEL);
 });
 
-test('the previous release refuses a store at the new level, and harms none of it', async () => {
+test('the previous release refuses a store that has used a new feature, and harms none of it', async () => {
   const path = temporaryDirectory();
   await (await previous.open({ path })).close();
   {
     await using store = await open({ path });
     await fillLayers(current, store, SUPPORTED_LEVEL);
   }
-  assert.is((await kvorum(['upgrade', 'finish', '--data', path])).status, 0);
   assert.is(await codeOf(previous.open({ path })), 'UNSUPPORTED_VERSION');
   await using store = await open({ path });
   await checkLayers(current, store, SUPPORTED_LEVEL);

@@ -1,7 +1,7 @@
 /**
  * Defines the fixture `layers` of releases from 0.3.0 on: a collection with indexes, and a queue. From
  * level 3 it also has rich values, a compound index, a marked record, priorities and a schedule.
- * From level 6 it has a group, a rate, a result and a log.
+ * From level 6 it has a group, a rate, a result and a log, and from level 7 an indexed instant.
  * `fillLayers` runs with the release's build, and `checkLayers` with another.
  */
 import * as assert from 'uvu/assert';
@@ -26,6 +26,8 @@ interface User {
 
 const FIRST_RICH_LEVEL = 3;
 const FIRST_GROUP_LEVEL = 6;
+const FIRST_TEMPORAL_LEVEL = 7;
+const AT = Temporal.Instant.from('2030-01-01T00:00:00.000000001Z');
 const WAIT = { waitMs: 30_000 };
 const CENTURY_MS = 100 * 365 * 24 * 3_600_000;
 const ANN = { name: 'ANN', born: new Date(5), sums: new Map([['a', 2n ** 70n]]) };
@@ -62,6 +64,11 @@ function groupLayers(layers: Layers, store: Store) {
   return { hooks: layers.queue<string>(store, 'hooks'), events, consumed };
 }
 
+const visitsOf = (layers: Layers, store: Store) =>
+  layers.collection<{ at: Temporal.Instant }>(store.withCodec(layers.richCodec()), 'visits', {
+    indexes: { at: {} },
+  });
+
 /** @param level the highest feature level of the release that writes */
 export async function fillLayers(layers: Layers, store: Store, level: number): Promise<void> {
   const { users, mails } = plainLayers(layers, store);
@@ -84,6 +91,7 @@ export async function fillLayers(layers: Layers, store: Store, level: number): P
   await events.append('read');
   await consumed();
   await events.append('unread');
+  if (level >= FIRST_TEMPORAL_LEVEL) await visitsOf(layers, store).put(1, { at: AT });
 }
 
 /** Checks that the records mean what they meant. Changes them. */
@@ -117,4 +125,6 @@ export async function checkLayers(layers: Layers, store: Store, level: number): 
     await hook.ack();
   }
   assert.is(await hooks.claim(), undefined);
+  if (level >= FIRST_TEMPORAL_LEVEL)
+    assert.ok((await visitsOf(layers, store).findOne('at', AT))?.value.at.equals(AT));
 }

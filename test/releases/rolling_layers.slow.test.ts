@@ -1,9 +1,10 @@
 /** Tests groups, rates, results and the log through a rolling upgrade, with programs of both releases. */
 // waits: for nodes that start and stop
 import * as assert from 'uvu/assert';
-import { connect, type Store } from '../../src/index.ts';
+import { connect, richCodec, type Store } from '../../src/index.ts';
 import { log } from '../../src/layers/log.ts';
 import { queue } from '../../src/layers/queue.ts';
+import { codeOf } from '../support/outcomes.ts';
 import { killAll, kvorum } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { previousLibrary, unpackProgram } from './kept_program.ts';
@@ -55,6 +56,10 @@ test('serves groups, rates, results and logs to programs of both releases at eve
     await assertServed(programs[1], programs[0], `${step}, old producer`);
     await cluster.state();
   };
+  const putNewType = async (): Promise<unknown> => {
+    await using store = await connect({ endpoints, codec: richCodec() });
+    return await store.put('at', Temporal.Now.instant());
+  };
   const first = await cluster.leader();
   const [second, third] = cluster.members.filter((member) => member !== first) as [
     RollingMember,
@@ -67,7 +72,9 @@ test('serves groups, rates, results and logs to programs of both releases at eve
   await check('an old leader');
   for (const member of [third, first]) await cluster.restartWith(member, undefined);
   await check('new members only');
+  assert.is(await codeOf(putNewType()), 'UNSUPPORTED');
   assert.is((await kvorum(['upgrade', 'finish', '--endpoints', endpoints.join()])).status, 0);
+  await putNewType();
   await check('the new level');
   await cluster.close();
 });

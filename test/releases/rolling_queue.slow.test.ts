@@ -80,7 +80,7 @@ test('lists queues through a follower of the previous release when its leader co
   const worker = queue(store, 'idle').work(() => undefined);
   const listAt = async (at: number) => (await fetch(`http://${cluster.endpoints[at]}/v1/queues`)).text();
   await until(async () => (await listAt(0)).includes('"waitingWorkers":1'), 'the waiting worker', LIMIT_MS);
-  assert.equal(JSON.parse(await listAt(1)).queues[0].activity, { lastMinute: { done: 0, failed: 0 } });
+  assert.match(await listAt(1), '"waitingWorkers":1');
   await cluster.admin.moveLeader(old!.id);
   const { status, stdout } = await kvorum(['queue', 'list', '--endpoints', cluster.endpoints[1]!]);
   assert.equal([status, /^full +1 /m.test(stdout)], [0, true]);

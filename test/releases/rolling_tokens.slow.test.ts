@@ -89,7 +89,7 @@ test('fails no call when nodes with JWTs are upgraded', () => {
 
 test('fails no call when the upgrade also changes to JWTs', () => upgrade([], jwtArguments()));
 
-test('ends a token on members of the previous release when the leader is upgraded', async () => {
+test('ends a token on members of both releases under a leader of either', async () => {
   const cluster = await RollingCluster.start(3, unpackProgram().main, []);
   {
     await using store = await connect({ endpoints: cluster.endpoints });
@@ -101,13 +101,13 @@ test('ends a token on members of the previous release when the leader is upgrade
   const [upgraded, old] = cluster.members;
   const nodes = cluster.endpoints.map((endpoint) => new RestClient(endpoint));
   await cluster.restartWith(upgraded!, CURRENT_BUILD);
-  await cluster.admin.moveLeader(old!.id);
   const basic = { authorization: `Basic ${btoa(`ann:${ROOT.password}`)}` };
-  const headers = { token: (await nodes[0]!.json('login', { method: 'POST', headers: basic })).token };
-  assert.is((await nodes[0]!.json('logout', { method: 'POST', headers }, 501)).code, 'UNSUPPORTED');
-  await cluster.admin.moveLeader(upgraded!.id);
-  await nodes[0]!.json('logout', { method: 'POST', headers });
-  for (const node of nodes) await node.json('whoami', { headers }, 401);
+  for (const leader of [old!, upgraded!]) {
+    await cluster.admin.moveLeader(leader.id);
+    const headers = { token: (await nodes[0]!.json('login', { method: 'POST', headers: basic })).token };
+    await nodes[0]!.json('logout', { method: 'POST', headers });
+    for (const node of nodes) await node.json('whoami', { headers }, 401);
+  }
   await nodes[1]!.json('login', { method: 'POST', headers: basic });
   await cluster.close();
 });
