@@ -6,18 +6,28 @@
  * - A member that is cut off from the majority gives the lease up, because it would archive nothing.
  * - A member that stands by retains the log that is not archived yet, so it takes over without a gap.
  * - A member writes to an archive only after `checkArchive` has accepted it for its cluster.
+ * - A member that stops waits until the holder has archived its writes, or takes a free lease and archives
+ *   them itself. That needs no majority, because an applied entry is committed.
  */
 
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { parseGeneration } from '../backup/archive/archive_format.ts';
 import { readArchiveStatus } from '../backup/archive/archive_lease.ts';
-import { ARCHIVER_DEFAULTS, archiveIdOf, lockNameOf } from '../backup/archiver/archiver.ts';
+import { archiveIdOf, lockNameOf } from '../backup/archiver/archiver.ts';
 import { type ArchiverView, addArchiverMetrics } from '../backup/archiver/archiver_metrics.ts';
-import { type BackupRun, checkedBackup, NodeLogSource, prepareBackup } from '../embedded/embedded_backup.ts';
+import {
+  type BackupRun,
+  checkedBackup,
+  goalOf,
+  NodeLogSource,
+  prepareBackup,
+  reportUnarchived,
+  type Sharing,
+} from '../embedded/embedded_backup.ts';
 import type { BackupOptions } from '../embedded/open_options.ts';
 import { keepProcessAlive } from '../foundation/close_on_exit.ts';
-import { messageOf } from '../foundation/errors.ts';
+import { KvError, messageOf } from '../foundation/errors.ts';
 import { type Logger, processWarnings } from '../foundation/observability/logger.ts';
 import type { Metrics } from '../foundation/observability/metrics/registry.ts';
 import { sleep } from '../foundation/sleep.ts';
@@ -25,12 +35,16 @@ import type { KvorumNode } from '../node/node.ts';
 import { MemberStore, type MemberStoreOptions } from './member_store.ts';
 import { canServeReads } from './probes.ts';
 
-const MIN_LEASE_TTL_MS = 8_000;
+/** A standby reads the lease four times in this time, so it takes over within ten seconds of a kill. */
+const LEASE_TTL_MS = 6_000;
 const LEADER_POLL_MS = 200;
 /** The other members may have stopped already. */
 const LAST_READ_MS = 1_000;
 
-/** Returns a function that stops the backup, after archiving what it can. Call it before the node stops. */
+/**
+ * Returns a function that stops the backup, and rejects unless the member's writes are archived. Call it
+ * before the node stops.
+ */
 export type StartBackup = (
   node: KvorumNode,
   member: MemberStoreOptions,
@@ -54,8 +68,6 @@ export async function memberBackup(
   // Resolve the paths now, because the application may change its working directory.
   const keyFile = given.encryptKeyFile && { encryptKeyFile: resolve(given.encryptKeyFile) };
   const options = { ...given, to: target.displayName, ...keyFile };
-  const { logEveryMs = ARCHIVER_DEFAULTS.logEveryMs } = given;
-  const ttlMs = Math.min(Math.max(4 * logEveryMs, MIN_LEASE_TTL_MS), ARCHIVER_DEFAULTS.leaseTtlMs);
 
   let run: BackupRun | undefined;
   let problem = '';
@@ -64,9 +76,11 @@ export async function memberBackup(
     return { state, progress, damageCount, problem: own || problem };
   };
 
-  async function supervise(node: KvorumNode, member: MemberStoreOptions, signal: AbortSignal): Promise<void> {
+  return (node, member, metrics) => {
     const { ports } = member;
-    const { health } = node.parts.replication;
+    addArchiverMetrics(metrics, view, () => ports.clock.wallMs());
+    const { health, applier } = node.parts.replication;
+    const firstIndex = applier.appliedIndex;
     const hasEnded = (): boolean => health.facts.isRemoved || health.facts.failureCode !== undefined;
     // A member that has ended reports that itself.
     const warn: Logger['warn'] = (...line) => void (hasEnded() || logger.warn(...line));
@@ -78,56 +92,86 @@ export async function memberBackup(
     };
     // The application's store closes before the backup does, and may have other keys.
     const locks = new MemberStore({ ...member, keys: undefined, codec: undefined });
-    const startRun = async (): Promise<BackupRun> => {
-      const next = await prepareBackup(options, { ...settings, options: { logger: quiet } });
+    const prepareRun = (): Promise<BackupRun> =>
+      prepareBackup(options, { ...settings, options: { logger: quiet } });
+    const startRun = async (sharing: Pick<Sharing, 'lock'>): Promise<BackupRun> => {
+      const next = await prepareRun();
       await next.check(path).catch((error: unknown) => next.stop().then(() => Promise.reject(error)));
-      next.start(node, {
-        leaseTtlMs: ttlMs,
-        lock: (signal) => locks.store.lock(lockNameOf(target), { signal, ttlMs }),
-      });
+      next.start(node, { ...sharing, leaseTtlMs: LEASE_TTL_MS });
       return next;
     };
-    const source = new NodeLogSource(node, archiveIdOf(target));
-    let [archivedIndex, currentAtMs] = [1, 0];
-    // The last round follows the signal, so that the node has applied every acknowledged write.
-    for (let isLast = false; !isLast && !hasEnded();) {
-      isLast = signal.aborted;
-      const hasLeader = node.service.summary().leader !== 0;
-      const isCurrent = hasLeader && (await canServeReads(node.service, isLast ? LAST_READ_MS : undefined));
-      if (isCurrent) currentAtMs = ports.clock.monotonicMs();
-      try {
-        if (isCurrent && view().state !== 'archiving') {
-          // A node retains its log for a backup that polls it, and the archiving member polls only its own.
-          const request = { from: archivedIndex, archived: archivedIndex - 1, maxBytes: 1, waitMs: 0 };
-          await source.page(request, new AbortController().signal);
-          run ??= await startRun();
-          const progress = signal.aborted ? undefined : (await readArchiveStatus(run.target))?.progress;
-          if (progress && parseGeneration(progress.generation)?.clusterId === node.identity.clusterId)
-            archivedIndex = Math.max(1, progress.index);
-        } else if (ports.clock.monotonicMs() > currentAtMs + ttlMs) {
-          await run?.abort();
-          run = undefined;
-        }
-        problem = '';
-      } catch (error) {
-        if (messageOf(error) !== problem) warn('this member cannot archive', { error });
-        problem = messageOf(error);
-      }
-      await sleep(ports, isCurrent ? ttlMs / 4 : LEADER_POLL_MS, signal);
-    }
-    await (hasEnded() ? run?.abort() : run?.stop());
-    await locks.close();
-  }
+    const abortRun = async (): Promise<void> => {
+      await run?.abort();
+      run = undefined;
+    };
+    const reachesMajority = async (timeoutMs?: number): Promise<boolean> =>
+      node.service.summary().leader !== 0 && (await canServeReads(node.service, timeoutMs));
 
-  return (node, member, metrics) => {
-    addArchiverMetrics(metrics, view, () => member.ports.clock.wallMs());
+    async function supervise(signal: AbortSignal): Promise<void> {
+      const source = new NodeLogSource(node, archiveIdOf(target));
+      let [archivedIndex, currentAtMs] = [1, 0];
+      while (!signal.aborted && !hasEnded()) {
+        const isCurrent = await reachesMajority();
+        if (isCurrent) currentAtMs = ports.clock.monotonicMs();
+        try {
+          if (isCurrent && view().state !== 'archiving') {
+            // A node retains its log for a backup that polls it, and the archiving member polls only its own.
+            const request = { from: archivedIndex, archived: archivedIndex - 1, maxBytes: 1, waitMs: 0 };
+            await source.page(request, new AbortController().signal);
+            run ??= await startRun({
+              lock: (signal) => locks.store.lock(lockNameOf(target), { signal, ttlMs: LEASE_TTL_MS }),
+            });
+            const progress = (await readArchiveStatus(run.target))?.progress;
+            if (progress && parseGeneration(progress.generation)?.clusterId === node.identity.clusterId)
+              archivedIndex = Math.max(1, progress.index);
+          } else if (ports.clock.monotonicMs() > currentAtMs + LEASE_TTL_MS) await abortRun();
+          problem = '';
+        } catch (error) {
+          if (messageOf(error) !== problem) warn('this member cannot archive', { error });
+          problem = messageOf(error);
+        }
+        await sleep(ports, isCurrent ? LEASE_TTL_MS / 4 : LEADER_POLL_MS, signal);
+      }
+      if (hasEnded()) await abortRun();
+    }
+
+    /** @throws the reason why the member's writes are not archived */
+    async function finish(): Promise<void> {
+      // After this read, the node has applied every acknowledged write.
+      const isCurrent = await reachesMajority(LAST_READ_MS);
+      const goal = goalOf(node);
+      const isKilled = health.facts.isStopping && !hasEnded();
+      const hasServed = isCurrent || goal.index > firstIndex || goal.revision !== 0;
+      if (isKilled || !hasServed) return abortRun();
+      if (isCurrent && view().state === 'archiving') return run?.stop();
+      // The run may be waiting for a majority, in a read or for the lock.
+      await abortRun();
+      if (!hasEnded() && goal.revision === 0) {
+        // Without the lock, which needs a majority. Archivers that race for the lease write the same entries.
+        run = await startRun({});
+        return run.stop();
+      }
+      // This node cannot serve its last writes to an archiver.
+      const waiter = await prepareRun();
+      const isAlone = node.service.knownMembers().length < 2 && !health.facts.isRemoved;
+      if (!(await waiter.awaitOthers(goal, () => isAlone).finally(waiter.abort)))
+        throw new KvError('UNAVAILABLE', 'the only member has failed');
+    }
+
     const stopping = new AbortController();
-    const running = supervise(node, member, stopping.signal).catch((error: unknown) =>
+    const running = supervise(stopping.signal).catch((error: unknown) =>
       logger.error('the backup has stopped', { error }),
     );
-    return () => {
-      stopping.abort();
-      return keepProcessAlive(() => running);
-    };
+    return () =>
+      keepProcessAlive(async () => {
+        stopping.abort();
+        try {
+          await running.then(finish);
+        } catch (error) {
+          throw reportUnarchived({ target, logger }, error);
+        } finally {
+          await locks.close();
+        }
+      });
   };
 }

@@ -1,6 +1,6 @@
 /** Tests the option `backup` of `startServer`, with real members. */
 // waits: for the archive's lease to expire
-import { existsSync, writeFileSync } from 'node:fs';
+import { existsSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { readArchiveStatus } from '../../src/backup/archive/archive_lease.ts';
@@ -8,7 +8,10 @@ import { readArchive } from '../../src/backup/archive/archive_reader.ts';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 import { openTarget } from '../../src/backup/targets/open_target.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { connect, open, type Server, type ServerOptions, startServer } from '../../src/index.ts';
+import { type RunningServer, startServerOn } from '../../src/server/start_server.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { S3Stub } from '../backup/s3_stub.ts';
 import { freePorts } from '../support/free_ports.ts';
 import { rejects } from '../support/outcomes.ts';
@@ -65,6 +68,142 @@ async function threeFounders(folder: string, to: string): Promise<ServerOptions[
     config: { server: { ...listen, clientListen: clientAddress, peerListen: peerAddress } },
   }));
 }
+
+interface Three {
+  readonly target: ArchiveTarget;
+  /** The member that archives comes first. */
+  readonly members: readonly [RunningServer, RunningServer, RunningServer];
+  /** Writes a new key through each given member, and returns the number of keys. */
+  write(...through: RunningServer[]): Promise<number>;
+}
+
+/** Runs `body` on three members whose archiver buffers writes for longer than any test. */
+async function withThree(body: (three: Three) => Promise<void>, to?: string): Promise<void> {
+  const folder = temporaryDirectory();
+  const target = await targetOf(to ?? join(folder, 'backup'));
+  const backup = { to: target.displayName, logEveryMs: 3_600_000 };
+  const all = await Promise.all(
+    (await threeFounders(folder, backup.to)).map((one) =>
+      startServerOn({ ports: realPorts(), disk: new NodeDisk() }, { ...one, backup, logger: silentLogger }),
+    ),
+  );
+  try {
+    await untilArchived(target, 0);
+    const { id } = (await readArchiveStatus(target))!;
+    const isStandby = ({ server }: RunningServer): number => +!id.startsWith(`member-${server.nodeId}-`);
+    const [first, second, third] = all.toSorted((a, b) => isStandby(a) - isStandby(b));
+    let count = 0;
+    const write = async (...through: RunningServer[]): Promise<number> => {
+      for (const { server } of through) await server.store.put(`k/${count++}`, '', { timeoutMs: LIMIT_MS });
+      return count;
+    };
+    await body({ target, members: [first!, second!, third!], write });
+  } finally {
+    // A test has seen the failure of a `stop` that it expects.
+    await Promise.allSettled(all.map((one) => one.kill()));
+    target.close();
+  }
+}
+
+async function withoutConditionalWrites(body: (to: string) => Promise<void>): Promise<void> {
+  const stub = await S3Stub.start();
+  stub.supportsConditionalPut = false;
+  const { env } = process;
+  process.env = { ...env, ...stub.env };
+  try {
+    await body('s3://bucket/kv');
+  } finally {
+    process.env = env;
+    await stub.stop();
+  }
+}
+
+for (const order of [
+  [0, 1, 2],
+  [1, 0, 2],
+  [1, 2, 0],
+])
+  test(`archives each member's writes by its stop when the archiving one is number ${order.indexOf(0) + 1} to stop`, () =>
+    withThree(async ({ target, members, write }) => {
+      const running = order.map((at) => members[at]!);
+      let count = 0;
+      while (running.length > 0) {
+        if (running.length > 1) count = await write(...running);
+        await running.shift()!.server.stop();
+        assert.is(await restoredCount(target), count);
+      }
+    }));
+
+test('archives every write when all members stop at once', () =>
+  withThree(async ({ target, members, write }) => {
+    const count = await write(...members);
+    // Each stop stands for itself, whichever ends first.
+    const stop = ({ server }: RunningServer): Promise<number> =>
+      server.stop().then(() => restoredCount(target));
+    assert.equal(await Promise.all(members.map(stop)), [count, count, count]);
+  }));
+
+async function stopWithoutMajority({ target, members, write }: Three): Promise<void> {
+  const [archiving, other, last] = members;
+  await archiving.server.stop();
+  const count = await write(other, last);
+  await other.kill();
+  await last.server.stop();
+  assert.is(await restoredCount(target), count);
+}
+
+test('archives the last writes when the last member stops without a majority', () =>
+  withThree(stopWithoutMajority));
+
+test('archives the last writes without a majority when the location lacks conditional writes', () =>
+  withoutConditionalWrites((to) => withThree(stopWithoutMajority, to)));
+
+test("archives a member's writes by the end of its leave", () =>
+  withThree(async ({ target, members, write }) => {
+    const count = await write(...members);
+    await members[1].server.leave();
+    assert.is(await restoredCount(target), count);
+  }));
+
+test('fails the stop, and frees the directory, when the last writes cannot be archived', () =>
+  withThree(async ({ target, members, write }) => {
+    renameSync(target.displayName, `${target.displayName}.away`);
+    writeFileSync(target.displayName, '');
+    await write(...members);
+    for (const { server, node } of members.toReversed()) {
+      assert.match((await rejects(server.stop(), 'UNAVAILABLE')).message, 'last writes');
+      const path = join(target.displayName, '..', `data-${node.identity.nodeId}`);
+      await (await start(path, {})).stop();
+    }
+  }));
+
+test('stops at once when a founder has never had a leader', async () => {
+  const folder = temporaryDirectory();
+  const [first] = await threeFounders(folder, join(folder, 'backup'));
+  await (await start(first!.path, first!)).stop();
+  assert.is(await readArchiveStatus(await targetOf(join(folder, 'backup'))), undefined);
+});
+
+test('archives as soon as a lease of a few seconds has expired when the archiving member is killed', async () => {
+  const folder = temporaryDirectory();
+  const target = await targetOf(join(folder, 'backup'));
+  const main = join(folder, 'member.mjs');
+  writeFileSync(main, MEMBER);
+  const [first, ...others] = (await threeFounders(folder, target.displayName)).map((one) => ({
+    ...one,
+    backup: { to: target.displayName, logEveryMs: 3_600_000 },
+  }));
+  const killed = new Command([JSON.stringify(first)], { main });
+  const plain = await Promise.all(others.map((one) => start(one.path, { ...one, backup: undefined })));
+  await untilArchived(target, 0).finally(() => Promise.all(plain.map((server) => server.stop())));
+  await using second = await start(others[0]!.path, others[0]!);
+  await using _third = await start(others[1]!.path, others[1]!);
+  await second.store.put('k/1', '', { timeoutMs: LIMIT_MS });
+  await killed.stop('SIGKILL');
+  // A standby looks at the lease four times in its duration.
+  assert.ok((await readArchiveStatus(target))!.ttlMs * 1.5 < 10_000);
+  await untilArchived(target, (await second.store.put('k/2', '', { timeoutMs: LIMIT_MS })).revision);
+});
 
 test("serves the archiver's metrics with its own", async () => {
   const to = temporaryDirectory();
@@ -151,30 +290,24 @@ test('retains the unarchived log on standbys, and gives the lease up when the ma
   }
 });
 
-test('takes turns by a lock when the location lacks conditional writes', async () => {
-  const stub = await S3Stub.start();
-  stub.supportsConditionalPut = false;
-  const { env } = process;
-  process.env = { ...env, ...stub.env };
-  const folder = temporaryDirectory();
-  const target = await targetOf('s3://bucket/kv');
-  const options = await threeFounders(folder, target.displayName);
-  const servers = await Promise.all(options.map((one) => start(one.path, one)));
-  try {
-    await untilArchived(target, (await servers[0]!.store.put('k/1', '', { timeoutMs: LIMIT_MS })).revision);
-    const { id } = (await readArchiveStatus(target))!;
-    const first = servers.find(({ nodeId }) => id.startsWith(`member-${nodeId}-`))!;
-    await first.stop();
-    const { store } = servers.find((server) => server !== first)!;
-    await untilArchived(target, (await store.put('k/2', '')).revision);
-    assert.is(await restoredCount(target), 2);
-  } finally {
-    await Promise.all(servers.map((server) => server.stop()));
-    process.env = env;
-    target.close();
-    await stub.stop();
-  }
-});
+test('takes turns by a lock when the location lacks conditional writes', () =>
+  withoutConditionalWrites(async (to) => {
+    const target = await targetOf(to);
+    const options = await threeFounders(temporaryDirectory(), target.displayName);
+    const servers = await Promise.all(options.map((one) => start(one.path, one)));
+    try {
+      await untilArchived(target, (await servers[0]!.store.put('k/1', '', { timeoutMs: LIMIT_MS })).revision);
+      const { id } = (await readArchiveStatus(target))!;
+      const first = servers.find(({ nodeId }) => id.startsWith(`member-${nodeId}-`))!;
+      await first.stop();
+      const { store } = servers.find((server) => server !== first)!;
+      await untilArchived(target, (await store.put('k/2', '')).revision);
+      assert.is(await restoredCount(target), 2);
+    } finally {
+      await Promise.all(servers.map((server) => server.stop()));
+      target.close();
+    }
+  }));
 
 test('archives the last write when a single member stops at once', async () => {
   const folder = temporaryDirectory();
@@ -208,8 +341,9 @@ test('fails the start before it founds or joins when the backup cannot work', as
     ...silentLogger,
     warn: (_: string, facts?: Record<string, unknown>) => warnings.push(facts?.['error']),
   };
-  await using _joined = await start(path, { join: seed.clientAddress, backup: { to }, logger });
+  const joined = await start(path, { join: seed.clientAddress, backup: { to }, logger });
   await until(() => warnings.join().includes('the backup of another store'), 'a warning', LIMIT_MS);
+  assert.match((await rejects(joined.stop(), 'UNAVAILABLE')).message, 'the backup of another store');
   assert.is((await readArchive(await targetOf(to))).coverage.generations.length, 1);
 });
 

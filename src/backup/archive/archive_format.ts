@@ -9,6 +9,7 @@
  *     parts/G/INDEX.eTERM/NNNNNN.part
  *     readers/G.INDEX.ID
  *     leases/TERM.json
+ *     leases/wanted.json
  *
  * G is NNNNNNNN-CCCCCCCCCCCCCCCC: a counter from 1 and the cluster id in hexadecimal. A generation is one
  * history of one cluster, so log indexes are unique within it. A reader marker shows that a restore is using
@@ -30,6 +31,8 @@ const NUMBER_DIGITS = 8;
 export const GENERATIONS = 'generations/';
 export const PARTS = 'parts/';
 export const LEASES = 'leases/';
+/** See archive_wait.ts. */
+export const WANTED = `${LEASES}wanted.json`;
 export const READERS = 'readers/';
 
 export interface Generation {

@@ -62,6 +62,7 @@ export class ArchiveSession implements LogCopier {
   #mismatch: Verdict | undefined;
   #refetchFrom: ArchivePoint | undefined;
   #isRecordDue = false;
+  #isFlushDue = false;
   /** The number of consecutive "log compacted" responses. */
   #compactedResponses = 0;
   /** The monotonic time when the oldest pending entry was fetched, or undefined if none is pending. */
@@ -114,6 +115,12 @@ export class ArchiveSession implements LogCopier {
     return this.#targetProblem === '' && this.#sourceProblem === '' && this.#maintenance.hurry();
   }
 
+  /** Archives the next entries as soon as they are all fetched, without waiting for `logEveryMs`. */
+  flush(): void {
+    this.#isFlushDue = true;
+    this.#batchDelay.interrupt();
+  }
+
   readonly probe = (from: number): Promise<LogPage> => this.#fetch(from, 1, 0);
 
   refetch(open: OpenGeneration, point: ArchivePoint): void {
@@ -164,7 +171,8 @@ export class ArchiveSession implements LogCopier {
     const nowMs = ports.clock.monotonicMs();
     if (tail === undefined || nowMs < this.#retryAtMs) return;
     if (tail.hasPending) this.#oldestPendingMs ??= nowMs;
-    const isDue = nowMs >= (this.#oldestPendingMs ?? nowMs) + logEveryMs;
+    const isWanted = this.#isFlushDue && tail.hasPending && tail.nextIndex > this.#clusterIndex;
+    const isDue = isWanted || nowMs >= (this.#oldestPendingMs ?? nowMs) + logEveryMs;
     if (isDue || tail.waitingBytes >= SEGMENT_BYTES || this.#isRecordDue) await this.#archive();
   }
 
@@ -294,6 +302,7 @@ export class ArchiveSession implements LogCopier {
     if (waiting === undefined) return;
     await writeSegment(this.#options, waiting.segment, waiting);
     open.tail.markArchived(waiting.segment);
+    this.#isFlushDue = false;
     this.#oldestPendingMs = undefined;
   }
 }

@@ -19,6 +19,7 @@ import { EMPTY_LINEAGE, findFork } from '../../wire/messages/lineage.ts';
 import { parseGeneration } from '../archive/archive_format.ts';
 import { ArchiveLease, type ArchiveProgress, type ArchiveStatus } from '../archive/archive_lease.ts';
 import { type ArchiveTarget, deleteIfAllowed, isOfTarget, OF_TARGET } from '../archive/archive_target.ts';
+import { readWantedIndex } from '../archive/archive_wait.ts';
 import { readRecords } from '../archive/generation_record.ts';
 import { ClockRecorder } from '../clock_record.ts';
 import { ArchiveSession, isFatalError, type SessionOptions } from './archive_session.ts';
@@ -27,6 +28,7 @@ const RETRY_MS = 2_000;
 /** Without conditional writes: how long another archiver's write of the same lease may take to arrive. */
 const LEASE_SETTLE_MS = 2_000;
 const CLOCK_CHECK_MS = 1_000;
+const WANTED_CHECK_MS = 500;
 /** The grace period for requests in flight when the archiver stops. */
 const STOP_GRACE_MS = 20_000;
 
@@ -263,15 +265,18 @@ export class Archiver {
       onProgress: () => this.#renewal.abort(),
     });
     stopSignal.addEventListener('abort', () => this.#renewal.abort(), { once: true });
+    // The writes that the previous holder has left are overdue.
+    if (this.#state === 'standby') session.flush();
     this.#session = session;
     this.#state = 'archiving';
     const renewing = this.#renew(holdsLease, leaseTtlMs / 4, stopSignal);
     const recording = this.#recordClock(session, stopSignal);
+    const serving = this.#serveWaiters(session, stopSignal);
     try {
       await session.run(stopSignal);
     } finally {
       stopSession();
-      await Promise.all([renewing, recording]);
+      await Promise.all([renewing, recording, serving]);
       this.#session = undefined;
       this.#state = 'starting';
       this.#failure = session.failure;
@@ -305,6 +310,22 @@ export class Archiver {
     while (!signal.aborted) {
       await recorder.update();
       await sleep(ports, CLOCK_CHECK_MS, signal);
+    }
+  }
+
+  /** Flushes for a store that waits for its last writes (archive_wait.ts). */
+  async #serveWaiters(session: ArchiveSession, signal: AbortSignal): Promise<void> {
+    const { target, ports, logger } = this.#options;
+    while (!signal.aborted) {
+      const { index = 0, clusterIndex = 0 } = session.progress ?? {};
+      try {
+        const wanted = clusterIndex > index ? await readWantedIndex(target) : 0;
+        if (wanted > index && wanted <= clusterIndex) session.flush();
+      } catch (error) {
+        // The session reports an outage of the target.
+        logger.debug('cannot read which entry is wanted', { error });
+      }
+      await sleep(ports, WANTED_CHECK_MS, signal);
     }
   }
 

@@ -4,7 +4,8 @@
  * Invariants:
  * - A guest's writes carry a session, so one that is sent again to the next owner is applied once.
  * - `close` lets this store's writes end, as it does for a store that is not shared.
- * - The backup runs in the owner. A guest with `backup` is refused unless it does.
+ * - The backup runs in the owner. A guest with `backup` is refused unless it does, and its `close` waits
+ *   until its writes are archived.
  */
 
 import { ClusterClient } from '../../client/cluster/cluster_client.ts';
@@ -14,6 +15,7 @@ import type { Channel } from '../../client/types/channel.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import { weighty } from '../../foundation/observability/logger.ts';
 import { realPorts, unrefPorts } from '../../foundation/real_ports.ts';
+import type { NodeStatus } from '../../wire/messages/messages.ts';
 import type { EmbeddedBackup } from '../embedded_backup.ts';
 import { EmbeddedChannel } from '../embedded_channel.ts';
 import { atExit, backupOf, OPEN_NO_PROGRESS_MS } from '../embedded_node.ts';
@@ -45,13 +47,17 @@ async function participate(settings: OpenSettings, backup: EmbeddedBackup | unde
     return direct;
   };
   const guest = participant.owner === undefined ? await joinOwner(participant, settings) : undefined;
-  const channel = new SharedChannel(guest?.channel ?? own(participant.owner!), async () => {
+  const ownerStatus = (): Promise<NodeStatus> => channel.call('status', [], {});
+  const channel: SharedChannel = new SharedChannel(guest?.channel ?? own(participant.owner!), async () => {
     await channel.idle();
+    // If the owner ends meanwhile, this process takes over and archives them itself.
+    if (direct === undefined && channel.hasWritten) await backup?.awaitOwner(ownerStatus);
     isClosing = true;
     await participant.stopTakeover();
     await guest?.channel.close();
     await direct?.close();
-    await participant.owner?.stopServing();
+    // A `kvorum backup start` that holds the archive's lease reads the last writes as a guest.
+    if (!(await backup?.standsBy())) await participant.owner?.stopServing();
     await backup?.stop();
     await participant.close();
   });
@@ -68,7 +74,7 @@ async function participate(settings: OpenSettings, backup: EmbeddedBackup | unde
     };
     if (participant.owner !== undefined) participant.onOwned(participant.owner);
     if (backup !== undefined) {
-      const check = (): Promise<void> => backup.checkOwner(() => channel.call('status', [], {}));
+      const check = (): Promise<void> => backup.checkOwner(ownerStatus);
       await check().catch(async (error: unknown) => {
         // After a takeover, this process runs the backup itself.
         if (participant.owner !== undefined) return;

@@ -19,6 +19,7 @@ type Complete = Channel & { readonly [Name in 'call' | 'snapshot' | 'startRevisi
 export class SharedChannel implements Channel {
   readonly needsSession = false;
   getValue?: NonNullable<Channel['getValue']>;
+  hasWritten = false;
   #target: Complete;
   /** Writes and start revisions that have not ended. */
   #pending = 0;
@@ -59,6 +60,7 @@ export class SharedChannel implements Channel {
   }
 
   write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult> {
+    this.hasWritten = true;
     if (this.#held !== undefined) return this.#holdWrite(this.#held, command, options);
     return this.#count(this.#target.write(command, options, decoded));
   }

@@ -93,6 +93,36 @@ test('goes on at once and without a gap when the owner is killed', async () => {
   assert.is(await restored(to, 'a', '--revision', String(revision)), 'before');
 });
 
+test("archives a guest's writes by its close, while the owner runs and when it is killed", async () => {
+  const { path, to } = places();
+  const backup = { to, logEveryMs: 3_600_000 };
+  const owner = await participant('stay', { path, backup });
+  const logger = new RecordedLogger();
+  for (const value of ['runs', 'killed']) {
+    const guest = await open({ path, shared: true, backup, logger });
+    await guest.put('a', value);
+    if (value === 'killed') await owner.stop('SIGKILL');
+    await guest.close();
+    assert.is(await restored(to, 'a'), value);
+  }
+  assert.equal(logger.messagesAt('error'), []);
+});
+
+test('archives the last write by the close when `backup start --data` holds the lease', async () => {
+  const { path, to } = places();
+  const first = await open({ path, shared: true });
+  const archiver = new Command(['backup', 'start', '--data', path, '--to', to, '--log-every', '1h']);
+  await until(() => archiver.stderr.includes('archived a snapshot'), 'a snapshot', LIMIT_MS);
+  await first.close();
+  const logger = new RecordedLogger();
+  const store = await open({ path, shared: true, backup: { to }, logger });
+  await store.put('a', 'last');
+  await store.close();
+  await archiver.stop('SIGKILL');
+  assert.equal(logger.messagesAt('error'), []);
+  assert.is(await restored(to, 'a'), 'last');
+});
+
 test('closes without an error when the last owner did not record its first snapshot', async () => {
   const { path, to } = places();
   const { release } = ArchiveLease.prototype;
