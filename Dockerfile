@@ -1,6 +1,7 @@
 # docker build -t kvorum .
 # docker run -p 7400:7400 -v kvorum:/var/lib/kvorum kvorum
 # Clients outside the container need a login or a certificate: docs/operations/kubernetes.md#the-image.
+# With certificates or --insecure, a first node creates its store only once, with the command `serve --new`.
 # Three nodes: compose.yaml. Kubernetes: docs/operations/kubernetes.md.
 
 FROM node:26-bookworm-slim AS build

@@ -8,6 +8,7 @@ import type { ServerAddresses } from '../../transports/server_addresses.ts';
 import { TcpConnector } from '../../transports/tcp.ts';
 import {
   foreignEndpointIn,
+  isLoopback,
   natsAddress,
   natsNameOf,
   schemeOf,
@@ -29,6 +30,7 @@ import type { PeerTls } from './security/server_security.ts';
 
 const POLL_MS = 10;
 const MAX_POLLS = 200;
+const LOCAL_SCHEMES = ['memory', 'unix'];
 
 /**
  * Connects to the configured NATS servers. Returns undefined if there are none.
@@ -121,6 +123,17 @@ export function ownPeerAddresses(
 ): string {
   const endpoints = [custom?.address, addresses.peerListen, natsName && natsAddress(natsName)];
   return addresses.peerAdvertise ?? endpoints.filter((one) => one !== undefined).join(',');
+}
+
+/** Whether only this machine can reach a peer address. A NATS name is as local as the NATS servers. */
+export function isLocalPeerAddress(peerAddress: string, { nats }: Config): boolean {
+  const places = splitPeerAddress(peerAddress).flatMap((one) =>
+    natsNameOf(one) === undefined ? one : nats.servers.split(','),
+  );
+  return places.every((place) => {
+    const host = URL.parse(`tcp://${place.trim().replace(/^.*?:\/\//, '')}`)?.hostname;
+    return LOCAL_SCHEMES.includes(schemeOf(place)) || host === '' || isLoopback(`${host}:0`);
+  });
 }
 
 /** Extracts the NATS node name from a peer address, if it has one. */

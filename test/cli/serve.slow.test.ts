@@ -269,6 +269,37 @@ test('a node exits with an error when it cannot reach the cluster to join', asyn
   assert.match(ended.stderr, new RegExp(`127\\.0\\.0\\.1:${port}[\\s\\S]*\\[(UNAVAILABLE|TIMEOUT)\\]`));
 });
 
+test('creates a store beyond loopback only with --new, which it refuses once the store exists', async () => {
+  const data = temporaryDirectory();
+  const listen = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0'];
+  const args = ['serve', '--data', data, ...listen, '--peer-advertise', 'node.invalid:7401'];
+  const outcomeOf = async (...more: string[]): Promise<string> => {
+    const node = new Command([...args, ...more]);
+    await eventually('it starts or ends', () => node.child.exitCode ?? (node.stdout || undefined));
+    const { status, stdout, stderr } = await node.stop();
+    return stdout === '' ? `${status} ${stderr}` : 'started';
+  };
+  assert.match(await outcomeOf(), /^1 .*holds no store.*--new.*--join/s);
+  assert.match(await outcomeOf('--new', '--join', '127.0.0.1:1'), /^1 .*mutually exclusive/s);
+  assert.is(await outcomeOf('--new'), 'started');
+  assert.match(await outcomeOf('--new'), /^1 .*already holds a store: start without --new/s);
+  assert.is(await outcomeOf(), 'started');
+});
+
+test('restores into the directory in which a node has refused to create a store', async () => {
+  const [data, file] = [temporaryDirectory(), join(temporaryDirectory(), 'backup.snap')];
+  const origin = temporaryDirectory();
+  await kvorum(['put', 'a', 'kept', '--data', origin]);
+  await kvorum(['snapshot', 'save', file, '--data', origin]);
+  const listen = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0'];
+  const refused = new Command(['serve', '--data', data, ...listen, '--peer-advertise', 'node.invalid:7401']);
+  await eventually('it starts or ends', () => refused.child.exitCode ?? (refused.stdout || undefined));
+  assert.is((await refused.stop()).status, 1);
+  const { status, stderr } = await kvorum(['restore', file, '--data', data]);
+  assert.is(status, 0, stderr);
+  assert.is((await kvorum(['get', 'a', '--data', data])).stdout.trim(), 'kept');
+});
+
 test.after(killAll);
 
 test.run();

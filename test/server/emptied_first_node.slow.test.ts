@@ -1,10 +1,12 @@
 /** Tests that a first node which has lost its directory serves nothing while its cluster lives on. */
+import { PassThrough } from 'node:stream';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import type { ConfigInput } from '../../src/foundation/settings/config.ts';
+import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import type { Listen } from '../../src/foundation/streams/byte_stream.ts';
 import { writeIdentity } from '../../src/node/directory/identity.ts';
 import { joinedConfiguration } from '../../src/server/joining.ts';
+import { isLocalPeerAddress } from '../../src/server/peer_transports.ts';
 import { type CheckedOptions, type RunningServer, startServerOn } from '../../src/server/start_server.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { memoryNetwork } from '../../transports/memory_streams.ts';
@@ -75,6 +77,51 @@ for (const size of [2, 3])
       if (round === 0) await rejects(startOn(memoryNetwork(), 1, disk), 'MEMBER_STATE_LOST');
     }
   });
+
+/** Starts a node whose transport has this address, and no peers. */
+function startAt(address: string, disk: MemoryDisk, more: Partial<CheckedOptions> = {}) {
+  const server = { clientListen: 'node.invalid:7400', peerListen: 'none', insecure: 'yes' } as const;
+  const transport = {
+    address,
+    listen: async () => ({ close: () => undefined }),
+    dial: () => new PassThrough(),
+  };
+  return start(disk, { server }, { transport, ...more });
+}
+
+test('creates a store beyond loopback only when it is told to, and then restarts untold', async () => {
+  const disk = new MemoryDisk();
+  for (const create of [undefined, false]) {
+    const { message } = await rejects(startAt('ws://node.invalid:7501', disk, { create }), 'CONFIG_INVALID');
+    assert.match(message, /holds no store.*mounted.*create: true.*join/);
+  }
+  const first = await startAt('ws://node.invalid:7501', disk, { create: true });
+  await first.server.store.put('key', 'value');
+  await first.server.stop();
+  const again = await startAt('ws://node.invalid:7501', disk);
+  assert.is(await again.server.store.count('key'), 1);
+});
+
+test('creates a store on loopback unless `create` is false', async () => {
+  await rejects(startAt('ws://127.0.0.1:7501', new MemoryDisk(), { create: false }), 'CONFIG_INVALID');
+  await (await startAt('ws://127.0.0.1:7501', new MemoryDisk())).server.store.put('key', 'value');
+});
+
+test('counts a peer address as local only if no other machine can reach any of its endpoints', () => {
+  const isLocal = (text: string): boolean => {
+    const [address = '', servers = ''] = text.split(' via ');
+    return isLocalPeerAddress(address, parseConfig({ nats: { servers } }));
+  };
+  const local = [
+    ...['127.0.0.1:7401', 'tcp://localhost:7401', '[::1]:7401', 'ws://[::1]/raft', 'memory://a'],
+    ...['unix://./a.sock', 'ipc:///run/a', 'nats://a via 127.0.0.1:4222, tls://ann:secret@localhost'],
+  ];
+  const far = [
+    ...['10.0.0.1:7401', '0.0.0.0:7401', '[::]:7401', 'db1:7401', 'ws://10.0.0.1:7501/raft', 'mqtt://a'],
+    ...['nats://localhost via 10.0.0.9:4222', '127.0.0.1:7401,nats://a via 127.0.0.1:4222,broker'],
+  ];
+  assert.equal([...local, ...far].filter(isLocal), local);
+});
 
 test('waits only at the first start of a single node, and only at an address that peers could know', async () => {
   const membership = { bootstrapWaitMs: 5_000 };

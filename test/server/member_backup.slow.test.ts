@@ -118,6 +118,14 @@ async function withoutConditionalWrites(body: (to: string) => Promise<void>): Pr
   }
 }
 
+/** Stops a member, and checks that the archive then reaches all that the member had applied before. */
+async function stopAndCheck({ server }: RunningServer, target: ArchiveTarget): Promise<void> {
+  const { revision } = server.service.status();
+  await server.stop();
+  const { to } = (await readArchive(target)).coverage.stretches.at(-1)!;
+  assert.ok(to.revision >= revision, `the archive ends at revision ${to.revision}, before ${revision}`);
+}
+
 for (const order of [
   [0, 1, 2],
   [1, 0, 2],
@@ -129,18 +137,16 @@ for (const order of [
       let count = 0;
       while (running.length > 0) {
         if (running.length > 1) count = await write(...running);
-        await running.shift()!.server.stop();
-        assert.is(await restoredCount(target), count);
+        await stopAndCheck(running.shift()!, target);
       }
+      assert.is(await restoredCount(target), count);
     }));
 
 test('archives every write when all members stop at once', () =>
   withThree(async ({ target, members, write }) => {
     const count = await write(...members);
-    // Each stop stands for itself, whichever ends first.
-    const stop = ({ server }: RunningServer): Promise<number> =>
-      server.stop().then(() => restoredCount(target));
-    assert.equal(await Promise.all(members.map(stop)), [count, count, count]);
+    await Promise.all(members.map((member) => stopAndCheck(member, target)));
+    assert.is(await restoredCount(target), count);
   }));
 
 async function stopWithoutMajority({ target, members, write }: Three): Promise<void> {
@@ -194,6 +200,7 @@ test('archives as soon as a lease of a few seconds has expired when the archivin
     backup: { to: target.displayName, logEveryMs: 3_600_000 },
   }));
   const killed = new Command([JSON.stringify(first)], { main });
+  await killed.line(/started/, LIMIT_MS);
   const plain = await Promise.all(others.map((one) => start(one.path, { ...one, backup: undefined })));
   await untilArchived(target, 0).finally(() => Promise.all(plain.map((server) => server.stop())));
   await using second = await start(others[0]!.path, others[0]!);

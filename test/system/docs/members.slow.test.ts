@@ -85,7 +85,7 @@ test('takes an application from one process to three, five and three, and restor
 
   const untold = start(1);
   assert.is(await untold.status, 1, 'a first process without its directory founds nothing');
-  assert.match(untold.stderr, 'an empty directory needs');
+  assert.match(untold.stderr, 'holds no store');
   const found = (): Program => new Program(folder, 'member.js', './data-1', portOf(1), 'new');
   const founder = found();
   assert.is(await founder.line(), 'member 1, start 1');
