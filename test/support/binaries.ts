@@ -44,6 +44,7 @@ const PACKAGES = {
   'python3-pandas': 'python3-pandas',
   Rscript: 'r-base-core',
   sqlite3: 'sqlite3',
+  strace: 'strace',
   prometheus: 'prometheus',
   promtool: 'prometheus',
   'qemu-aarch64': 'qemu-user',
