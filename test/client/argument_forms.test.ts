@@ -1,4 +1,4 @@
-/** Tests the forms of arguments that programs compute: amounts, fractional TTLs, null positions, iterables. */
+/** Tests the arguments that programs compute: amounts, fractional TTLs, null positions, iterables. */
 import * as assert from 'uvu/assert';
 import { jsonCodec, open } from '../../src/index.ts';
 import { KvorumSessionStore } from '../../src/layers/adapters/session.ts';

@@ -14,7 +14,7 @@ export interface LogEntry<T> {
 }
 /** The options of `Log.read`. */
 export interface LogReadOptions {
-  /** The position of the last entry that the caller has. Without one, or with null, it begins with the oldest. */
+  /** The position of the last entry that the caller has. If it is omitted or null, begins with the oldest. */
   readonly after?: string | null | undefined;
   /** From 1 to 1,000, by default 100. Large entries come in smaller pages, so read until one is empty. */
   readonly limit?: number | undefined;
