@@ -50,6 +50,13 @@ if (binaries !== undefined) {
     assert.is(missing.body.code, 'NOT_FOUND');
   });
 
+  test('refuses a range delete when JSON has dropped its undefined end', async () => {
+    await ask('put', { key: '~last', value: '1' });
+    const range = { type: 'deleteRange', start: '~', end: undefined };
+    assert.is((await ask('txn', { then: [range] })).header('Kvorum-Code'), 'INVALID_ARGUMENT');
+    assert.is((await ask('txn', { then: [{ ...range, prefix: '' }] })).body.results[0].deleted, 1);
+  });
+
   for (const life of [{ ttl: '1h' }, { ttlMs: 3_600_000 }])
     test(`takes ${JSON.stringify(life)} in every call with a time to live`, async () => {
       const key = `life/${JSON.stringify(life)}`;

@@ -85,6 +85,27 @@ test('refuses a range delete whose bound is empty or null', () =>
     ['add ?prefix=', 'DELETE tree?prefix='],
   ]));
 
+test('refuses a range delete that lacks a bound, in every branch of a transaction', () =>
+  assertRefused(
+    ['start', 'gte', 'gt', 'end', 'lt', 'lte'].flatMap((bound) => {
+      const steps = [{ type: 'deleteRange', [bound]: 'bQ==', [`${bound}Encoding`]: 'base64' }];
+      const bodies = [{ then: steps }, { then: [], else: steps }, { then: [{ type: 'txn', then: steps }] }];
+      return bodies.map((body) => ['add "prefix": ""', 'POST txn', body] as const);
+    }),
+  ));
+
+test('deletes to an end of the store when the request spells that out', async () => {
+  await send(
+    ['POST batch', { operations: ['!', '!!', '~', '~~', '~~~'].map((key) => ({ ...PUT, key })) }],
+    200,
+  );
+  const ranges = [{ prefix: '', gt: '~~' }, { prefix: '', lt: '!!' }, { start: '', lte: '!!' }, { key: '~' }];
+  const { results } = await rest.post('txn', {
+    then: ranges.map((one) => ({ type: 'deleteRange', ...one })),
+  });
+  assert.equal(results, Array(4).fill({ type: 'delete', deleted: 1 }));
+});
+
 test('takes equal ttl and ttlMs, and a wait of 0', async () => {
   await send(['PUT kv/same?ttl=1h&ttlMs=3600000'], 200);
   assert.is(Math.round(((await entryOf('same')).expiresAtMs - Date.now()) / 600_000), 6);
