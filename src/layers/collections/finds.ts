@@ -9,7 +9,7 @@
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { ScanHold } from '../../client/scan_holds.ts';
 import { NO_OPTIONS, TRANSIENT } from '../../client/store_core.ts';
-import { PAGE_RECORDS, PageItems } from '../../client/store_streams.ts';
+import { PAGE_BYTES, PAGE_RECORDS, PageItems } from '../../client/store_streams.ts';
 import { LATEST, Snapshot } from '../../client/transactions/snapshot.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions, Page } from '../../client/types/store_types.ts';
@@ -17,6 +17,7 @@ import { hasCode, invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import { withRestarts } from '../../foundation/restarted_read.ts';
 import { below } from '../../foundation/tuple_layout.ts';
+import type { RangeResponse } from '../../wire/messages/messages.ts';
 import { CANNOT_WRITE, type CollectionContext, scanOf, type Tx } from './context.ts';
 import { type IndexBuilder, waitFor } from './index_builder.ts';
 import { type Computable, storedEntriesOf } from './indexes.ts';
@@ -25,6 +26,7 @@ import { allOf, MAX_READS_IN_FLIGHT, Match, Matches, type Reader, readerOf, read
 import { isLive, type LiveIndex } from './registry.ts';
 import { ownerOf } from './rules.ts';
 import { cursorOf, rangesAfter, requestOf, type Selection } from './selection.ts';
+import { SoleEntries } from './sole_entries.ts';
 import type { AnyId, CollectionRecord, ListOptions, RecordScanOptions } from './types.ts';
 
 type Found = CollectionRecord<unknown, AnyId>;
@@ -37,6 +39,9 @@ const FIRST_SCAN_RECORDS = 16;
 const MAX_OVERLAID_MARKS = 200;
 /** Beyond this many ids, a count reads the records, which is slower but remembers none. */
 const MAX_COUNTED_IDS = 500_000;
+/** Of the entries that a count verifies by their records. Beyond either limit, reading all ids costs less. */
+const MAX_FRESH_ENTRIES = 10_000;
+const MAX_FRESH_SHARE = 1 / 4;
 const NOT_READY = Symbol('not ready');
 
 const foundOf = ({ id, value }: Match): Found => ({ id: id.id, value });
@@ -45,6 +50,7 @@ export class Finds {
   readonly #context: CollectionContext;
   readonly #builder: IndexBuilder;
   readonly #declared: ReadonlyMap<string, Computable>;
+  readonly #soleEntries = new Map<Computable, SoleEntries>();
 
   constructor(context: CollectionContext, builder: IndexBuilder) {
     const { registry } = context;
@@ -178,20 +184,25 @@ export class Finds {
     });
   }
 
-  async #countKeys(joined: Tx | undefined, ranges: readonly KeyRange[], options: CallOptions) {
+  /** @param since Unless 0, `fresh` gets the keys that were written after this revision, if they are few. */
+  async #countKeys(joined: Tx | undefined, ranges: readonly KeyRange[], options: CallOptions, since = 0) {
     const { core } = this.#context;
     let [count, at] = [0, LATEST];
+    let fresh: readonly StoredRecord[] | undefined = since > 0 ? [] : undefined;
     for (const range of ranges) {
-      const page = await (joined ?? core.channel).range(
-        { ...requestOf(range, { countOnly: true }), ...at },
-        options,
-      );
+      const view = fresh
+        ? { withTotal: true, minModRevision: since + 1, limit: MAX_FRESH_ENTRIES - fresh.length }
+        : { countOnly: true };
+      const request = { ...requestOf(range, view), ...at, maxBytes: fresh ? PAGE_BYTES : 0 };
+      const page: RangeResponse = await (joined ?? core.channel).range(request, options);
       count += page.count;
+      fresh = fresh?.concat(page.records);
+      if (page.more || fresh?.length === MAX_FRESH_ENTRIES) fresh = undefined;
       if (joined !== undefined) continue;
       core.observeRevision(page.revision);
       if (at === LATEST) at = { level: 'sequential', revision: page.revision, minRevision: page.revision };
     }
-    return { count, at };
+    return { count, at, fresh };
   }
 
   /** Counts without reading records. The node's count holds if every entry stands for another record. */
@@ -204,15 +215,28 @@ export class Finds {
     const { ranges, whole, shorter, isValue } = selection;
     // A writer without the function leaves entries behind when it deletes in a full store.
     if (shorter !== undefined || index.fields === undefined) return undefined;
-    const { count, at } = await this.#countKeys(undefined, ranges, options);
+    const sole = this.#soleEntries.getOrInsertComputed(index, () => new SoleEntries(this.#context, index));
+    const { count, at, fresh } = await this.#countKeys(
+      undefined,
+      ranges,
+      options,
+      isValue ? 0 : sole.revision,
+    );
     const snapshot = new Snapshot(core, () => options, at);
     const read = async (key: string): Promise<StoredRecord | undefined> =>
       (await snapshot.get(bytesOf(key))).record;
     const matches = new Matches(readerOf(this.#context, snapshot, 0), keys, selection, false);
+    const firstEntries = async () => {
+      if (count <= 1 || (isValue && index.fields!.length > 1)) return undefined;
+      if (fresh === undefined || fresh.length > Math.max(FIRST_SCAN_RECORDS, count * MAX_FRESH_SHARE))
+        return matches.scan(FIRST_SCAN_RECORDS);
+      sole.advance(fresh.length);
+      return (await sole.areSole(matches.reader, fresh)) ? undefined : matches.scan(FIRST_SCAN_RECORDS);
+    };
     const [stored, flag, first] = await Promise.all([
       read(keys.registry),
       read(keys.key('pending', index.name)),
-      count > 1 && !(isValue && index.fields.length > 1) ? matches.scan(FIRST_SCAN_RECORDS) : undefined,
+      firstEntries(),
     ]);
     const live = registry.indexesOf(stored).live.find(({ name }) => name === index.name);
     if (!live?.isDeclared || !live.isReady || flag !== undefined) return undefined;
@@ -220,6 +244,7 @@ export class Finds {
     const isExact = (entry: StoredRecord): boolean =>
       [whole.start, whole.start + ownerOf(entry)?.inEntry].includes(nameOf(entry.key));
     if (first === undefined || (isValue && first.entries.every(isExact))) return count;
+    if (!isValue && matches.hasMore) sole.advance(count);
     const ids = new Set<string | undefined>();
     for (let page = first; ids.size <= MAX_COUNTED_IDS; page = await matches.scan(PAGE_RECORDS)) {
       for (const entry of page.entries) ids.add(ownerOf(entry)?.encoded);
