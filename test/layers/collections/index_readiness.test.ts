@@ -1,4 +1,5 @@
 /** Tests that puts and finds never rely on an index that is unfinished, or that another `by` has built. */
+import { once } from 'node:events';
 import * as assert from 'uvu/assert';
 import { jsonCodec, open, type Store } from '../../../src/index.ts';
 import { type Collection, collection } from '../../../src/layers/collections.ts';
@@ -127,6 +128,69 @@ test('samples an index whose registry lists no function, as an earlier release h
   await store.withCodec(jsonCodec<unknown>()).put(REGISTRY, registry, { raw: true });
   await rejects(computed(store, inLowerCase).findOne('email', 'ann'), 'INVALID_ARGUMENT');
   await computed(store, asGiven).put(2, { email: 'Bob' });
+});
+
+const rebuilt = (one: User): string => one.email;
+const edit = (store: Store, id: number, email: string) =>
+  store.put(['collection', 'users', 'record', id], JSON.stringify({ email }), { raw: true });
+
+for (const [records, edited] of [
+  [1, [0]],
+  [20, [0, 7, 19]],
+  [COUNT, [250]],
+  [COUNT, Array.from({ length: 25 }, (_, at) => 20 * at)],
+] as const)
+  test(`repairs ${edited.length} of ${records} records when they were edited past the index`, async () => {
+    await using store = await open({ memory: true });
+    await computed(store, asGiven).putMany(everyone().slice(0, records));
+    for (const id of edited) await edit(store, id, `edited ${id}`);
+    const [users, other] = [computed(store, rebuilt), computed(store, rebuilt)];
+    const [found] = await Promise.all([users.findOne('email', `edited ${edited[0]}`), other.ready()]);
+    assert.is(found?.id, edited[0]);
+    await rejects(users.put('new', { email: `edited ${edited.at(-1)}` }), 'UNIQUE_VIOLATION');
+    assert.equal((await users.check()).problems, []);
+  });
+
+test('starts again with the same by when the sample holds an edited record', async () => {
+  await using store = await open({ memory: true });
+  await computed(store, asGiven).putMany(everyone());
+  await edit(store, 0, 'edited');
+  const users = computed(store, asGiven);
+  await users.ready();
+  assert.is((await users.findOne('email', 'edited'))?.id, 0);
+});
+
+test('repairs an edited list when the application has extended it since', async () => {
+  await using store = await open({ memory: true });
+  const listing = (by: (user: User) => string[]): Users =>
+    collection<User>(store, 'users', { indexes: { email: { by } } });
+  const before = listing((user) => user.email.split(' '));
+  await before.putMany(everyone());
+  await edit(store, 250, 'edited');
+  await before.put(250, { email: 'edited added' });
+  assert.is((await listing((one) => one.email.split(' ')).findOne('email', 'edited'))?.id, 250);
+});
+
+test('warns and goes on when an edit has made a duplicate', async () => {
+  await using store = await open({ memory: true });
+  await computed(store, asGiven).putMany(everyone());
+  await edit(store, 250, '7@a');
+  await edit(store, 251, 'edited');
+  const warning = once(process, 'warning');
+  const users = computed(store, rebuilt);
+  await users.put('new', { email: 'new' });
+  assert.match((await warning)[0].message, 'so the record 250 cannot');
+  assert.is((await users.findOne('email', '7@a'))?.id, 7);
+  assert.is((await users.findOne('email', 'edited'))?.id, 251);
+});
+
+test('refuses a by that gives values to many records that had none', async () => {
+  await using store = await open({ memory: true });
+  const sparse = (user: User) => (user.email.includes('0@') ? undefined : user.email);
+  await computed(store, sparse as typeof asGiven).putMany(everyone());
+  const { details } = await rejects(computed(store, asGiven).ready(), 'INVALID_ARGUMENT');
+  assert.is(details['reason'], 'changedIndex');
+  assert.is(await store.count({ prefix: ['collection', 'users', 'index'] }), 0.9 * COUNT);
 });
 
 test('does not take a left-over entry for a changed by', async () => {
