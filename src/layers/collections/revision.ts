@@ -5,7 +5,7 @@
  * stored. A value that it converts again or replaces by a fallback does not, nor does an unknown field.
  *
  * Invariant: a stored value is lost only if the function drops it, if it follows from the function's change,
- * or if it is an unknown field in a migration.
+ * or if a migration finds it in a field that no schema knows.
  */
 import { atPlacesOf, matcherOf, type Part, partsWithin, placeOf, withParts } from './record_parts.ts';
 import { type Effects, effectsOf } from './schema_effects.ts';
@@ -15,6 +15,8 @@ import type { SchemaIssue, SchemaResult } from './types.ts';
 export interface Revision extends Steps {
   readonly hasStored: boolean;
   readonly isMigration: boolean;
+  /** Whether `put` runs another schema, which may store this field. */
+  mayBePut(part: Part): boolean;
   /** Undefined for a new record. */
   readonly record: unknown;
   /** The schema's result for `record`. */
@@ -31,6 +33,8 @@ const REARRANGED = 'the schema would rearrange the stored list';
 const RENAMED = 'the schema may have renamed or converted this stored field';
 const REMOVED =
   'a transform or a fallback of the schema may have stripped this field: to remove it, omit it in the function';
+const UNLISTED =
+  'the option stored lacks this field, which put may store: add it there, or omit it in the function to remove it';
 const UNPLACED =
   'is unknown to the schema, which rearranges its list or changes several items: add it to the schema, or change one item at a time';
 const EDITED = 'is unknown to the schema, so the function cannot change it: add it to the schema';
@@ -81,6 +85,7 @@ export function revised(revision: Revision): SchemaResult<unknown> {
   }
   if (isMigration) {
     if (hasFallback || (mayTransform && !hasStored)) refuse(unknown, REMOVED);
+    refuse(effects.stripped.filter(revision.mayBePut), UNLISTED);
     return issues.length > 0 ? { issues } : { value: output };
   }
   const [kept, isEditedPlace] = [new Set(unknown), atPlacesOf(gone)];

@@ -73,7 +73,13 @@ async function attempt(program: Program, { shape, library, call, writer, hasStor
     schema: shape.schema[library],
     ...(hasStored && { stored: shape.stored[library] }),
   });
-  const error = await failureIfAny(call === 'update' ? rows.update(1, change) : rows.migrate(change));
+  let error = await failureIfAny(call === 'update' ? rows.update(1, change) : rows.migrate(change));
+  // A schema that transforms may store the field of another release, so the function has to remove it.
+  if (writer !== 'same' && /[ .](old|later): the option stored lacks/.test(error?.message ?? '')) {
+    assert.ok(call === 'migrate' && matches(await rows.get(1), before));
+    const tidied = without('later', shape.settle(converted, true));
+    error = await failureIfAny(rows.migrate(() => structuredClone(tidied)));
+  }
   const after = await rows.get(1);
   // An update keeps the field that the schema consumes, because it looks like an unknown one.
   const isExpected = () => matches(call === 'update' ? without('old', after) : after, expected);
