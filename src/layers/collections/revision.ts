@@ -17,6 +17,8 @@ export interface Revision extends Steps {
   readonly isMigration: boolean;
   /** Whether `put` runs another schema, which may store this field. */
   mayBePut(part: Part): boolean;
+  /** Whether the definition of the schema has this field. */
+  isNamed(part: Part): boolean;
   /** Undefined for a new record. */
   readonly record: unknown;
   /** The schema's result for `record`. */
@@ -85,7 +87,14 @@ export function revised(revision: Revision): SchemaResult<unknown> {
   }
   if (isMigration) {
     if (hasFallback || (mayTransform && !hasStored)) refuse(unknown, REMOVED);
-    refuse(effects.stripped.filter(revision.mayBePut), UNLISTED);
+    // The fields of an item that the schema filters out look stripped too.
+    const isErasedPlace = atPlacesOf(own.stripped);
+    refuse(
+      effects.stripped.filter(
+        (part) => revision.mayBePut(part) && (isErasedPlace(part) || !revision.isNamed(part)),
+      ),
+      UNLISTED,
+    );
     return issues.length > 0 ? { issues } : { value: output };
   }
   const [kept, isEditedPlace] = [new Set(unknown), atPlacesOf(gone)];

@@ -75,7 +75,7 @@ async function attempt(program: Program, { shape, library, call, writer, hasStor
   });
   let error = await failureIfAny(call === 'update' ? rows.update(1, change) : rows.migrate(change));
   // A schema that transforms may store the field of another release, so the function has to remove it.
-  if (writer !== 'same' && /[ .](old|later): the option stored lacks/.test(error?.message ?? '')) {
+  if (writer !== 'same' && error?.message.includes('the option stored lacks')) {
     assert.ok(call === 'migrate' && matches(await rows.get(1), before));
     const tidied = without('later', shape.settle(converted, true));
     error = await failureIfAny(rows.migrate(() => structuredClone(tidied)));
