@@ -1,6 +1,7 @@
 /** Tests the continuous backup of an embedded store by restoring it. */
 import { cpSync, existsSync, renameSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
+import { WANTED } from '../../../src/backup/archive/archive_format.ts';
 import { ArchiveLease } from '../../../src/backup/archive/archive_lease.ts';
 import { DirectoryTarget } from '../../../src/backup/targets/directory_target.ts';
 import { messageOf } from '../../../src/foundation/errors.ts';
@@ -16,6 +17,7 @@ import {
 } from '../../support/processes.ts';
 import { RecordedLogger } from '../../support/recorded_logger.ts';
 import { test } from '../../support/suite.ts';
+import { testPorts } from '../../support/virtual_time.ts';
 import { sleep, until } from '../../support/waiting.ts';
 import { participant } from './participants.ts';
 
@@ -119,6 +121,26 @@ test('archives the last write by the close when `backup start --data` holds the 
   await store.put('a', 'last');
   await store.close();
   await archiver.stop('SIGKILL');
+  assert.equal(logger.messagesAt('error'), []);
+  assert.is(await restored(to, 'a'), 'last');
+});
+
+test('archives the last write by the close when an ended process has kept the lease', async () => {
+  const { path, to } = places();
+  await (await open({ path, backup: { to } })).close();
+  const clock = { ...testPorts.clock, wallMs: () => 0, monotonicMs: () => 0 };
+  const ended = { id: 'ended', holder: 'db1:1', ttlMs: 60_000, clock, onDamage: assert.unreachable };
+  await new ArchiveLease({ ...ended, target: new DirectoryTarget(to, testPorts) }).tryAcquire(true);
+  const logger = new RecordedLogger();
+  const store = await open({ path, logger, backup: { to } });
+  await store.put('a', 'last');
+  const closed = store.close();
+  await until(() => existsSync(`${to}/${WANTED}`), 'the wait for the holder', LIMIT_MS);
+  const now = performance.now.bind(performance);
+  performance.now = () => now() + 50_000;
+  await closed.finally(() => {
+    performance.now = now;
+  });
   assert.equal(logger.messagesAt('error'), []);
   assert.is(await restored(to, 'a'), 'last');
 });
