@@ -31,12 +31,14 @@ interface NodeWork {
 
 export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork): Job[] {
   const { config, raft, health, snapshots, logRoom, clockCheck } = replicator;
-  const { monitor, gauge, housekeeping, duties, alarms, quotas, replacement, pinReports } = parts;
+  const { monitor, gauge, housekeeping, duties, alarms, quotas, replacement, pinReports, fullFollower } =
+    parts;
   const { tickMs } = config.raft;
   const { hashIntervalMs } = config.node;
   const isAlive = (): boolean => health.condition.life !== 'failed';
   const leads = (): boolean => raft.role === 'leader' && isAlive();
   const isFreeingSpace = (): boolean => health.condition.space === 'reclaiming';
+  const awaitsRoom = (): boolean => isAlive() && (logRoom.waitingWrites > 0 || logRoom.budget.isShort);
   const isRefusing = (): boolean => health.facts.hasRefusedWrite && isAlive();
   const each = (everyMs: number, when: Job['when'], run: Job['run'], more?: Partial<Job>): Job => ({
     everyMs,
@@ -60,8 +62,17 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     // While the node frees space on a low disk, writes wait. These jobs then run on every tick, to keep that
     // wait short.
     each(tickMs, isFreeingSpace, () => snapshots.freeSpace()),
-    each(tickMs, isFreeingSpace, () => gauge.run()),
-    each(tickMs, () => isFreeingSpace() || housekeeping.isDueEarly, node.keepHouse),
+    each(
+      tickMs,
+      () => isFreeingSpace() || awaitsRoom(),
+      () => gauge.run(),
+    ),
+    each(tickMs, () => isFreeingSpace() || awaitsRoom() || housekeeping.isDueEarly, node.keepHouse),
+    each(
+      tickMs,
+      () => leads() && awaitsRoom(),
+      () => monitor.pollNow(),
+    ),
 
     each(SWEEP_MS, undefined, node.sweep),
     each(SWEEP_MS, undefined, () => pinReports.run()),
@@ -87,5 +98,6 @@ export function jobsOf(replicator: Host, parts: MaintenanceParts, node: NodeWork
     each(SECOND_MS, isRefusing, () => logRoom.hasSpace(0)),
     each(SECOND_MS, isAlive, () => snapshots.sweep(SECOND_MS, health.policy.freesSpace)),
     each(SECOND_MS, isAlive, node.keepHouse),
+    each(SECOND_MS, isAlive, () => fullFollower.run()),
   ];
 }

@@ -1,10 +1,12 @@
 /**
- * Encodes a node's priority and disk waits, and the leader's view of member health, in the `metrics` of the
+ * Encodes a node's priority, disk waits and disk space, and the leader's view of member health, in the `metrics` of the
  * node status. Nodes and clients of every release pass these through unchanged.
  *
  *     leader_priority                          the node's own `membership.priority`
  *     disk_wait_seconds                        how long the node has been waiting for its disk
  *     disk_longest_wait_seconds                its longest recent wait or flush
+ *     disk_room_bytes                          the space for logging and flushing unapplied entries
+ *     disk_usable_bytes                        the largest tree that would fit in place of the store
  *     write_delay_seconds                      what its disk and processor add to a write
  *     member_silent_seconds{member="3"}        time since the last response; absent if responsive
  *     member_replaced_in_seconds{member="3"}   time until replacement; absent if none is scheduled
@@ -51,6 +53,23 @@ export function paceOf({
   const ms = (name: string): number => (metrics[name] ?? Number.POSITIVE_INFINITY) * 1_000;
   return { longestWaitMs: ms(LONGEST_DISK_WAIT_METRIC), mostDelayMs: ms(DELAY_METRIC) };
 }
+
+const ROOM_METRIC = 'disk_room_bytes';
+const USABLE_METRIC = 'disk_usable_bytes';
+
+/** Empty until the disk has been measured. */
+export const spaceMetrics = (roomBytes: number | undefined, usableBytes: number | undefined): Metrics =>
+  roomBytes === undefined || usableBytes === undefined
+    ? {}
+    : { [ROOM_METRIC]: Math.floor(roomBytes), [USABLE_METRIC]: Math.floor(usableBytes) };
+
+/** A node that reports no space sets no limit. */
+export const spaceOf = ({
+  metrics,
+}: Pick<NodeStatus, 'metrics'>): Record<'roomBytes' | 'usableBytes', number> => ({
+  roomBytes: metrics[ROOM_METRIC] ?? Number.POSITIVE_INFINITY,
+  usableBytes: metrics[USABLE_METRIC] ?? Number.POSITIVE_INFINITY,
+});
 
 const memberMetricName = (name: string, id: number): string => `${name}{member="${id}"}`;
 

@@ -56,6 +56,7 @@ function createReserve(
     maxBytes: 6 * MIB,
     isInstalling: () => false,
     dataBytes: () => dataBytes,
+    unflushedBytes: () => 0,
     demand: () => ({ neededBytes: 5 * MIB, temporaryBytes: 0, hasFailedWrite: full.is, isFreeing: false }),
     warn: (message) => warnings.push(message),
     ...some,

@@ -20,6 +20,7 @@ import {
   keepsAllHistory,
   recentRevision,
 } from '../../kv/compaction.ts';
+import { lacksSpace } from '../../service/condition.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { TreeStats } from '../../storage/tree.ts';
 import { asCluster } from '../../wire/commands/as_user.ts';
@@ -42,7 +43,7 @@ interface LeaderDutiesOptions extends OverdueExpiryOptions {
   /** Returns the applied index if this node leads and has applied its whole log. */
   readonly settledIndex: () => number | undefined;
   readonly history: HistoryLimits;
-  readonly health: Pick<Health, 'policy' | 'assessment'>;
+  readonly health: Pick<Health, 'policy' | 'assessment' | 'facts'>;
   /**
    * Returns the oldest revision that a running scan or watch still needs, or Infinity if none needs one.
    * History compaction keeps that revision.
@@ -147,9 +148,26 @@ export class LeaderDuties {
       nowMs,
       lowOnSpace,
       honorsPins ? lowestPin() : Number.POSITIVE_INFINITY,
-      oldestRevisionWithinLimit(engine, stateMachine, history, nowMs, health.assessment.space),
+      oldestRevisionWithinLimit(engine, stateMachine, history, nowMs, this.#spaceForHistory()),
       (revision) => engine.history.bytesAfter(revision),
     );
+  }
+
+  /**
+   * A member that is low on space keeps the same history as this node, so it limits the history too. One that
+   * cannot even hold the live data does not, because a compaction would not help it.
+   */
+  #spaceForHistory(): Pick<SpaceAccount, 'spareBytes' | 'state'> {
+    const { engine, health } = this.#options;
+    const { space } = health.assessment;
+    const spares = health.facts.peers.flatMap(({ report }) => {
+      if (!report || (report.condition.space === 'ample' && !lacksSpace(report.condition))) return [];
+      const spareBytes = report.usableBytes - liveBytes(engine, engine.history.keptBytes);
+      return spareBytes > 0 ? spareBytes : [];
+    });
+    return spares.length === 0
+      ? space
+      : { state: 'tight', spareBytes: Math.min(space.spareBytes, ...spares) };
   }
 }
 

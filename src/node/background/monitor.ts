@@ -15,12 +15,13 @@
 import { KvError } from '../../foundation/errors.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { type Condition, conditionOf } from '../../service/condition.ts';
-import { paceOf, priorityOf } from '../../service/member_metrics.ts';
+import { paceOf, priorityOf, spaceOf } from '../../service/member_metrics.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 import type { Assessment } from '../condition/assess.ts';
 import type { PeerFacts, PeerReport } from '../condition/facts.ts';
 import { handOver } from '../condition/policy.ts';
 import { successors } from '../condition/successor.ts';
+import type { DiskBudget } from '../replication/disk_budget.ts';
 import type { Uses } from '../replication/replicator.ts';
 import { Delays } from './delays.ts';
 
@@ -138,6 +139,11 @@ export class Monitor {
     readyLoop.schedule();
   }
 
+  /** Requests the peers' status ahead of time, because writes wait for news of their disk space. */
+  pollNow(): void {
+    for (const { id } of this.#host.health.facts.peers) this.#poll(id, true);
+  }
+
   /** Call it with every tick of Raft, to measure how late timers fire. */
   tick(): void {
     this.#delays.noteTimer();
@@ -186,23 +192,27 @@ export class Monitor {
       ...(goesOn
         ? { tenureMs: health.facts.tenureMs + elapsedMs }
         : { tenureMs: 0, handOvers: 0, handOverAtMs: 0 }),
+      hasRefusedAppend: this.#host.logRoom.budget.isRefusing,
       hasRefusedSnapshot: snapshots.installer.space.shortage !== undefined,
     };
   }
 
   /**
-   * Requests a peer's status, at most once in `POLL_MS`. Peers are polled independently, so that a silent one
-   * does not delay the reports of the others.
+   * Requests a peer's status, at most once in `POLL_MS` unless it is urgent. Peers are polled independently,
+   * so that a silent one does not delay the reports of the others.
    */
-  #poll(id: NodeId): void {
-    const { clock, logger } = this.#host;
+  #poll(id: NodeId, isUrgent = false): void {
+    const { clock, logger, logRoom } = this.#host;
     const atMs = clock.monotonicMs();
     const poll = this.#polls.get(id) ?? { askedMs: Number.NEGATIVE_INFINITY, isRunning: false };
-    if (poll.isRunning || atMs - poll.askedMs < POLL_MS) return;
+    if (poll.isRunning || (!isUrgent && atMs - poll.askedMs < POLL_MS)) return;
     this.#polls.set(id, Object.assign(poll, { askedMs: atMs, isRunning: true }));
     const end = (answer: Poll['answer']) => Object.assign(poll, { answer, isRunning: false });
     this.#parts.fetchStatus(id).then(
-      (status) => end({ atMs, report: reportOf(status) }),
+      (status) => {
+        end({ atMs, report: reportOf(status, logRoom.budget) });
+        if (isUrgent) this.refresh();
+      },
       (error: unknown) => {
         end(undefined);
         if (!(error instanceof KvError)) logger.warn("failed to get a peer's status", { peer: id, error });
@@ -234,8 +244,18 @@ export class Monitor {
   }
 }
 
-function reportOf(status: NodeStatus): Omit<PeerReport, 'ageMs'> {
+function reportOf(status: NodeStatus, budget: DiskBudget): Omit<PeerReport, 'ageMs'> {
   const { uptimeMs, appliedIndex, commitIndex } = status;
   const condition = conditionOf(status);
-  return { condition, priority: priorityOf(status), uptimeMs, appliedIndex, commitIndex, ...paceOf(status) };
+  const { roomBytes, usableBytes } = spaceOf(status);
+  const space = { limitBytes: budget.limitOfPeer(appliedIndex, roomBytes), usableBytes };
+  return {
+    condition,
+    priority: priorityOf(status),
+    uptimeMs,
+    appliedIndex,
+    commitIndex,
+    ...paceOf(status),
+    ...space,
+  };
 }

@@ -34,24 +34,13 @@ import { withSalvageAdvice } from '../../foundation/salvage_advice.ts';
 import { InterruptibleSleep } from '../../foundation/sleep.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';
 import type { NodeId } from '../../raft/types.ts';
-import type { SnapshotKey } from '../../storage/snapshot/incoming_snapshot.ts';
-import {
-  encodeJson,
-  PEER_SNAPSHOT,
-  PEER_SNAPSHOT_READ,
-  PEER_STATUS,
-  type PeerOperation,
-} from '../../wire/peer_codec.ts';
+import { encodeJson, PEER_SNAPSHOT_READ, PEER_STATUS, type PeerOperation } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
 import type { Uses } from '../replication/replicator.ts';
+import { fetchSnapshot } from './snapshot_fetch.ts';
 
 const CALL_TIMEOUT_MS = 5_000;
-/**
- * How long to wait for a peer's reply to a request for a snapshot. It is short because a working peer replies
- * at once, even while it is still creating the snapshot, and because another peer can be asked instead.
- */
-const SNAPSHOT_REQUEST_TIMEOUT_MS = 1_000;
 const POLL_MS = 200;
 const RETRY_MS = 1_000;
 /**
@@ -60,31 +49,9 @@ const RETRY_MS = 1_000;
  * attempts do not keep interrupting that transfer.
  */
 const MAX_RETRY_MS = 10_000;
-const CHUNK_ATTEMPTS = 4;
 const CHUNK_BYTES = 512 * 1024;
-/**
- * How many times a node asks a peer whether the snapshot for its repair is ready, before it gives up on that
- * peer.
- */
-const MAX_POLLS = 1_500;
 
 const snapshotRequestSchema = lazy(() => z.object({ minIndex: z.number().int().min(0) }));
-/**
- * A peer's reply to a request for a snapshot. `made` describes the snapshot, and is absent while the peer is
- * still creating it.
- */
-const snapshotResponseSchema = lazy(() =>
-  z.object({
-    made: z
-      .object({
-        index: z.number().int().min(0),
-        term: z.number().int().min(0),
-        sizeBytes: z.number().int().min(0),
-      })
-      .optional()
-      .transform((made): SnapshotKey | undefined => made),
-  }),
-);
 const chunkRequestSchema = lazy(() =>
   z.object({ index: z.number().int().min(0), offset: z.number().int().min(0) }),
 );
@@ -358,54 +325,12 @@ export class Repair {
    * @param wasLeader Whether this node was the leader when the repair attempt began. A node that is elected
    * during the download aborts it, so that it can resume applying and transfer its leadership.
    */
-  async #installFrom(peer: NodeId, wasLeader: boolean): Promise<void> {
-    const made = await this.#awaitSnapshot(peer, wasLeader);
-    const { installer } = this.#replicator.snapshots;
-    if (made === undefined || installer.isActive || this.#shouldAbort(wasLeader)) return;
-    await installer.pull(made, peer, async (offset) => {
-      if (this.#shouldAbort(wasLeader))
-        throw new KvError('UNAVAILABLE', 'snapshot download aborted: this node has become the leader');
-      const body = encodeJson({ index: made.index, offset });
-      const bytes = await this.#readChunk(peer, body);
-      if (bytes.length > 0) return bytes;
-      throw new KvError(
-        'PROTOCOL',
-        `snapshot download truncated: the peer sent an empty chunk at offset ${offset}`,
-      );
+  #installFrom(peer: NodeId, wasLeader: boolean): Promise<void> {
+    return fetchSnapshot(this.#replicator, this.#options.rpc, peer, {
+      minIndex: () => this.minIndex,
+      shouldAbort: () => this.#shouldAbort(wasLeader),
+      sleep: (delayMs) => this.#sleep.start(delayMs),
     });
-  }
-
-  /**
-   * Fetches one chunk of a peer's snapshot. Retries after a lost message or connection, because giving up
-   * would restart the whole download.
-   */
-  async #readChunk(peer: NodeId, body: Uint8Array): Promise<Uint8Array> {
-    for (let attempt = 1; ; attempt++) {
-      try {
-        return await this.#options.rpc.call(peer, PEER_SNAPSHOT_READ, body, CALL_TIMEOUT_MS);
-      } catch (error) {
-        if (attempt === CHUNK_ATTEMPTS || !(error instanceof KvError && error.retryable)) throw error;
-      }
-      await this.#sleep.start(attempt * RETRY_MS);
-    }
-  }
-
-  /**
-   * Polls a peer until it has a snapshot that covers the local applied index. Returns undefined on timeout or
-   * abort.
-   */
-  async #awaitSnapshot(peer: NodeId, wasLeader: boolean): Promise<SnapshotKey | undefined> {
-    const { rpc } = this.#options;
-    for (let poll = 0; poll < MAX_POLLS && !this.#shouldAbort(wasLeader); poll++) {
-      const request = encodeJson({ minIndex: this.minIndex });
-      const { made } = parsePeerJson(
-        snapshotResponseSchema(),
-        await rpc.call(peer, PEER_SNAPSHOT, request, SNAPSHOT_REQUEST_TIMEOUT_MS),
-      );
-      if (made !== undefined) return made;
-      await this.#sleep.start(POLL_MS);
-    }
-    return undefined;
   }
 
   #shouldAbort(wasLeader: boolean): boolean {

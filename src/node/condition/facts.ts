@@ -24,6 +24,12 @@ export interface SpaceReading {
   readonly isReserveSpent: boolean;
   /** The bytes that running merges occupy and will free when they finish. */
   readonly temporaryBytes: number;
+  /**
+   * The log's applied entries that still await their flush, less the entries that are logged but not applied.
+   * Each entry after `appliedBytes`, the applier's total, then counts twice (replication/disk_budget.ts).
+   */
+  readonly unflushedBytes: number;
+  readonly appliedBytes: number;
   /** The free space that the store needs to recover from a full disk. */
   readonly neededBytes: number;
   /** Whether a log write or a flush has run out of space. */
@@ -47,6 +53,10 @@ export interface PeerReport {
    */
   readonly longestWaitMs: number;
   readonly mostDelayMs: number;
+  /** The limit that the peer's disk sets for this node's proposals (replication/disk_budget.ts). */
+  readonly limitBytes: number;
+  /** The size of the largest tree that the peer's disk could hold in place of its store. */
+  readonly usableBytes: number;
 }
 
 /**
@@ -91,6 +101,7 @@ export interface Facts {
    */
   readonly mayFreeAtMs: number;
   readonly hasRefusedWrite: boolean;
+  readonly hasRefusedAppend: boolean;
   readonly hasRefusedSnapshot: boolean;
 
   /**
@@ -143,6 +154,7 @@ export const initialFacts = (given: Given): Facts => ({
   space: undefined,
   mayFreeAtMs: 0,
   hasRefusedWrite: false,
+  hasRefusedAppend: false,
   hasRefusedSnapshot: false,
   waitMs: 0,
   blockedMs: 0,

@@ -77,6 +77,8 @@ export interface SpaceGaugeOptions {
     SpaceReading,
     'neededBytes' | 'temporaryBytes' | 'hasFailedWrite' | 'isFreeing'
   >;
+  /** Returns `SpaceReading.unflushedBytes`. */
+  readonly unflushedBytes: () => number;
   readonly health: { assessment: Assessment; policy: Policy; note(news: Partial<Facts>): void };
   readonly applier: { readonly appliedBytes: number; whenApplied(bytes: number, call: () => void): void };
   /**
@@ -167,10 +169,12 @@ export class SpaceGauge {
 
   async #measure(reserveBytes: number): Promise<SpaceReading> {
     const { disk, path, ports, applier, demand, health } = this.#options;
+    // Sample the backlog first, so that what is written during the measurement is never left out.
     const before = applier.appliedBytes;
+    const backlog = { appliedBytes: before, unflushedBytes: this.#options.unflushedBytes() };
     const freeBytes = await disk.spaceLeftBytes(path);
     const atMs = ports.clock.monotonicMs();
-    const space = { atMs, freeBytes, reserveBytes, isReserveSpent: this.#isSpent, ...demand() };
+    const space = { atMs, freeBytes, reserveBytes, isReserveSpent: this.#isSpent, ...backlog, ...demand() };
     health.note({ space });
     const after = (divisor: number): number =>
       before + Math.max(MIN_MEASURE_INTERVAL_BYTES, health.assessment.space.writableBytes / divisor);

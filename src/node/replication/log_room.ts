@@ -10,6 +10,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import type { NodeStorage } from '../directory/node_storage.ts';
+import { DiskBudget, type DiskBudgetOptions } from './disk_budget.ts';
 import type { Health } from './health.ts';
 
 /**
@@ -17,23 +18,27 @@ import type { Health } from './health.ts';
  * chance to free space. So it is longer than the log's retry interval, and longer than a node with nothing to
  * free takes to declare its disk full.
  */
-const FULL_DISK_WAIT_MS = 3_000;
+export const FULL_DISK_WAIT_MS = 3_000;
 /** An upper bound on the size of an entry excluding its commands. */
 const ENTRY_OVERHEAD_BYTES = 64 * 1024;
 
-interface LogRoomOptions extends Pick<NodeStorage, 'log' | 'engine'> {
+interface LogRoomOptions extends DiskBudgetOptions, Pick<NodeStorage, 'engine'> {
   readonly config: Config;
   readonly clock: Clock;
   readonly health: Health;
 }
 
 export class LogRoom {
+  readonly budget: DiskBudget;
+  /** The number of writes that wait for `budget` to admit them. */
+  waitingWrites = 0;
   readonly #options: LogRoomOptions;
   /** When proposals began to wait for space on a full disk. Undefined once there is space again. */
   #fullSinceMs: number | undefined;
 
   constructor(options: LogRoomOptions) {
     this.#options = options;
+    this.budget = new DiskBudget(options);
   }
 
   /** Whether the log or a flush has run out of space. */

@@ -5,20 +5,24 @@
 import { isLearnerOrJoining } from '../../raft/configuration.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import { conditionMetrics, healthOf } from '../../service/condition.ts';
-import { paceMetrics, priorityMetrics } from '../../service/member_metrics.ts';
+import { paceMetrics, priorityMetrics, spaceMetrics } from '../../service/member_metrics.ts';
 import { importMetrics } from '../../service/unfinished_import.ts';
 import type { EngineStats } from '../../storage/engine/engine_port.ts';
 import type { StoreMemory } from '../../storage/process_memory.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
+import { RESUME_SHARE } from '../condition/assess.ts';
+import type { Facts } from '../condition/facts.ts';
 import type { NodeStorage } from '../directory/node_storage.ts';
 import type { MetricsSource, NodeOptions } from '../node_options.ts';
 import type { Health } from './health.ts';
+import type { LogRoom } from './log_room.ts';
 
 interface StatusParts {
   readonly options: NodeOptions;
   readonly storage: NodeStorage;
   readonly raft: RaftCore;
   readonly health: Health;
+  readonly logRoom: LogRoom;
   readonly applier: { readonly appliedIndex: number };
   readonly startedMs: number;
   readonly metrics: readonly MetricsSource[];
@@ -27,6 +31,17 @@ interface StatusParts {
 /** The total size of the tree, the memtables and the log. */
 export function dataBytesOf({ engine, log }: NodeStorage, stats = engine.stats()): number {
   return stats.tree.sizeBytes + stats.memtableBytes + log.sizeBytes();
+}
+
+/** Returns the size of the largest tree with which the node would accept writes, if it had no other data. */
+export function usableBytesOf(
+  { engine, log }: NodeStorage,
+  { space }: Facts,
+  stats = engine.stats(),
+): number | undefined {
+  if (space === undefined) return undefined;
+  const allBytes = space.freeBytes + space.reserveBytes + stats.tree.sizeBytes + log.sizeBytes();
+  return Math.max(0, allBytes - (1 + RESUME_SHARE) * space.neededBytes);
 }
 
 export function statusOf(parts: StatusParts): NodeStatus {
@@ -58,6 +73,7 @@ export function statusOf(parts: StatusParts): NodeStatus {
       importMetrics(stateMachine.imports.running !== undefined),
       conditionMetrics(condition),
       paceMetrics(facts),
+      spaceMetrics(parts.logRoom.budget.roomBytes, usableBytesOf(storage, facts, stats)),
       priorityMetrics(facts.priority),
       options.metrics?.(),
       ...parts.metrics.map((source) => source()),

@@ -27,11 +27,11 @@ const MIB = 1024 * 1024;
 const LAST_INDEX = 10_000;
 const REPORT = {
   ...{ ageMs: 0, condition: HEALTHY, priority: 1, uptimeMs: 60_000, longestWaitMs: 0, mostDelayMs: 0 },
-  ...{ appliedIndex: LAST_INDEX, commitIndex: LAST_INDEX },
+  ...{ appliedIndex: LAST_INDEX, commitIndex: LAST_INDEX, limitBytes: 100 * MIB, usableBytes: 100 * MIB },
 };
 const READING: SpaceReading = {
   ...{ atMs: 0, freeBytes: 100 * MIB, reserveBytes: 0, temporaryBytes: 0, neededBytes: 6 * MIB },
-  ...{ isReserveSpent: false, hasFailedWrite: false, isFreeing: false },
+  ...{ isReserveSpent: false, hasFailedWrite: false, isFreeing: false, unflushedBytes: 0, appliedBytes: 0 },
 };
 
 function parse(text: string): unknown {

@@ -337,6 +337,7 @@ class Run {
       ops,
       slowdown ?? drawSlowdown(this.#random.fork('slowdown')),
       irritations ?? (slowdown === undefined ? drawIrritations(this.#random.fork('irritations')) : []),
+      (slowdown ?? irritations) === undefined && this.#random.fork('burst').chance(BURST_CHANCE),
     );
   }
 
@@ -441,6 +442,9 @@ const MIB = 1024 * KIB;
 const LONG_RUN_CHANCE = 0.3;
 /** Fraction of runs with only plain calls. */
 const PLAIN_RUN_CHANCE = 0.25;
+
+/** Fraction of runs with a bulk load that fills small disks. */
+const BURST_CHANCE = 0.2;
 
 /** Fraction of runs whose nodes communicate through a message broker. */
 const BROKER_RUN_CHANCE = 0.15;

@@ -19,6 +19,7 @@ import type { World } from '../../../../src/sim/world.ts';
 import { EVERY_CALL } from '../load/every_call.ts';
 import { OrderedWrites } from '../load/ordered_writes.ts';
 import type { Login } from '../load/permissions_load.ts';
+import { runBurst } from './burst.ts';
 import { Account, Caller } from './caller.ts';
 import type { IrritationKind, SlowdownKind } from './fault_plan.ts';
 import { type Hazards, partsOf, waitUntil } from './hazards.ts';
@@ -85,8 +86,14 @@ export class Outage {
    * @param ops The number of calls in the run's workload.
    * @param slowdown What is slow before the outage, if the cluster can spare a voter (slowdown.ts).
    * @param irritations What happens to the cluster before that (irritations.ts).
+   * @param hasBurst Whether a bulk load first fills small disks (burst.ts).
    */
-  async run(ops: number, slowdown: SlowdownKind, irritations: readonly IrritationKind[]): Promise<void> {
+  async run(
+    ops: number,
+    slowdown: SlowdownKind,
+    irritations: readonly IrritationKind[],
+    hasBurst: boolean,
+  ): Promise<void> {
     const [world, random] = [this.#world, this.#random];
     const { budget } = this.#hazards;
     // Undetected damage is a failed disk too, and may prevent a restart.
@@ -99,7 +106,12 @@ export class Outage {
     });
 
     const ids = (await world.untilLeader()).configuration!.voters;
-    const canSpareVoter = ids.length >= 3 && ids.every((id) => world.nodes.get(id)?.isUp);
+    const areAllUp = ids.every((id) => world.nodes.get(id)?.isUp);
+    const canSpareVoter = ids.length >= 3 && areAllUp;
+    if (hasBurst && areAllUp && ops >= MIN_OPS_FOR_FILLER) {
+      await runBurst(this.#hazards, this.#login);
+      await this.#restoreSettings();
+    }
     if (irritations.length > 0 && canSpareVoter) {
       await new Irritations(this.#hazards, this.#login).run(irritations, this.irritations, this.#orderCounts);
       await this.#restoreSettings();
