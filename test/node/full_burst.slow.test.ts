@@ -100,4 +100,19 @@ test('rejects a value that would fit into the log but not also into a table, and
   }
 });
 
+test('reports a timeout and no full disk when a write only waits behind writes that do not commit', async () => {
+  const disks = new Map([1, 2, 3].map((id) => [id, new MemoryDisk({ capacityBytes: 16 * MIB })]));
+  const lab = await ClusterLab.start(3, { raft: { electionTicks: 200 } }, disks);
+  try {
+    const leader = await lab.leader();
+    await leader.store.put('first', NOISE.subarray(0, MIB));
+    for (const id of disks.keys()) if (id !== leader.id) lab.sleep(id);
+    const put = (i: number) => leader.store.put(`load/${i}`, NOISE.subarray(0, MIB), { timeoutMs: 500 });
+    const codes = await Promise.all(Array.from({ length: 8 }, (_, i) => codeOf(put(i))));
+    assert.equal([...new Set(codes)], ['TIMEOUT']);
+  } finally {
+    await lab.stop();
+  }
+});
+
 test.run();

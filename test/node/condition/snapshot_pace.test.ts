@@ -42,7 +42,7 @@ function run({ data, snapshotBytes, spareBytes, diesAtS = 1_000 }: Case) {
         match,
         state: unsentBytes > 0 ? 'snapshot' : 'replicate',
       },
-      report: { ...REPORT, condition, longestWaitMs: 0, mostDelayMs: 0 },
+      report: { ...REPORT, condition, longestWaitMs: 0, mostDelayMs: 0, limitBytes: 0, usableBytes: 0 },
     };
     const logBytesAfter = (index: number): number => commit - index;
     const sizes = { sentBytes, unsentBytes, spareBytes: leftBytes };
