@@ -93,7 +93,7 @@ export class Registry {
   indexesOf(stored: StoredRecord | undefined): Indexes {
     const bytes = stored?.value ?? EMPTY_LIST;
     if (this.#parsed === undefined || compareKeys(this.#parsed.bytes, bytes) !== 0)
-      this.#parsed = { bytes: Buffer.from(bytes), indexes: this.#resolve(parseRegistry(bytes)) };
+      this.#parsed = { bytes: new Uint8Array(bytes), indexes: this.#resolve(parseRegistry(bytes)) };
     const { indexes } = this.#parsed;
     // A transaction's own write has the revision 0.
     if (stored?.modRevision !== 0) this.remembered = { modRevision: stored?.modRevision ?? 0, indexes };

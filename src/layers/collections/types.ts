@@ -61,9 +61,10 @@ export interface IndexOptions<Out> {
    * one compound value. For example, `(u) => [[u.tenant, u.email]]` gives one value.
    * To change it, give the index a new name, or run `check({ repair: true })` once the older release has
    * stopped. The function is compared with all records when its source text is new, also after a minifier,
-   * and puts and finds wait for that. Otherwise `ready()` compares up to 32 records. If an entry is missing,
-   * `ready()`, puts and finds fail with INVALID_ARGUMENT and the reason `changedIndex`. A record of another
-   * release on which it throws is left out, with a KVORUM_UNINDEXED_RECORD warning.
+   * and puts and finds wait for that. Otherwise `ready()` compares up to 32 records. A few records that were
+   * edited past the index are repaired. If the function has changed, `ready()`, puts and finds fail with
+   * INVALID_ARGUMENT and the reason `changedIndex`. A record of another release on which it throws, or that
+   * an edit has made a duplicate, is left out, with a KVORUM_UNINDEXED_RECORD warning.
    */
   readonly by?:
     | ((value: Out) => Indexed | readonly (Indexed | readonly Indexed[])[] | ReadonlySet<Indexed>)
@@ -314,8 +315,9 @@ export interface Collection<
    * resumes after a crash. It keeps expiries, and several processes share the work.
    * The schema runs as in `update`, but unknown fields are removed. The call fails instead if the schema may
    * know them: if it has a fallback or, without `stored`, if it transforms, is lazy, or comes from neither
-   * zod nor Valibot. Then omit those fields in `change`. A transform that turns a stored value into null or
-   * undefined counts as a fallback, unless it has no parameter.
+   * zod nor Valibot. It also fails if `stored` lacks a field that `put` may store. Then omit those fields in
+   * `change`. A transform that turns a stored value into null or undefined counts as a fallback, unless it
+   * has no parameter.
    * @throws KvError SCHEMA_VIOLATION, UNIQUE_VIOLATION, or what `change` throws; earlier batches remain
    */
   migrate<Old = Out>(
