@@ -1,6 +1,6 @@
 /** Tests the arguments that programs compute: amounts, fractional TTLs, null positions, iterables. */
 import * as assert from 'uvu/assert';
-import { jsonCodec, open } from '../../src/index.ts';
+import { jsonCodec, open, type Transaction } from '../../src/index.ts';
 import { KvorumSessionStore } from '../../src/layers/adapters/session.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { rateLimit } from '../../src/layers/limiter.ts';
@@ -124,18 +124,37 @@ test('takes each item as it is yielded when a generator reuses its buffer', asyn
   assert.equal((await store.getMany(reused())).map(String), ['a', 'b']);
 });
 
-test('fails instead of dropping writes when a repeated transaction gets a used iterator', async () => {
-  await using store = await openJson();
-  const puts = [{ type: 'put', key: 'a', value: 1 } as const].values();
-  let attempts = 0;
-  const repeated = store.transaction(async (tx) => {
-    await tx.get('contended');
-    if (attempts++ === 0) await store.put('contended', 1);
-    tx.batch(puts);
+const USES_OF_ITERATOR: Record<
+  string,
+  (store: Awaited<ReturnType<typeof openJson>>) => (tx: never) => unknown
+> = {
+  batch() {
+    const puts = [{ type: 'put', key: 'a', value: 1 } as const].values();
+    return (tx: Transaction<unknown, unknown>) => tx.batch(puts);
+  },
+  putMany(store) {
+    const records = [{ id: 1, value: {} }].values();
+    return (tx) => collection(store, 'users').in(tx).putMany(records);
+  },
+  deleteMany(store) {
+    const ids = [1].values();
+    return (tx) => collection(store, 'users').in(tx).deleteMany(ids);
+  },
+};
+
+for (const [name, prepare] of Object.entries(USES_OF_ITERATOR))
+  test(`fails instead of dropping the writes of ${name} when a repeated transaction gets a used iterator`, async () => {
+    await using store = await openJson();
+    const write = prepare(store);
+    let attempts = 0;
+    const repeated = store.transaction(async (tx) => {
+      await tx.get('contended');
+      if (attempts++ === 0) await store.put('contended', 1);
+      await write(tx as never);
+    });
+    assert.match((await rejects(repeated, 'INVALID_ARGUMENT')).message, 'used');
+    assert.is(attempts, 2);
   });
-  assert.match((await rejects(repeated, 'INVALID_ARGUMENT')).message, 'used');
-  assert.is(attempts, 2);
-});
 
 test('stops an endless list of operations or jobs at the limit', async () => {
   await using store = await openJson();

@@ -21,6 +21,11 @@ export function checkList(list: unknown, call: string, items: string): void {
     list instanceof Map
   )
     throw invalidArgument(`${call} takes an array or another iterable of ${items}`);
+  refuseUsedIterator(list, call);
+}
+
+/** @throws KvError INVALID_ARGUMENT if an earlier call got this iterator */
+export function refuseUsedIterator(list: object, call: string): void {
   if (typeof propertyOf(list, 'next') !== 'function') return;
   if (usedIterators.has(list))
     throw invalidArgument(
