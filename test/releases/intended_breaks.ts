@@ -8,4 +8,10 @@ export interface IntendedBreak {
   readonly steps: readonly (readonly [page: string, before: string, after: string])[];
 }
 
-export const INTENDED_BREAKS: readonly IntendedBreak[] = [];
+export const INTENDED_BREAKS: readonly IntendedBreak[] = [
+  {
+    // The tests move this address to loopback, so they show only that the example runs after the step.
+    reason: 'a first node beyond loopback creates a store only with --new',
+    steps: [['docs/operations/security.md', './one --certs-dir', './one --new --certs-dir']],
+  },
+];
