@@ -1,6 +1,6 @@
 /**
- * Encodes a node's priority, disk waits and disk space, and the leader's view of member health, in the `metrics` of the
- * node status. Nodes and clients of every release pass these through unchanged.
+ * Encodes a node's priority, disk waits and disk space, and the leader's view of member health, in the
+ * `metrics` of the node status. Nodes and clients of every release pass these through unchanged.
  *
  *     leader_priority                          the node's own `membership.priority`
  *     disk_wait_seconds                        how long the node has been waiting for its disk

@@ -34,8 +34,10 @@ test('accepts only deletes while a majority of disks is full, even when the lead
     for (let i = 0; i < 100; i++) await putWithRetry(lab, `key-${i}`, VALUE);
     const others = [...lab.disks].filter(([id]) => id !== leader.id).map(([, disk]) => disk);
     for (const disk of others) limitFreeSpace(disk, 2 * MIB);
+    // New keys, because the leader keeps the history of overwrites within the followers' space.
+    let count = 0;
     await until(
-      async () => (await codeOf(leader.store.put('more', VALUE))) === 'NO_SPACE',
+      async () => (await codeOf(leader.store.put(`more-${count++}`, VALUE))) === 'NO_SPACE',
       'puts to be refused',
     );
     await until(async () => (await codeOf(leader.store.delete('key-1'))) === 'fine', 'a delete to be taken');

@@ -1,4 +1,4 @@
-/** Tests that a cluster recovers by itself from a bulk load with more writes in flight than its disks hold. */
+/** Tests that a cluster recovers from a bulk load with more writes in flight than its disks hold. */
 import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';

@@ -80,7 +80,7 @@ export class DiskBudget {
     return this.isShort && this.#shortage.lastMs - this.#shortage.sinceMs >= REFUSING_MS;
   }
 
-  /** Whether the leader may propose a write of `bytes`, after `aheadBytes` of writes that are not proposed. */
+  /** Whether the leader may propose a write of `bytes`, after `aheadBytes` of writes that still wait. */
   admits(bytes: number, aheadBytes: number): boolean {
     const { health, applier, proposals } = this.#options;
     if (health.facts !== this.#facts) this.#updateLimit(health.facts);
