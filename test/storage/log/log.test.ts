@@ -410,7 +410,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 2, arbitrary: fc.record({ type: fc.constant('reopen' as const), clean: fc.boolean() }) },
 );
 
-/** Remembers the segments that are recycled files, whose stale records look like a torn tail after a crash. */
+/** Remembers the recycled segments, whose stale records look like a torn tail after a crash. */
 class RecyclingDisk extends MemoryDisk {
   readonly recycled = new Set<string>();
 
