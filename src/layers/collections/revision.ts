@@ -104,6 +104,10 @@ export function revised(revision: Revision): SchemaResult<unknown> {
     UNPLACED,
   );
   refuse(edited, EDITED);
+  refuse(
+    effects.stripped.filter((part) => !kept.has(part) && revision.mayBePut(part) && !revision.isNamed(part)),
+    UNLISTED,
+  );
   if (issues.length > 0) return { issues };
   return { value: unknown.length > 0 ? withParts(output, unknown) : output };
 }
