@@ -42,7 +42,8 @@ async function useGroups(store) {
     },
     { concurrency: 2 },
   );
-  assert.equal((await hooks.wait('closed', { timeoutMs: 30_000 })).result, 2);
+  const ended = await hooks.wait('closed', { timeoutMs: 30_000 });
+  assert.equal(ended.state === 'done' && ended.result, 2);
   assert.deepEqual([seen, (await hooks.getDone('opened')).result], [['opened', 'closed'], 1]);
   await worker.close();
 }
