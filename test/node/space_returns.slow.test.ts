@@ -2,6 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
+import { MIN_RESERVE_BYTES } from '../../src/node/directory/space_gauge.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { firstSeed } from '../support/budget.ts';
 import { codeOf } from '../support/outcomes.ts';
@@ -120,7 +121,8 @@ for (const bytes of [400, 20 * KIB])
 async function checkReclaim(lab: SpaceLab) {
   const result = await lab.store.maintenance.reclaim();
   assert.ok(result.complete, JSON.stringify(result.members));
-  const usedBytes = lab.disk.usedBytes();
+  // The factor covers a reserve of an eighth of the data, but not its minimum in a store below 4 MiB.
+  const usedBytes = lab.disk.usedBytes() - Math.max(0, MIN_RESERVE_BYTES - lab.liveBytes / 8);
   assert.ok(usedBytes <= 1.2 * lab.liveBytes + 128 * KIB, `${usedBytes} bytes for ${lab.liveBytes}`);
   const live = [...lab.live].flatMap(([key, { value }]) => `${key}${value}`.match(MARK) ?? []);
   const found = await marksIn(lab, 'node');
