@@ -27,28 +27,43 @@ async function statusesOf(admin: Pick<AdminClient, 'clusterStatus'>): Promise<No
   const first = await admin.clusterStatus();
   if (hasLeader(first)) return first;
   const others = await Promise.all([1, 2].map(() => undefinedIfRetryable(() => admin.clusterStatus())));
-  const byId = new Map(
-    [first, ...others].flatMap((view = []) => view.map((node) => [node.id, node] as const)),
-  );
+  return newestOf([first, ...others]);
+}
+
+/** Takes each node's status from the last view that has it. */
+function newestOf(views: readonly (readonly NodeStatus[] | undefined)[]): NodeStatus[] {
+  const byId = new Map(views.flatMap((view = []) => view.map((node) => [node.id, node] as const)));
   return [...byId.values()].sort((a, b) => a.id - b.id);
 }
 
-const votersBehind = (nodes: readonly NodeStatus[], index: number): NodeStatus[] =>
-  nodes.filter(({ role, appliedIndex }) => role !== 'learner' && appliedIndex < index);
-
-/** Returns the statuses once every voter has applied `index`, or the last ones after `CATCH_UP_MS`. */
+/** Polls until every voter has applied `index`, for at most `CATCH_UP_MS`. One that lags may answer rarely. */
 async function afterCatchUp(
   admin: Pick<AdminClient, 'clusterStatus'>,
   first: NodeStatus[],
+  members: readonly MemberInfo[],
   index: number,
 ): Promise<NodeStatus[]> {
   const endMs = performance.now() + CATCH_UP_MS;
   let nodes = first;
-  while (hasLeader(nodes) && votersBehind(nodes, index).length > 0 && performance.now() < endMs) {
+  while (laggingVoters(nodes, members, index).length > 0 && performance.now() < endMs) {
     await sleep(POLL_MS);
-    nodes = await statusesOf(admin);
+    nodes = newestOf([nodes, await undefinedIfRetryable(() => admin.clusterStatus())]);
   }
   return nodes;
+}
+
+/** Describes the voters that have not applied `index`. */
+function laggingVoters(
+  nodes: readonly NodeStatus[],
+  members: readonly MemberInfo[],
+  index: number,
+): string[] {
+  return members.flatMap(({ id, role }) => {
+    if (role === 'learner') return [];
+    const applied = nodes.find((node) => node.id === id)?.appliedIndex;
+    if (applied === undefined) return `voter ${id} is missing`;
+    return applied < index ? `voter ${id} is behind: it has applied index ${applied} of ${index}` : [];
+  });
 }
 
 export function addClusterCommands(program: Command): void {
@@ -71,13 +86,13 @@ export function addClusterCommands(program: Command): void {
       withAdmin(globals(), async (admin) => {
         const { json } = globals();
         const first = await statusesOf(admin);
+        const isLed = hasLeader(first);
         const index = Math.max(...first.map(({ commitIndex }) => commitIndex));
-        const nodes = check ? await afterCatchUp(admin, first, index) : first;
-        const isLed = hasLeader(nodes);
-        if (!json) print(statusTable(nodes));
         // Only a leader has the member list.
         const list =
           isLed && (check || !json) ? await undefinedIfRetryable(() => admin.members()) : undefined;
+        const nodes = check && list ? await afterCatchUp(admin, first, list.members, index) : first;
+        if (!json) print(statusTable(nodes));
         const problems = !isLed
           ? [noLeaderText(nodes)]
           : check
@@ -201,12 +216,7 @@ function problemsOf(
   members: readonly MemberInfo[] | undefined,
   index: number,
 ): string[] {
-  const missing = members
-    ?.filter(({ id, role }) => role !== 'learner' && !nodes.some((node) => node.id === id))
-    .map(({ id }) => `voter ${id} is missing`) ?? ['the leader does not list the members'];
-  const behind = votersBehind(nodes, index).map(
-    ({ id, appliedIndex }) => `voter ${id} is behind: it has applied index ${appliedIndex} of ${index}`,
-  );
+  const lagging = members ? laggingVoters(nodes, members, index) : ['the leader does not list the members'];
   const troubles = nodes.flatMap((node) => {
     const condition = conditionOf(node);
     const parts = PARTS.filter((part) => condition[part] !== HEALTHY[part]).map(
@@ -215,7 +225,7 @@ function problemsOf(
     if (node.leader === 0) parts.push('it follows no leader');
     return parts.length === 0 ? [] : `node ${node.id} has a trouble: ${parts.join(', ')}`;
   });
-  return [...missing, ...behind, ...troubles, ...notesOf(nodes)];
+  return [...lagging, ...troubles, ...notesOf(nodes)];
 }
 
 function statusJson(node: NodeStatus, nodes: readonly NodeStatus[]): Record<string, unknown> {
