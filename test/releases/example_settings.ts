@@ -2,7 +2,7 @@
 import type { PageSetting } from '../system/docs/page_shell.ts';
 
 /** The number of blocks that must run. */
-export const RUNNABLE = { programs: 0, commands: 0 };
+export const RUNNABLE = { programs: 98, commands: 63 };
 
 const SCRIPTS = "runs the repository's own test and benchmark scripts, which are not part of the package";
 const KUBERNETES = 'needs a Kubernetes cluster';
