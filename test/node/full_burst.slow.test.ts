@@ -83,11 +83,34 @@ const BURSTS: Record<string, Burst> = {
   'only the leader has a large disk': { diskMiB: [512, 16, 16] },
   'only the leader has a small disk': { diskMiB: [16, 512, 512] },
   'one follower has a small disk': { diskMiB: [512, 512, 16] },
+  'one follower has a somewhat larger disk': { diskMiB: [16, 16, 22] },
   'the leader is killed while the disks are full': { diskMiB: [16, 16, 16], crashes: 'leader' },
   'all nodes restart while the disks are full': { diskMiB: [16, 16, 16], crashes: 'all' },
 };
 for (const [when, burst] of Object.entries(BURSTS))
   test(`deletes a bulk load and frees every disk when ${when}`, () => recoversFrom(burst));
+
+test('frees a nearly full disk within seconds when an unread snapshot pins the deleted tables', async () => {
+  const disk = new MemoryDisk({ capacityBytes: 32 * MIB });
+  const lab = await ClusterLab.start(1, {}, new Map([[1, disk]]));
+  try {
+    const { store, node } = lab.node(1);
+    const { snapshots, health: own } = node.parts.replication;
+    for (let n = 0; own.condition.space === 'ample'; n++) {
+      await store.put(`load/${n}`, NOISE.subarray(0, MIB / 2));
+      await sleep(1_100);
+    }
+    snapshots.createInBackground();
+    await until(() => snapshots.latest() !== undefined, 'the snapshot');
+    const usedBytes = disk.usedBytes();
+    await store.maintenance.compact((await store.deleteRange({ prefix: 'load/' })).revision, {
+      physical: true,
+    });
+    await until(() => disk.usedBytes() < usedBytes / 2, 'the space', 8_000);
+  } finally {
+    await lab.stop();
+  }
+});
 
 test('rejects a value that would fit into the log but not also into a table, and accepts a smaller one', async () => {
   const lab = await ClusterLab.start(1, {}, new Map([[1, new MemoryDisk({ capacityBytes: 12 * MIB })]]));

@@ -51,6 +51,8 @@ export class Snapshots implements SnapshotSource {
    */
   #snapshots: OutgoingSnapshot[] = [];
   readonly #metas = new WeakMap<OutgoingSnapshot, SnapshotMeta>();
+  /** The size of the tree when each snapshot pinned it. */
+  readonly #treeBytes = new WeakMap<OutgoingSnapshot, number>();
   #creating: Promise<OutgoingSnapshot> | undefined;
 
   constructor(host: SnapshotHost) {
@@ -146,8 +148,12 @@ export class Snapshots implements SnapshotSource {
   sweep(elapsedMs: number, isLowOnSpace: boolean): void {
     this.installer.sweep(elapsedMs);
     if (isLowOnSpace) this.freeSpace();
-    for (const one of this.#snapshots)
-      one.sweep(elapsedMs, one.applied.index < this.#host.applier.appliedIndex);
+    const { applier, engine } = this.#host;
+    for (const one of this.#snapshots) {
+      one.sweep(elapsedMs, one.applied.index < applier.appliedIndex);
+      // After a large delete it pins most of the disk, and its receiver would get a much smaller one instead.
+      if (one.isUnread && 2 * engine.stats().tree.sizeBytes < this.#treeBytes.get(one)!) one.drop();
+    }
     this.#snapshots = this.#snapshots.filter(({ isDropped }) => !isDropped);
   }
 
@@ -244,6 +250,7 @@ export class Snapshots implements SnapshotSource {
       this.#claimMemory,
     );
     this.#snapshots = [...this.#snapshots.filter(({ isDropped }) => !isDropped), snapshot];
+    this.#treeBytes.set(snapshot, engine.stats().tree.sizeBytes);
     await snapshot.measure();
     // Drop the oldest snapshot if there are more than `MAX_SNAPSHOTS`. A RocksDB snapshot accepts only a
     // limited number of readers, so further readers need a new one. A snapshot at that limit is neither
