@@ -4,9 +4,9 @@
  */
 
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/foundation/errors.ts';
 import { followersNeedAfter } from '../../src/node/background/housekeeping.ts';
 import type { Facts } from '../../src/node/condition/facts.ts';
+import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { useVirtualTime } from '../support/virtual_time.ts';
 import { until } from '../support/waiting.ts';
@@ -54,17 +54,16 @@ test('keeps the Raft log short by flushing regularly when the store only grows',
 test('retries a flush when disk space becomes free, even without new writes', async () => {
   const lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), SPEEDUP);
   try {
-    const { store } = await lab.leader();
+    const { store, node } = await lab.leader();
     const disk = lab.disks.get(1)!;
-    // Leave enough space for the log, but not for a table as well.
-    disk.capacityBytes = 1.7 * MIB;
-    let refused: KvError | undefined;
-    for (let i = 0; i < 400 && refused === undefined; i++) {
-      await store.put(`k/${i}`, 'v'.repeat(30 * KIB)).catch((error: KvError) => {
-        refused = error;
-      });
-    }
-    assert.is(refused?.code, 'NO_SPACE');
+    const put = (i: number) => store.put(`k/${i}`, 'v'.repeat(30 * KIB));
+    // These writes make a checkpoint due. Then another program takes the space that its table needs.
+    await Promise.all(Array.from({ length: 40 }, (_, i) => put(i)));
+    disk.capacityBytes = disk.usedBytes();
+    await until(() => node.parts.storage.engine.noSpace, 'the flush to fail');
+    let code = 'fine';
+    for (let i = 40; i < 400 && code === 'fine'; i++) code = await codeOf(put(i));
+    assert.is(code, 'NO_SPACE');
     const firstSegment = async (): Promise<string> => (await disk.list('node-1/log'))[0]!;
     const before = await firstSegment();
     disk.capacityBytes = Number.POSITIVE_INFINITY;

@@ -123,7 +123,9 @@ export const BODY_SITES: readonly Site[] = [
   }),
   operation('txn', INCREMENT, { key: pair(INCREMENT, { key: 'z' }), ...keeping(INCREMENT) }),
   operation('txn', typed('delete', { key: 'a' })),
-  operation('txn', typed('deleteRange', BOUNDED.base)),
+  operation('txn', typed('deleteRange', { ...BOUNDED.base, prefix: '' }), {
+    key: pair(typed('deleteRange', { key: 'a' }), { key: 'z' }),
+  }),
   operation('txn', typed('get', { key: 'z' })),
   operation('txn', typed('range', {}), withType('range', TOTALS)),
   operation('txn', typed('touch', { key: 'a', ttlMs: 0 })),
