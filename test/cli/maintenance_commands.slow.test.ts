@@ -59,8 +59,8 @@ test('the CLI compacts history up to a revision, and compacted revisions become 
 
 test('the CLI shows the upgrade status and finalizes the upgrade', async () => {
   const before = await run(0, 'upgrade', 'status');
-  assert.match(before.stdout, /^node +peers +release +knows *\n1 +\S+ +\d+\.\d+\.\d+ +6/);
-  assert.match(before.stdout, 'active feature level: 5');
+  assert.match(before.stdout, /^node +peers +release +knows *\n1 +\S+ +\d+\.\d+\.\d+ +7/);
+  assert.match(before.stdout, 'active feature level: 6');
   assert.is(before.stderr, 'nothing to wait for\n');
   const finished = JSON.parse((await run(0, 'upgrade', 'finish', '--json')).stdout);
   assert.equal([finished.level, finished.waitingFor, finished.members.length], [finished.knownLevel, '', 3]);

@@ -36,7 +36,7 @@ function newestOf(views: readonly (readonly NodeStatus[] | undefined)[]): NodeSt
   return [...byId.values()].sort((a, b) => a.id - b.id);
 }
 
-/** Polls until every voter has applied `index`, for at most `CATCH_UP_MS`. One that lags may answer rarely. */
+/** Polls until every voter has applied `index`, for at most `CATCH_UP_MS`. */
 async function afterCatchUp(
   admin: Pick<AdminClient, 'clusterStatus'>,
   first: NodeStatus[],
