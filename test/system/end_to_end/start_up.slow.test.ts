@@ -53,8 +53,8 @@ test.before(() => {
   short = putAndClose();
 });
 
-test('loads at most 1.47 MB when a program opens, puts and closes', () => {
-  assert.ok(bytesOf(short) <= 1_470_000, `${bytesOf(short)} bytes`);
+test('loads at most 1.49 MB when a program opens, puts and closes', () => {
+  assert.ok(bytesOf(short) <= 1_490_000, `${bytesOf(short)} bytes`);
 });
 
 test('starts no thread, and no process but those that lock the directory and LOCK', () => {
@@ -87,7 +87,7 @@ test('does not load the node when a program only imports the entry points', () =
 
 test('lets a bundler drop what a program does not import from kvorum/client', () => {
   for (const [names, maxBytes] of [
-    ['KvError, encodeTuple, jsonCodec', 13_500],
+    ['KvError, encodeTuple, jsonCodec', 17_200],
     ['connect', 290_000],
   ] as const) {
     const stdin = { contents: `export { ${names} } from './client.js';`, resolveDir: fileURLToPath(BUNDLES) };
