@@ -149,9 +149,16 @@ export class LossyReplay implements Replay {
           [...operation.success, ...operation.failure].some((inner) => this.#isUndecided(inner))
         );
       case 'put': {
-        const { key, appendRevision, ignoreValue, ignoreLease, keepTtl = false } = operation;
+        const {
+          key,
+          appendRevision,
+          ignoreValue,
+          ignoreLease,
+          keepTtl = false,
+          ifMissing = false,
+        } = operation;
         if (appendRevision) return Number.isFinite(this.#exactRevision);
-        return (ignoreValue || ignoreLease || keepTtl) && isUnknown(key);
+        return (ignoreValue || ignoreLease || keepTtl || ifMissing) && isUnknown(key);
       }
       case 'increment':
         return isUnknown(operation.key) || isLost(header(operation.key));
