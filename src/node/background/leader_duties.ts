@@ -78,6 +78,7 @@ export class LeaderDuties {
     if (this.#options.stateMachine.alarms.has('corrupt')) return;
     void this.#leases.run(term);
     void this.keyExpiry.run();
+    void this.#options.logs.run();
     void this.#catchUpClock();
     void this.compactHistory();
   }
@@ -107,12 +108,14 @@ export class LeaderDuties {
    */
   async beginExpiry(term: number): Promise<void> {
     await Promise.all([this.keyExpiry.expireFirstBatch(), this.#leases.run(term)]);
+    await this.#options.logs.afterCommand();
     await this.#catchUpClock();
   }
 
   /** REQUIRES: this node is leader in `term`. */
   async expireAllDue(term: number): Promise<void> {
     await Promise.all([this.#leases.expireAllDue(term), this.keyExpiry.expireAllDue()]);
+    await this.#options.logs.run();
   }
 
   /**
@@ -123,7 +126,7 @@ export class LeaderDuties {
     const { clock, storeClock, stateMachine, settledIndex } = this.#options;
     if (!storeClock.canCatchUp || clock.monotonicMs() < this.#catchUpAtMs) return;
     const index = settledIndex();
-    if (index === undefined || stateMachine.leases.size > 0) return;
+    if (index === undefined || stateMachine.leases.size > 0 || this.#options.logs.hasWork) return;
     this.#catchUpAtMs = clock.monotonicMs() + CATCH_UP_PAUSE_MS;
     const hasTtl = await this.keyExpiry.hasDue(Number.MAX_SAFE_INTEGER);
     if (!hasTtl && settledIndex() === index && storeClock.canCatchUp) storeClock.catchUp();

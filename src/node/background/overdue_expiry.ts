@@ -71,6 +71,7 @@ export class OverdueExpiry implements ExpiryBacklog {
     const copies = keys.map((key) => new Uint8Array(key));
     await this.#round?.leases;
     await this.#keys.expireIfDue(copies);
+    for (const key of copies) await this.#options.logs.trimAt(key);
   }
 
   expireSeen(seen: SeenKeys): Promise<void> | undefined {
@@ -82,11 +83,15 @@ export class OverdueExpiry implements ExpiryBacklog {
    * leases are being deleted, because any key may belong to an expired lease.
    */
   hasDue(nowMs: number, range: KeyRange): MaybePromise<boolean> {
-    return (this.backlog !== undefined && this.#round !== undefined) || this.#keys.hasDue(nowMs, range);
+    if (this.backlog !== undefined && this.#round !== undefined) return true;
+    return this.#options.logs.isBehindAt(range.start, nowMs) || this.#keys.hasDue(nowMs, range);
   }
 
-  async expireAllDue(): Promise<void> {
+  /** @param readKey Where the read that waits begins. Of the logs, only the one that has this key is trimmed. */
+  async expireAllDue(readKey: Uint8Array): Promise<void> {
+    const key = new Uint8Array(readKey);
     await Promise.all([this.#round?.leases, this.#keys.expireAllDue()]);
+    await this.#options.logs.trimAt(key);
   }
 
   /**
