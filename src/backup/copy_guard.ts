@@ -5,13 +5,17 @@
  * Invariants:
  * - No copied key names a revision that the store has yet to reach. Later jobs and entries would sort before
  *   it, and a consumer would pass over them.
+ * - Entries without a TTL are copied only to a store whose leader trims logs.
  */
+import { internalsOf } from '../client/internals.ts';
 import { keyText, storedPrefixOf } from '../client/requests/key_range.ts';
 import type { Key, Store, Value } from '../client/types/store_types.ts';
-import { invalidArgument } from '../foundation/errors.ts';
+import { invalidArgument, KvError } from '../foundation/errors.ts';
 import { fieldsOf } from '../foundation/is_object.ts';
 import { tryParseJson } from '../foundation/stored_json.ts';
 import { STRING_BREAK, STRING_TAG } from '../foundation/tuple_layout.ts';
+import { LogLevel } from '../layers/log/level.ts';
+import { alarm, LOG_ALARM } from '../wire/log/log_keys.ts';
 import { textIn } from '../wire/queue/job_keys.ts';
 
 const NAME = '[^\\0]+';
@@ -23,6 +27,7 @@ const endingIn = (...parts: string[]): RegExp => new RegExp(`${STRING_TAG}${part
 const LINE = endingIn('queue', NAME, 'line', NAME, REVISION, NAME, NAME);
 const ENTRY = endingIn('log', NAME, 'entry', REVISION, NAME);
 const CONSUMER = endingIn('log', NAME, 'consumer', NAME);
+const HEAD = endingIn('log', NAME, 'head');
 const LOCK = endingIn('log', NAME, 'lock', NAME);
 
 /** Returns the key as Latin-1 text, or nothing unless it may end in a string part. */
@@ -31,12 +36,13 @@ const tupleText = (key: Key): string =>
 
 export const isConsumerLock = (key: Key): boolean => LOCK.test(tupleText(key));
 
-/** Returns the revision that a key or a consumer's position names, or 0. */
-function revisionNamedBy(key: Key, value: Value): number {
-  const text = tupleText(key);
-  if (text === '') return 0;
-  if (!CONSUMER.test(text)) return Number((LINE.exec(text) ?? ENTRY.exec(text))?.[1] ?? 0);
-  const position = textIn(fieldsOf(tryParseJson(Buffer.from(value)))['position']);
+export const isLogAlarm = (key: Key): boolean => LOG_ALARM.test(tupleText(key));
+
+/** Returns the revision that a key names, or the position in a consumer's or a log's record, or 0. */
+function revisionNamedBy(text: string, value: Value): number {
+  const field = CONSUMER.test(text) ? 'position' : HEAD.test(text) ? 'gone' : undefined;
+  if (field === undefined) return Number((LINE.exec(text) ?? ENTRY.exec(text))?.[1] ?? 0);
+  const position = textIn(fieldsOf(tryParseJson(Buffer.from(value)))[field]);
   return Number.parseInt(position ?? '', 10) || 0;
 }
 
@@ -48,15 +54,28 @@ export class CopyGuard {
     this.#store = store;
   }
 
-  /** @throws KvError INVALID_ARGUMENT, with the remedy */
+  /** @throws KvError INVALID_ARGUMENT, UNSUPPORTED, with the remedy */
   async check(records: Iterable<{ readonly key: Key; readonly value: Value }>): Promise<void> {
     for (const { key, value } of records) {
-      const revision = revisionNamedBy(key, value);
+      const text = tupleText(key);
+      if (text === '') continue;
+      if (HEAD.test(text) || LOG_ALARM.test(text)) await this.#requireTrimming(key);
+      const revision = revisionNamedBy(text, value);
       if (revision > this.#revision) this.#revision = (await this.#store.txn({ then: [] })).revision;
       if (revision > this.#revision)
         throw invalidArgument(
           `key ${keyText(storedPrefixOf(key))} holds revision ${revision}, but this store is at ${this.#revision}, so new jobs or entries would sort before it: copy this store with "kvorum snapshot save FILE" and "kvorum restore FILE --data DIR --bump-revision N", where N is at least the revision of the source, and use the copy`,
         );
     }
+  }
+
+  async #requireTrimming(key: Key): Promise<void> {
+    const { core, limits } = internalsOf(this.#store);
+    const level = LogLevel.of(core);
+    if (level.trims || (await level.ask(alarm(storedPrefixOf(key, limits), 1)))) return;
+    throw new KvError(
+      'UNSUPPORTED',
+      `the log of key ${keyText(storedPrefixOf(key))} needs feature level 7, or its entries would never end: upgrade every member, run "kvorum upgrade finish", and repeat this`,
+    );
   }
 }

@@ -14,6 +14,7 @@
  * - Keys outside the prefix are not touched.
  * - Running an interrupted restore again completes it.
  * - The keys of a job are written together, so a worker never sees a part of it.
+ * - A log gets its alarms back with its other keys, and no entry that its head counts as ended.
  * - The keys of a collection go through its rules, which may refuse a record.
  * - Both sides are streamed in key order, one page at a time. Only the keys being compared are retained, and
  *   those of a queue's jobs until their payloads come.
@@ -31,6 +32,8 @@ import { collectionKeyOf } from '../layers/collections/keys.ts';
 import { type Item, Loader } from '../layers/collections/loader.ts';
 import { jobKeyOf, STATE_SECTIONS } from '../wire/queue/job_keys.ts';
 import { CopyGuard, isConsumerLock } from './copy_guard.ts';
+import type { ChangeKind, KeyChange, PastEntry } from './key_change.ts';
+import { LogChanges } from './log_changes.ts';
 
 const MAX_OPERATIONS = 100;
 const MAX_BYTES = 512 * 1024;
@@ -131,8 +134,13 @@ function findChanges({
 }: PrefixRestoreOptions): AsyncGenerator<KeyChange, void, undefined> {
   const leases = new Map<bigint, boolean>();
   const guard = new CopyGuard(store);
+  const logs = new LogChanges(store, (kind) => shouldRevert(kind, mode));
   return changesOf({
-    check: ({ kind, past }) => (past && shouldRevert(kind, mode) ? guard.check([past]) : undefined),
+    async checked(found) {
+      const change = await logs.corrected(found);
+      if (change.past && shouldRevert(change.kind, mode)) await guard.check([change.past]);
+      return change;
+    },
     past: past(),
     present: store.scan({ prefix }),
     nowMs: () => clock.wallMs(),
@@ -288,8 +296,6 @@ function undoOperation(change: KeyChange, nowMs: number): TxnOperation {
 /** A restored TTL ends later than the original by the latency of its write. */
 const EXPIRY_TOLERANCE_MS = 1_000;
 
-export type PastEntry = Pick<KeyEntry, 'key' | 'value' | 'lease' | 'expiresAtMs'>;
-
 /**
  * Which changes a restore reverts:
  * - `missing`: restores only deleted keys.
@@ -298,28 +304,6 @@ export type PastEntry = Pick<KeyEntry, 'key' | 'value' | 'lease' | 'expiresAtMs'
  */
 export type RestoreMode = 'missing' | 'replace' | 'exact';
 
-export type ChangeKind =
-  /** The key was deleted after the restore point. */
-  | 'missing'
-  /** The key now has a different value, TTL or lease. */
-  | 'changed'
-  /** The key did not exist at the restore point. */
-  | 'added'
-  /** The key is gone, and its TTL or lease has ended anyway. */
-  | 'ended'
-  /** The key was rewritten, and its old TTL or lease has ended. */
-  | 'outlived'
-  /** The key belongs to a lock, also a log consumer's, or to an election. Only its contender may write it. */
-  | 'contender'
-  | 'same';
-
-interface KeyChange {
-  readonly kind: ChangeKind;
-  readonly key: Uint8Array;
-  readonly past: PastEntry | undefined;
-  readonly present: KeyEntry | undefined;
-}
-
 interface ChangesOptions {
   readonly past: AsyncIterable<PastEntry>;
   readonly present: AsyncIterable<KeyEntry>;
@@ -327,8 +311,8 @@ interface ChangesOptions {
   readonly nowMs: () => number;
   /** Returns whether a lease still exists. */
   readonly hasLease: (id: bigint) => Promise<boolean>;
-  /** Rejects if the store cannot take the change back. */
-  readonly check: (change: KeyChange) => Promise<void> | undefined;
+  /** Applies the rules of logs, and rejects if the store cannot take the change back. */
+  readonly checked: (change: KeyChange) => Promise<KeyChange>;
 }
 
 async function* changesOf(options: ChangesOptions): AsyncGenerator<KeyChange, void, undefined> {
@@ -341,9 +325,7 @@ async function* changesOf(options: ChangesOptions): AsyncGenerator<KeyChange, vo
         then.done === true ? 1 : now.done === true ? -1 : compareKeys(then.value.key, now.value.key);
       const before = order <= 0 && then.done !== true ? then.value : undefined;
       const after = order >= 0 && now.done !== true ? now.value : undefined;
-      const change = await changeOf(options, before, after);
-      await options.check(change);
-      yield change;
+      yield await options.checked(await changeOf(options, before, after));
       if (before !== undefined) then = await past.next();
       if (after !== undefined) now = await present.next();
     }
