@@ -130,7 +130,7 @@ export const API_PAGES: readonly ApiPage[] = [
   entryPage('collections', guide('collections', 'guide/collections')),
   entryPage('queue', guide('queues', 'guide/queues')),
   entryPage('limiter', guide('rate limits', 'guide/queues')),
-  entryPage('log', guide('the log', 'guide/watches')),
+  entryPage('log', guide('the log', 'guide/log')),
   entryPage('mirror', guide('mirrors', 'guide/watches')),
   {
     path: pathOf('adapters'),

@@ -1,18 +1,21 @@
 /** Tests groups, rates, results and the log through a rolling upgrade, with programs of both releases. */
 // waits: for nodes that start and stop
+import { setTimeout as sleep } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
-import { connect, richCodec, type Store } from '../../src/index.ts';
+import { connect, type KvError, richCodec, type Store } from '../../src/index.ts';
 import { log } from '../../src/layers/log.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { killAll, kvorum } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
+import { until } from '../support/waiting.ts';
 import { previousLibrary, unpackProgram } from './kept_program.ts';
 import type { Layers } from './layers.ts';
 import { RollingCluster, type RollingMember } from './rolling_cluster.ts';
 
 const WAIT = { waitMs: 30_000 };
 const KEEP = { keepMs: 600_000 };
+const BRIEF = { keepMs: 3_000 };
 
 type Program = Pick<Layers, 'log' | 'queue'> & { readonly store: Store };
 
@@ -40,6 +43,40 @@ async function assertServed(producer: Program, consumer: Program, name: string):
   );
 }
 
+/**
+ * Starts a worker, a consumer and a writer of one release, which run through the whole upgrade. Each commits
+ * its effects with its job or its batch. Resolves, once stopped, with the number of its successful writes.
+ */
+function runThroughout({ store, log, queue }: Program, stop: AbortSignal, errors: unknown[]) {
+  const onError = (error: unknown) => errors.push(error);
+  const [jobs, events] = [queue(store, 'steady'), log(store, 'steady', KEEP)];
+  const worker = jobs.work(
+    (job) =>
+      store.transaction((tx) => {
+        tx.add('worked');
+        jobs.in(tx).ack(job);
+      }),
+    { onError },
+  );
+  const consumers = [
+    events.consume('shared', (entries, tx) => tx.add('consumed', { by: entries.length }), { onError }),
+    log(store, 'brief', BRIEF).consume('shared', () => undefined, { onError }),
+  ];
+  const writing = (async () => {
+    let written = 0;
+    for (; !stop.aborted; await sleep(50)) {
+      await store.transaction((tx) => {
+        jobs.in(tx).enqueue(written, { group: `g${written % 3}` });
+        events.in(tx).append(written);
+        log(store, 'brief', BRIEF).in(tx).append(written);
+      });
+      written++;
+    }
+    return written;
+  })();
+  return { writing, close: () => Promise.all([worker, ...consumers].map((one) => one.close())) };
+}
+
 test('serves groups, rates, results and logs to programs of both releases at every step', async () => {
   const { main } = unpackProgram();
   const cluster = await RollingCluster.start(3, main);
@@ -60,6 +97,12 @@ test('serves groups, rates, results and logs to programs of both releases at eve
     await using store = await connect({ endpoints, codec: richCodec() });
     return await store.put('at', Temporal.Now.instant());
   };
+  const [stop, errors] = [new AbortController(), [] as unknown[]];
+  const [store, oldStore] = [await connect({ endpoints }), await old.connect({ endpoints })];
+  const running = [
+    { log, queue, store },
+    { ...old, store: oldStore },
+  ].map((program) => runThroughout(program, stop.signal, errors));
   const first = await cluster.leader();
   const [second, third] = cluster.members.filter((member) => member !== first) as [
     RollingMember,
@@ -72,10 +115,33 @@ test('serves groups, rates, results and logs to programs of both releases at eve
   await check('an old leader');
   for (const member of [third, first]) await cluster.restartWith(member, undefined);
   await check('new members only');
+  assert.is(await codeOf(log(store, 'steady', KEEP).setRetention(KEEP)), 'UNSUPPORTED');
   assert.is(await codeOf(putNewType()), 'UNSUPPORTED');
   assert.is((await kvorum(['upgrade', 'finish', '--endpoints', endpoints.join()])).status, 0);
   await putNewType();
   await check('the new level');
+  const hasNewForm = async () => {
+    const { entries } = await store.range({ prefix: ['log', 'steady', 'entry'], reverse: true, limit: 10 });
+    return entries.some(({ expiresAtMs }) => expiresAtMs === undefined);
+  };
+  await until(hasNewForm, 'a running program to notice the level', 30_000);
+  stop.abort();
+  const written = (await Promise.all(running.map(({ writing }) => writing))).reduce((a, b) => a + b);
+  const counts = async () => (await store.getMany(['worked', 'consumed'])).map((count) => Number(`${count}`));
+  await until(async () => (await counts()).every((count) => count >= written), 'the effects', 60_000);
+  await until(async () => (await log(store, 'brief', BRIEF).read()).length === 0, 'the end of the entries');
+  await Promise.all(running.map(({ close }) => close()));
+  assert.equal(
+    [await counts(), await store.count(['log', 'steady', 'entry'])],
+    [[written, written], written],
+  );
+  const isExplained = (error: unknown) =>
+    (error as KvError).retryable || (error as KvError).code === 'COMPACTED';
+  assert.equal(
+    errors.filter((error) => !isExplained(error)),
+    [],
+  );
+  await Promise.all([store.close(), oldStore.close()]);
   await cluster.close();
 });
 

@@ -24,6 +24,8 @@ test('passes with work for every checker when nodes crash', () => {
     'waits',
     'log pages',
     'consumed entries',
+    'trimmed entries',
+    'overtaken readers',
   ])
     assert.ok((counts[kind] ?? 0) >= 3, `${kind}: ${counts[kind]}`);
 });

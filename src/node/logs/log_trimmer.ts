@@ -149,8 +149,13 @@ export class LogTrimmer implements LogExpiry {
 
   /** Visits the first logs in one command, and puts those that need another visit at the end. */
   async #visit(agenda: Agenda, slice: TimeSlice): Promise<void> {
-    const { readyLoop, deadline, checkOpen } = this.#host;
-    const planned: (Visit & { readonly prefix: string; readonly expired: Uint8Array[] })[] = [];
+    const { readyLoop, storeClock, deadline, checkOpen } = this.#host;
+    const startMs = storeClock.nowMs();
+    const planned: (Visit & {
+      readonly prefix: string;
+      readonly expired: Uint8Array[];
+      readonly continues: boolean;
+    })[] = [];
     let bytes = 0;
     for (const [prefix, { expired, continues }] of agenda) {
       checkOpen();
@@ -158,7 +163,7 @@ export class LogTrimmer implements LogExpiry {
       const visit = await this.#plan(prefix, expired, continues).catch(
         (error: unknown) => void this.#failed(error),
       );
-      if (visit) planned.push({ ...visit, prefix, expired });
+      if (visit) planned.push({ ...visit, prefix, expired, continues });
       bytes += visit?.bytes ?? 0;
       if (bytes >= MAX_VISIT_BYTES / 4 || planned.length === MAX_LOGS_PER_COMMAND) break;
       if (slice.isExpired()) await slice.yieldToIo();
@@ -176,10 +181,13 @@ export class LogTrimmer implements LogExpiry {
     } as const;
     const result = await readyLoop.propose(this.#host.encodeAsCluster(command), deadline());
     if (result.type === 'failed') throw refusalError(result);
-    for (const [at, { prefix, expired, hasMore }] of planned.entries()) {
+    // The next alarms count from the write, so a jump of the clock since the plan has delayed them.
+    const hasJumped = storeClock.nowMs() - startMs > BEHIND_MS;
+    for (const [at, { prefix, expired, continues, hasMore }] of planned.entries()) {
       const outcome = result.type === 'txn' ? result.results[at] : undefined;
       const hasHeld = outcome?.type === 'txn' && outcome.succeeded;
-      if (!hasHeld || hasMore) agenda.set(prefix, { expired, continues: hasHeld });
+      if (!hasHeld || hasMore || (hasJumped && !continues))
+        agenda.set(prefix, { expired, continues: hasHeld });
     }
   }
 

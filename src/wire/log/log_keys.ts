@@ -1,5 +1,5 @@
 /**
- * The keys of a log, below `['log', name]` (docs/internals/formats/log.md).
+ * The keys of a log, below `['log', name]` (docs/internals/formats/event_log.md).
  *
  *     ['consumer', name]             how far a consumer has come
  *     ['count']                      how many entries were ever appended

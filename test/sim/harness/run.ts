@@ -37,6 +37,7 @@ import type { Recorder } from './load/recorder.ts';
 import { SimReplica } from './load/replica_machine.ts';
 import { SCHEDULING_MS, Scheduling } from './load/scheduling.ts';
 import { Tenants } from './load/tenants.ts';
+import { Trimming } from './load/trimming.ts';
 import { Workload } from './load/workload.ts';
 import { throughBroker } from './machines/bus_network.ts';
 import type { BrokerLimits } from './machines/message_broker.ts';
@@ -179,6 +180,7 @@ class Run {
   readonly #workload: Workload;
   readonly #scheduling: Scheduling | undefined;
   readonly #tenants: Tenants | undefined;
+  readonly #trimming: Trimming | undefined;
   readonly #disturbances: Disturbances;
   readonly #random: SeededRandom;
   readonly #slowReads: SlowReads | undefined;
@@ -244,6 +246,8 @@ class Run {
     if (parts.has('schedules')) this.#scheduling = new Scheduling(world, random.fork('scheduling'), admin);
     if (parts.has('tenants'))
       this.#tenants = new Tenants(world, random.fork('tenants'), admin, spreadMs + lullMs);
+    if (parts.has('tenants'))
+      this.#trimming = new Trimming(world, random.fork('trimming'), admin, spreadMs + lullMs);
     const nowMs = (): number => SIM_EPOCH_MS + world.nowMs;
     this.#disturbances = new Disturbances(world, nowMs);
     this.#workload = new Workload({
@@ -276,6 +280,7 @@ class Run {
         this.#violations = [
           ...this.#checkHistory(),
           ...(this.#scheduling?.violations() ?? []),
+          ...(this.#trimming?.violations(this.#hasAlarms) ?? []),
           ...(this.#tenants?.violations(this.#wasLowOnSpace() || this.#hasAlarms) ?? []),
         ];
       this.#startsBeforeOutage = this.#starts();
@@ -313,6 +318,7 @@ class Run {
     await Promise.all([
       this.#scheduling?.run(),
       this.#tenants?.run(),
+      this.#trimming?.run(),
       workload.done.then(() => ordered.stop()),
     ]);
     if (this.#slowReads !== undefined) this.#slowReads.pauses = false;
@@ -324,7 +330,7 @@ class Run {
     });
     endDisturbance();
     this.#watchTargetRevision = await workload.settle(async () => {
-      await Promise.all([this.#scheduling?.settle(), this.#tenants?.settle()]);
+      await Promise.all([this.#scheduling?.settle(), this.#tenants?.settle(), this.#trimming?.settle()]);
     });
     // A run with explicit kinds targets those faults, so it skips the hash comparison.
     if (this.#options.kinds === undefined) await compareHashes(this.#world, hazards.checks.report);
@@ -414,7 +420,7 @@ class Run {
       applications: recorder.applications?.counts(),
       replicas: this.#workload.replicaCounts(),
       schedules: this.#scheduling?.counts(),
-      tenants: this.#tenants?.counts(),
+      tenants: this.#tenants && { ...this.#tenants.counts(), ...this.#trimming?.counts() },
       slowdowns: this.#outage?.slowdowns,
       irritations: this.#outage?.irritations,
       ordered: this.#orderCounts,

@@ -827,6 +827,31 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [{ find: ", this.unchanged(['seen', id], 0)]", replace: ']' }],
   },
   {
+    name: 'gap-in-a-log',
+    what: 'A reader whose entry has ended goes on with the oldest: it skips entries in silence.',
+    file: 'entries.ts',
+    by: ['trimming'],
+    settings: TENANTS_UNDER_CRASHES,
+    ops: 300,
+    edits: [
+      {
+        find: '(after === head.gone && after !== START)',
+        replace: '(after <= head.gone && after !== START)',
+      },
+    ],
+  },
+  {
+    name: 'log-trimmed-by-the-newest-ask',
+    what: 'The last writer decides how long a log keeps its entries: a short keepMs ends those of others.',
+    file: 'log_visit.ts',
+    by: ['trimming'],
+    settings: TENANTS_UNDER_CRASHES,
+    ops: 300,
+    edits: [
+      { find: '= stored ?? longest(marks) ?? FOR_EVER', replace: '= stored ?? marks.at(-1) ?? FOR_EVER' },
+    ],
+  },
+  {
     name: 'group-seat-freed-by-a-retry',
     what: 'A job that waits for its retry loses its seat: the next job of its group overtakes it.',
     file: 'groups.ts',

@@ -8,6 +8,8 @@ export interface KeyChange {
 
 export interface Commit {
   readonly revision: number;
+  /** A time of the store by which it was applied. */
+  readonly byMs?: number;
   readonly changes: readonly KeyChange[];
 }
 

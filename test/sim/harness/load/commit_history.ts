@@ -44,6 +44,11 @@ export class CommitHistory {
     return this.#nodes().every((node) => !this.#canContinue(node));
   }
 
+  /** The latest time of the store that a running node has applied. */
+  get timeMs(): number {
+    return Math.max(0, ...this.#nodes().map(({ parts }) => parts.storage.stateMachine.timeMs));
+  }
+
   /** Ends the history. Returns whether it has all that a node had applied at the call. */
   async finish(): Promise<boolean> {
     const newest = this.#newestRevision();
@@ -99,7 +104,7 @@ export class CommitHistory {
           value: type === 'put' ? JSON.parse(Buffer.from(record.value).toString()) : undefined,
         }),
       );
-      this.commits.push({ revision, changes });
+      this.commits.push({ revision, byMs: this.timeMs, changes });
     }
     this.revision = Math.max(this.revision, revision);
     return true;

@@ -1,14 +1,13 @@
-/** Tests the log: the order of its entries, its readers and consumers, and what expiry does to them. */
+/** Tests the log: the order of its entries, its readers and its consumers. */
 import * as assert from 'uvu/assert';
-import type { KvError } from '../../src/foundation/errors.ts';
-import { richCodec } from '../../src/index.ts';
-import { type LogEntry, log } from '../../src/layers/log.ts';
-import { withLab } from '../node/cluster_lab.ts';
-import { rejects } from '../support/outcomes.ts';
-import { test } from '../support/suite.ts';
-import { useVirtualTime } from '../support/virtual_time.ts';
-import { sleep, until } from '../support/waiting.ts';
-import { failNext, quiet, scenario } from './queue/queue_lab.ts';
+import { richCodec } from '../../../src/index.ts';
+import { type LogEntry, type LogHandler, log } from '../../../src/layers/log.ts';
+import { withLab } from '../../node/cluster_lab.ts';
+import { rejects } from '../../support/outcomes.ts';
+import { test } from '../../support/suite.ts';
+import { useVirtualTime } from '../../support/virtual_time.ts';
+import { sleep, until } from '../../support/waiting.ts';
+import { failNext, quiet, scenario } from '../queue/queue_lab.ts';
 
 useVirtualTime();
 
@@ -31,6 +30,52 @@ scenario(
   },
 );
 
+scenario('keeps the order of first appends, which wait for the feature level', async (store) => {
+  const [plain, bounded] = [FOR_EVER, { ...FOR_EVER, maxEntries: 9 }].map((asked) =>
+    log<number>(store, 'events', asked),
+  );
+  const other = log<number>(store, 'other', FOR_EVER);
+  const [, ...positions] = await Promise.all([
+    store.transaction(async (tx) => {
+      other.in(tx).append(0);
+      await sleep(50);
+      other.in(tx).append(1);
+    }),
+    ...upTo(4).map((n) => (n % 2 ? bounded! : plain!).append(n)),
+  ]);
+  assert.equal(
+    await plain!.read(),
+    positions.map((position, value) => ({ position, value })),
+  );
+  assert.equal(valuesOf(await other.read()), [0, 1]);
+});
+
+scenario('reads backwards, and between two positions', async (store) => {
+  const events = log<number>(store, 'events', FOR_EVER);
+  const at = await Promise.all(upTo(6).map((n) => events.append(n)));
+  for (const [options, expected] of [
+    [{ reverse: true, limit: 2 }, [5, 4]],
+    [{ reverse: true, limit: 2, before: at[4] }, [3, 2]],
+    [{ reverse: true, limit: 2, after: at[1] }, [5, 4]],
+    [{ reverse: true, after: at[1], before: at[4] }, [3, 2]],
+    [{ after: at[1], before: at[4] }, [2, 3]],
+    [{ after: at[4], before: at[1] }, []],
+    [{ after: null, before: null, limit: 1 }, [0]],
+  ] as const)
+    assert.equal(valuesOf(await events.read(options)), expected, JSON.stringify(options));
+});
+
+scenario('follows from between the earlier and the later appends of its store', async (store) => {
+  for (const earlier of [0, 2]) {
+    const events = log<string>(store, `events ${earlier}`, FOR_EVER);
+    const before = upTo(earlier).map(() => events.append('earlier'));
+    const entries = events.follow({ after: 'now' })[Symbol.asyncIterator]();
+    await Promise.all([...before, events.append('later')]);
+    assert.is((await entries.next()).value.value, 'later');
+    await entries.return!();
+  }
+});
+
 scenario('follows over pages of large entries, and through a compaction', async (store) => {
   const events = log<string>(store, 'events', FOR_EVER);
   const large = 'x'.repeat(1_800_000);
@@ -44,15 +89,6 @@ scenario('follows over pages of large entries, and through a compaction', async 
     if (value === 'last') stop.abort();
   }
   assert.equal(followed.slice(39), [large, ...upTo(250).slice(40).map(String), 'late', 'last']);
-});
-
-scenario('tells a reader whose position has expired', async (store) => {
-  const events = log<number>(store, 'events', { keepMs: 1_000 });
-  await events.append(1);
-  const after = (await events.read())[0]!.position;
-  await sleep(2_000);
-  await rejects(events.read({ after }), 'COMPACTED');
-  await rejects(Array.fromAsync(events.follow({ after })), 'COMPACTED');
 });
 
 scenario('commits the effects of each entry once, through errors and lost answers', async (store, client) => {
@@ -94,36 +130,13 @@ scenario('runs a consumer in one process at a time, with only tuples as keys', a
     [0, 1, 2],
     [3, 4, 5],
   ]);
-  assert.is((await store.withTupleKeys().range({ prefix: ['log'] })).entries.length, 9);
+  const { entries } = await store.withTupleKeys().range({ prefix: ['log'] });
+  assert.equal([...new Set(entries.map(({ key }) => key[2]))].slice(0, 3), ['consumer', 'count', 'entry']);
   await second.close();
   assert.equal(
     [await store.count({ prefix: ['log', 'events', 'lock'] }), await store.leases.list()],
     [0, []],
   );
-});
-
-scenario('reports entries that expired unread, also in the middle of the log', async (store) => {
-  const [events, brief] = [
-    log<number>(store, 'events', FOR_EVER),
-    log<number>(store, 'events', { keepMs: 100 }),
-  ];
-  const [handled, missed] = [[] as number[], [] as unknown[]];
-  const run = async (): Promise<void> => {
-    await using _ = events.consume('c', (entries) => handled.push(...valuesOf(entries)), {
-      onError: (error) => missed.push((error as KvError).details?.['missed']),
-    });
-    await sleep(500);
-  };
-  await run();
-  for (const values of [
-    [-1, -1, ...upTo(150)],
-    [150, -1, -1, -1, 151],
-  ]) {
-    for (const value of values) await (value < 0 ? brief : events).append(value);
-    await sleep(1_000);
-    await run();
-  }
-  assert.equal([handled, missed, await events.lag('c')], [upTo(152), [2, 3], 0]);
 });
 
 scenario('resumes a consumer while the log is at its quota', async (store) => {
@@ -133,7 +146,8 @@ scenario('resumes a consumer while the log is at its quota', async (store) => {
   await sleep(100);
   await first.close();
   for (const n of upTo(150)) await events.append(n);
-  await store.maintenance.setQuota(['log', 'events'], { maxKeys: 152 });
+  await sleep(2_000);
+  await store.maintenance.setQuota(['log', 'events'], { maxKeys: 153 });
   await sleep(1_000);
   await rejects(events.append(0), 'QUOTA_EXCEEDED');
   await using _ = consume();
@@ -165,6 +179,46 @@ scenario('halves a batch whose effects exceed a transaction', async (store) => {
   assert.is(await store.count({ prefix: ['copy'] }), 15_000);
 });
 
+scenario('catches up when entries fail together and pass alone', async (store) => {
+  const events = log<number>(store, 'events', FOR_EVER);
+  for (const n of upTo(300)) await events.append(n);
+  const handle: LogHandler<number> = (entries, tx) => {
+    if (entries.length > 1) throw new Error('one at a time');
+    tx.add('count');
+  };
+  await using _ = events.consume('c', handle, quiet);
+  // Seven halvings take a second each. Another second for each entry would take five minutes.
+  await sleep(20_000);
+  assert.is(String(await store.get('count')), '300');
+});
+
+scenario('waits a second between the attempts of a batch that always throws', async (store) => {
+  const events = log<number>(store, 'events', FOR_EVER);
+  for (const n of upTo(8)) await events.append(n);
+  const sizes: number[] = [];
+  await using _ = events.consume('c', ({ length }) => Promise.reject(sizes.push(length)), quiet);
+  await sleep(4_500);
+  assert.equal(sizes, [8, 4, 2, 1, 1]);
+});
+
+scenario(
+  'runs a consumer in one process at a time after a drop has deleted its lock',
+  async (store, client) => {
+    const events = log<number>(store, 'events', FOR_EVER);
+    const handled: number[] = [];
+    const handle: LogHandler<number> = (entries) => sleep(50).then(() => handled.push(...valuesOf(entries)));
+    const both = [1, 2].map(() => log<number>(client(), 'events', FOR_EVER).consume('c', handle));
+    for (const n of upTo(4)) {
+      await sleep(300);
+      if (n === 1) await events.drop().then(() => sleep(300));
+      await events.append(n);
+    }
+    await sleep(300);
+    await Promise.all(both.map(({ close }) => close()));
+    assert.equal(handled, upTo(4));
+  },
+);
+
 scenario('keeps rich values, and refuses wrong arguments and a codec that it would skip', async (store) => {
   const events = log(store.withCodec(richCodec()), 'events', FOR_EVER);
   await events.append(new Date(5));
@@ -180,6 +234,14 @@ scenario('keeps rich values, and refuses wrong arguments and a codec that it wou
     () => Reflect.apply(events.append, undefined, [1, { ttlMs: 1 }]),
     () => events.read({ after: '5' }),
     () => events.read({ limit: 0 }),
+    () => events.read({ after: 'now' }),
+    () => events.read({ before: 5 as never }),
+    () => events.read({ reverse: 'yes' as never }),
+    () => log(store, 'events', { keepMs: 1, maxEntries: 0 }),
+    () => events.setRetention(undefined as never),
+    () => events.setRetention({ maxEntries: 5 } as never),
+    () => events.setRetention({ keepMs: 5, maxLength: 5 } as never),
+    () => Reflect.apply(events.drop, undefined, [{ before: '' }]),
     () => events.follow({ from: '' } as never),
     () => events.consume('c', undefined as never),
     () => events.consume('', () => 0),
