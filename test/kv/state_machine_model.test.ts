@@ -116,6 +116,8 @@ class Model {
     for (const operation of operations) {
       // A put outside a transaction reports a missing lease before a missing key.
       if (byItself && operation.type === 'put' && operation.lease === 6n) return 'failed LEASE_NOT_FOUND';
+      const isSkipped = operation.type === 'put' && operation.ifMissing;
+      if (isSkipped && this.items.some((item) => item.name === keyName(operation.key))) continue;
       if (operation.type === 'put' && (operation.ignoreValue || operation.ignoreLease)) {
         if (!this.items.some((item) => item.name === keyName(operation.key))) return 'failed KEY_NOT_FOUND';
       }
@@ -155,6 +157,7 @@ class Model {
       case 'increment':
         return `sum ${this.write(operation, state, found[0])} at ${seen()}`;
       case 'put':
+        if (operation.ifMissing && found.length > 0) return `put  at ${seen()}`;
         this.write(operation, state, found[0]);
         return `put ${operation.prevKv ? found.map(formatItem) : ''} at ${seen()}`;
       case 'delete':

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { compareKeys, type ScanRequest } from '../../src/foundation/record.ts';
 import { expiryRowKey } from '../../src/kv/expiry.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
-import { KeyExpiry, type KeyExpiryOptions } from '../../src/node/background/expiry.ts';
+import { type DueKey, KeyExpiry, type KeyExpiryOptions } from '../../src/node/background/expiry.ts';
 
 import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { test } from '../support/suite.ts';
@@ -35,6 +35,7 @@ test('deletes an expired key once the alarm that blocked its deletion is cleared
     stateMachine,
     storeClock: { nowMs: () => nowMs },
     hasNoPeers: () => false,
+    logs: { takeOver: async (due: DueKey[]) => due.map((one) => one.key) },
     propose: async (command: Uint8Array) => {
       proposed++;
       assert.equal(decodeCommand(command), { type: 'expire', keys: [key] });

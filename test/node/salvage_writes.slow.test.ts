@@ -10,7 +10,7 @@ import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { keyName } from '../kv/commands.ts';
 import { text } from '../support/bytes.ts';
-import { failureIfAny, failureOf } from '../support/outcomes.ts';
+import { codeOf, failureIfAny, failureOf } from '../support/outcomes.ts';
 import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';
@@ -168,6 +168,33 @@ test('keeps the entries and grouped jobs before an unknown outcome, and appends 
     await using _worker = queue(store, 'jobs').work(({ payload }) => void ran.push(payload));
     await until(() => read.includes('after') && ran.includes('after'));
     assert.equal({ read, ran }, { read: ['before', 'after'], ran: ['before', 'after'] });
+  });
+});
+
+test('skips no entry, and trims again, after a salvage has lost the head of a log', async () => {
+  const eventsOf = (store: Store) => log<number>(store, 'events', { keepMs: 3_600_000, maxEntries: 2 });
+  const positions: string[] = [];
+  const disk = await crashedAfter(async (store) => {
+    for (const value of [0, 1, 2, 3]) positions.push(await eventsOf(store).append(value));
+    await store.delete('victim');
+    // The damage hides the revision from here on, and so the outcome of the leader's visit.
+    await until(async () => (await eventsOf(store).read()).length === 2, 'the trimming');
+  });
+  await damage(disk, 'victim');
+  await salvage(disk);
+  await withNode(disk, async (store) => {
+    const events = eventsOf(store);
+    await events.append(4);
+    await events.setRetention({ keepMs: 3_600_000, maxEntries: 1 });
+    await until(async () => (await events.read()).length === 1, 'the trimming');
+    assert.equal(
+      [await codeOf(events.read({ after: positions[2] })), await events.lag('c')],
+      ['COMPACTED', 1],
+    );
+    assert.equal(
+      (await events.read({ after: positions[3] })).map(({ value }) => value),
+      [4],
+    );
   });
 });
 

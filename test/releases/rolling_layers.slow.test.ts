@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert';
 import { connect, type KvError, richCodec, type Store } from '../../src/index.ts';
 import { log } from '../../src/layers/log.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { codeOf } from '../support/outcomes.ts';
+import { codeOf, rejects } from '../support/outcomes.ts';
 import { killAll, kvorum } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { until } from '../support/waiting.ts';
@@ -103,6 +103,8 @@ test('serves groups, rates, results and logs to programs of both releases at eve
     { log, queue, store },
     { ...old, store: oldStore },
   ].map((program) => runThroughout(program, stop.signal, errors));
+  const refusal = await rejects(log(store, 'steady', KEEP).setRetention(KEEP), 'UNSUPPORTED');
+  assert.match(refusal.message, 'upgrade every member');
   const first = await cluster.leader();
   const [second, third] = cluster.members.filter((member) => member !== first) as [
     RollingMember,

@@ -5,7 +5,17 @@ import { prefixDifference, type RestoreMode, restorePrefix } from '../../src/bac
 import { open, type Store } from '../../src/index.ts';
 import { log } from '../../src/layers/log.ts';
 import { RecordWriter } from '../../src/transfer/record_writer.ts';
-import { consumed, DAY, fill, HOUR, MINUTE, resumed, sectionsOf, valuesIn } from '../layers/log/log_lab.ts';
+import {
+  appendWithTtl,
+  consumed,
+  DAY,
+  fill,
+  HOUR,
+  MINUTE,
+  resumed,
+  sectionsOf,
+  valuesIn,
+} from '../layers/log/log_lab.ts';
 import { killAll, kvorum, temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 
@@ -45,6 +55,20 @@ for (const ageMs of [0, 30 * MINUTE])
     await store.advanceTime(DAY);
     assert.equal(await sectionsOf(store, 'events'), []);
   });
+
+test('keeps imported entries that have asked for no end when a writer asks for a short one', async () => {
+  await using from = await open({ memory: true });
+  await appendWithTtl(from, 'events', 0);
+  const { entries } = await from.range({ prefix: ['log'] });
+  await using store = await open({ memory: true });
+  for (let count = 0; count < 10; count++) await store.put('n', '');
+  await new RecordWriter(store, { nowMs: () => nowIn(store), onProgress() {} }).write(
+    ReadableStream.from([entries]),
+  );
+  await eventsOf(store).append(1);
+  await store.advanceTime(DAY);
+  assert.equal(await valuesIn(eventsOf(store)), [0, 1]);
+});
 
 test('refuses to import the head of an empty log into a store that is behind it', async () => {
   const [home, key] = [temporaryDirectory(), ['log', 'events', 'head']];

@@ -55,7 +55,12 @@ const putOp = fc
     ignoreValue: fc.boolean(),
     ignoreLease: fc.boolean(),
     variant: fc.oneof(
-      fc.constantFrom({}, { keepTtl: true } as const, { appendRevision: true } as const),
+      fc.constantFrom(
+        {},
+        { keepTtl: true } as const,
+        { ifMissing: true } as const,
+        { appendRevision: true } as const,
+      ),
       someBytes.map((afterRevision) => ({ appendRevision: true, afterRevision }) as const),
     ),
   })

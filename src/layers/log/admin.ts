@@ -4,7 +4,7 @@ import { NO_OPTIONS } from '../../client/store_core.ts';
 import { deletion, nameOf } from '../../client/transactions/write_buffer.ts';
 import { PLAIN, scopeOf } from '../../client/transactions/write_scope.ts';
 import { BatchSize } from '../../foundation/batch_size.ts';
-import { hasCode } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import { plainPut } from '../../kv/model/steps.ts';
 import {
   askOf,
@@ -40,7 +40,14 @@ export async function setRetention(view: LogView, retention: Retention | undefin
   const key = storedKeyIn(view, RULES_KEY);
   const rules = retention ? plainPut(key, Buffer.from(JSON.stringify(retention))) : deletion(key);
   const success = [rules, alarm(storedKeyIn(view, ['trim', 'now']), 1)];
-  await internalsOf(view).core.order.run(scopeOf(success, PLAIN), NO_OPTIONS, () => writeTo(view, success));
+  const { order } = internalsOf(view).core;
+  try {
+    await order.run(scopeOf(success, PLAIN), NO_OPTIONS, () => writeTo(view, success));
+  } catch (cause) {
+    if (!hasCode(cause, 'QUOTA_EXCEEDED')) throw cause;
+    const message = `${cause.message}; a retention takes two keys: raise the quota for this call, or drop the log`;
+    throw new KvError(cause.code, message, { cause });
+  }
 }
 
 /** Returns the retention in force, and the one that the newest entries have asked for, if the log knows. */

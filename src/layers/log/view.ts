@@ -5,6 +5,7 @@ import { storedKeyOf } from '../../client/requests/key_range.ts';
 import { richCodec } from '../../client/rich_codec.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import type { Store } from '../../client/types/store_types.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { Operation } from '../../kv/model/command.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 
@@ -29,5 +30,12 @@ export const storedKeyIn = (view: LogView, parts: string[]): Uint8Array =>
 export async function writeTo(view: LogView, success: readonly Operation[]): Promise<number> {
   const { core } = internalsOf(view);
   const command = { type: 'txn', id: NO_WRITE_ID, compares: [], success, failure: [] } as const;
-  return core.accept('txn', await core.write(command, NO_OPTIONS)).revision;
+  try {
+    return core.accept('txn', await core.write(command, NO_OPTIONS)).revision;
+  } catch (cause) {
+    // A node of the previous release can say only that it does not know the alarm.
+    if (!hasCode(cause, 'UNSUPPORTED') || !cause.message.includes('unknown operation')) throw cause;
+    const message = "a log's maxEntries and stored retention need feature level 7: upgrade every member";
+    throw new KvError('UNSUPPORTED', message, { cause });
+  }
 }

@@ -162,16 +162,18 @@ export class LogVisit {
   /** Makes the head of a log. The entries from before its first alarm end by their own TTLs, if at all. */
   async #adopted(count: number, alarms: readonly LogKey[]): Promise<State> {
     const askedAt = alarms.filter(isAsk).reduce((at, key) => Math.min(at, key.createRevision), UNLIMITED);
-    let [present, older] = [0, 0];
-    let old: LogKey | undefined;
+    let [present, isAskCopied] = [0, askedAt < UNLIMITED];
+    let before: [LogKey, number] | undefined;
+    let timed: typeof before;
     await this.#log.takeWhile('entry', (entry) => {
-      // An import writes the alarms last, so there only a TTL tells an older entry.
-      const isAsked =
-        askedAt < UNLIMITED && !entry.expiresAtMs && Number(entry.parts[1]) < entry.createRevision;
       present++;
-      if (entry.createRevision < askedAt && !isAsked) [old, older] = [entry, present];
+      if (entry.createRevision < askedAt) before = [entry, present];
+      if (entry.createRevision < askedAt && entry.expiresAtMs !== 0) timed = before;
+      if (Number(entry.parts[1]) === askedAt && entry.createRevision === askedAt) isAskCopied = false;
       return true;
     });
+    // An import writes the alarms after all entries, so there only a TTL tells an older one.
+    const [old, older = 0] = (isAskCopied ? timed : before) ?? [];
     const goneCount = Math.max(0, count - present);
     return { head: headOf({ goneCount }), marks: old ? [this.#mark(old, goneCount + older, FOR_EVER)] : [] };
   }

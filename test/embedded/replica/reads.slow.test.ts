@@ -1,7 +1,9 @@
 /** Tests what a replica's reads see, where they are served, and the layers on top of a replica. */
 import * as assert from 'uvu/assert';
+import { jsonCodec } from '../../../src/client/codecs.ts';
 import { internalsOf } from '../../../src/client/internals.ts';
 import { collection } from '../../../src/layers/collections.ts';
+import { log } from '../../../src/layers/log.ts';
 import { mirror } from '../../../src/layers/mirror.ts';
 import { queue } from '../../../src/layers/queue.ts';
 import { codeOf, codeOfSync, rejects } from '../../support/outcomes.ts';
@@ -18,6 +20,17 @@ async function whileWallClockIsAhead(byMs: number, run: () => Promise<unknown>):
 }
 
 const READS = ['get', 'scan', 'range', 'rangePage', 'watch'];
+
+scenario('appends to a log, and tells from its copy what the leader has trimmed', async (site) => {
+  const replica = await site.replica();
+  const events = log<number>(replica.withCodec(jsonCodec()), 'events', { keepMs: 600_000, maxEntries: 1 });
+  const [first, second] = await Promise.all([0, 1, 2].map((value) => events.append(value)));
+  await until(async () => (await events.read()).length === 1, 'the trimming');
+  assert.equal(
+    [await codeOf(events.read({ after: first })), (await events.read({ after: second })).length],
+    ['COMPACTED', 1],
+  );
+});
 
 scenario('shows an own write at every level and in reader threads once it has returned', async (site) => {
   const replica = await site.replica({ readers: 1 });

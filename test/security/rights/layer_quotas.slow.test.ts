@@ -76,6 +76,16 @@ test('refuses entries at the quota, while a running consumer reads them all', as
   await until(async () => (await events.lag('c')) === 0, 'the entries');
   await consumer.close();
   assert.equal([read, errors], [added, []]);
+  const shorten = () => events.setRetention({ ...KEEP, maxEntries: 1 });
+  assert.match(
+    (await failureIfAny(shorten))?.message ?? '',
+    'raise the quota for this call, or drop the log',
+  );
+  const { entries } = await store.range({ prefix: ['log', 'own', 'entry'], limit: 2 });
+  await store.deleteMany(entries.map(({ key }) => key));
+  await shorten();
+  await until(async () => (await events.read()).length === 1, 'the trimming');
+  await events.append(0);
 });
 
 test.run();

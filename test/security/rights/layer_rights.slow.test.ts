@@ -88,20 +88,24 @@ const LAYERS: Record<string, (store: Store) => Calls> = {
   },
   log(store) {
     const events = log(store, 'NAME', { keepMs: 600_000 });
+    const appendAsRoot = () => log(node.server.store, 'NAME', { keepMs: 600_000 }).append(0);
     const consume = async (): Promise<void> => {
       const { promise, resolve, reject } = Promise.withResolvers<unknown>();
-      await log(node.server.store, 'NAME', { keepMs: 600_000 }).append(0);
+      await appendAsRoot();
       await using _ = events.consume('c', resolve, { onError: reject });
       await promise;
       await until(async () => (await events.lag('c')) === 0, 'the consumer');
     };
     return {
       readwrite: [() => events.append(1), () => store.transaction((tx) => events.in(tx).append(2)), consume],
+      write: [() => events.setRetention(null), () => events.drop().then(appendAsRoot)],
       read: [
         () => events.read(),
         () => first(events.follow()),
         () => events.lag('c'),
         () => events.lag('new'),
+        () => events.retention(),
+        () => events.read({ reverse: true }),
       ],
     };
   },
