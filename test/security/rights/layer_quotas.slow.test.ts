@@ -82,7 +82,7 @@ test('refuses entries at the quota, while a running consumer reads them all', as
     'raise the quota for this call, or drop the log',
   );
   const { entries } = await store.range({ prefix: ['log', 'own', 'entry'], limit: 2 });
-  await store.deleteMany(entries.map(({ key }) => key));
+  for (const { key } of entries) await store.delete(key);
   await shorten();
   await until(async () => (await events.read()).length === 1, 'the trimming');
   await events.append(0);
