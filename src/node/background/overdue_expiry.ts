@@ -87,7 +87,7 @@ export class OverdueExpiry implements ExpiryBacklog {
     return this.#options.logs.isBehindAt(range.start, nowMs) || this.#keys.hasDue(nowMs, range);
   }
 
-  /** @param readKey Where the read that waits begins. Of the logs, only the one that has this key is trimmed. */
+  /** @param readKey Where the waiting read begins. Of the logs, only the one with this key is trimmed. */
   async expireAllDue(readKey: Uint8Array): Promise<void> {
     const key = new Uint8Array(readKey);
     await Promise.all([this.#round?.leases, this.#keys.expireAllDue()]);

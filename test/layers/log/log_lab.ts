@@ -1,4 +1,5 @@
 /** Fills and inspects logs. */
+import { stringCodec } from '../../../src/client/codecs.ts';
 import type { AnyStore } from '../../../src/client/internals.ts';
 import type { KvError } from '../../../src/foundation/errors.ts';
 import type { Log, LogReadOptions } from '../../../src/layers/log.ts';
@@ -38,7 +39,7 @@ export async function consumed<T>(events: Log<T>): Promise<{ values: T[]; missed
 
 /** Appends as a client below feature level 7 does. */
 export async function appendWithTtl(store: AnyStore, name: string, value: number, ttlMs?: number) {
-  const view = store.withPrefix(['log', name]).withTupleKeys();
+  const view = store.withPrefix(['log', name]).withTupleKeys().withCodec(stringCodec);
   const { revision } = await view.put(['scratch'], '0');
   const position = [String(revision + 1).padStart(16, '0'), '000000'];
   await view.transaction((tx) => {
