@@ -7,9 +7,10 @@
  * `node.tokenTtlMs`. Writing a key also needs the right to read it. A search in keys or values is
  * case-sensitive and reads the whole store. A restored key that was deleted returns without expiry or lease.
  *
- * Invariant: an expired token does not unmount the view, so nothing typed is lost.
+ * Invariant: once a login has ended, the document holds no data. The view stays mounted outside it, so the
+ * same user finds what was typed after the next login.
  */
-import { render } from 'preact';
+import { type ComponentChildren, createPortal, render } from 'preact';
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { keyOfText } from './bytes.ts';
 import { drafts, href, pause, useAction, useLoad } from './hooks.tsx';
@@ -25,7 +26,7 @@ import {
   skipLoginIfDisabled,
 } from './rest.tsx';
 import { Badge, Button, ErrorLine, Field, Heading } from './ui/controls.tsx';
-import { Dialog } from './ui/dialog.tsx';
+import { Dialog, showModal } from './ui/dialog.tsx';
 import { VIEWS } from './views.tsx';
 
 const IDENTIFY_MS = 2_000;
@@ -64,6 +65,23 @@ function useHash(): string {
   return hash;
 }
 
+/** Has its children in the document only while no login is needed. */
+function WhileLoggedIn({ children }: { readonly children: ComponentChildren }) {
+  const place = useRef<HTMLDivElement>(null);
+  const [content] = useState(() => Object.assign(document.createElement('div'), { className: 'stack' }));
+  useLayoutEffect(() => {
+    if (session.needsLogin) return content.remove();
+    place.current!.append(content);
+    content.querySelectorAll('dialog').forEach(showModal);
+  }, [session.needsLogin]);
+  return (
+    <>
+      <div ref={place} />
+      {createPortal(children, content)}
+    </>
+  );
+}
+
 function Frame() {
   const [, setChanges] = useState(0);
   session.onChange = () => setChanges((count) => count + 1);
@@ -76,6 +94,7 @@ function Frame() {
   useEffect(() => {
     document.title = `${view?.title ?? 'Not found'} · Kvorum`;
   }, [view]);
+  const heading = <Heading title={view?.title ?? 'No such view'} />;
   return (
     <>
       <header>
@@ -110,12 +129,15 @@ function Frame() {
             <strong>No connection</strong> What you see may be out of date.
           </p>
         )}
-        {(caller || error !== undefined) && view?.path !== 'cluster' && <ClusterWarning />}
-        {caller && view ? (
-          <view.Component key={caller.user} params={new URLSearchParams(query)} />
-        ) : (
-          <Heading title={view?.title ?? 'No such view'} />
-        )}
+        {needsLogin && heading}
+        <WhileLoggedIn>
+          {(caller || error !== undefined) && view?.path !== 'cluster' && <ClusterWarning />}
+          {caller && view ? (
+            <view.Component key={caller.user} params={new URLSearchParams(query)} />
+          ) : (
+            heading
+          )}
+        </WhileLoggedIn>
         {!caller && !needsLogin && <ErrorLine error={error} />}
       </main>
       {needsLogin && <Login />}

@@ -73,6 +73,18 @@ const DOUBT = '; the change may have been applied';
 const noResponse = (doubt = ''): RestError =>
   new RestError(0, 'UNAVAILABLE', `the node does not respond${doubt}`);
 
+/** Whether a write that failed may have been applied, or may still be. */
+export const isInDoubt = (error: unknown): boolean => error instanceof Error && error.message.includes(DOUBT);
+
+function askForLogin(): void {
+  session.needsLogin = true;
+  session.onChange();
+}
+
+/** Carries the name of a user who has logged out, because a hidden tab asks no node. */
+const logouts = new BroadcastChannel(TOKEN);
+logouts.onmessage = ({ data: user }) => user === session.caller?.user && hasToken() && askForLogin();
+
 /**
  * @param path without `/v1/`
  * @throws RestError unless the status is 2xx
@@ -103,10 +115,7 @@ export async function send(method: string, path: string, options: RequestOptions
   // A proxy answers in its own format.
   const problem: Record<string, unknown> = await response.json().catch(() => ({}));
   if (response.status >= 502 && problem['code'] === undefined) throw noResponse(isWrite ? DOUBT : '');
-  if (response.status === 401 && !isChangingLogin && token === sessionStorage.getItem(TOKEN)) {
-    session.needsLogin = true;
-    session.onChange();
-  }
+  if (response.status === 401 && !isChangingLogin && token === sessionStorage.getItem(TOKEN)) askForLogin();
   const detail = problem['detail'] ?? problem['message'] ?? `the response has status ${response.status}`;
   const doubt = problem['maybeApplied'] === true ? DOUBT : '';
   throw new RestError(response.status, String(problem['code']), `${detail}${doubt}`);
@@ -182,6 +191,7 @@ export async function logOut(): Promise<void> {
     });
   });
   sessionStorage.removeItem(TOKEN);
+  logouts.postMessage(session.caller?.user);
   location.reload();
 }
 

@@ -4,6 +4,7 @@
  * Invariant: a visit fails on any finding of axe-core, error in the page, violation of the content security
  * policy, or request to another host.
  */
+import { hash, X509Certificate } from 'node:crypto';
 import { mkdirSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
@@ -77,6 +78,7 @@ interface Tab {
   readonly devtools: CDPSession;
 }
 
+let trustArgs: readonly string[] = [];
 let browser: Promise<Browser> | undefined;
 /** The tab of the last visit, if that passed. A new one starts a process, and compiles every script again. */
 let spareTab: Tab | undefined;
@@ -87,9 +89,18 @@ export async function closeBrowser(): Promise<void> {
   [browser, spareTab] = [undefined, undefined];
 }
 
+/** Makes the next browser accept these certificates, whose CA it does not know. It still rejects others. */
+export async function trustCertificates(pems: readonly string[]): Promise<void> {
+  await closeBrowser();
+  const keys = pems.map((pem) => new X509Certificate(pem).publicKey.export({ type: 'spki', format: 'der' }));
+  trustArgs = [`--ignore-certificate-errors-spki-list=${keys.map((key) => hash('sha256', key, 'base64'))}`];
+}
+
 async function openTab(executablePath: string): Promise<Tab> {
-  browser ??= chromium.launch({ executablePath, args: NO_BACKGROUND_CONNECTIONS });
-  const page = await (await browser).newPage({ viewport: DESKTOP, colorScheme: 'light' });
+  browser ??= chromium.launch({ executablePath, args: [...NO_BACKGROUND_CONNECTIONS, ...trustArgs] });
+  // A context of its own lets a test open a second tab.
+  const context = await (await browser).newContext({ viewport: DESKTOP, colorScheme: 'light' });
+  const page = await context.newPage();
   await page.addInitScript(PAGE_TOOLS);
   return { page, devtools: await page.context().newCDPSession(page) };
 }
@@ -184,6 +195,6 @@ export async function visit(
       [error instanceof Error ? error.stack : error, ...problems, `the page shows: ${shown}`].join('\n'),
     );
   } finally {
-    if (spareTab !== tab) await page.close();
+    if (spareTab !== tab) await page.context().close();
   }
 }

@@ -29,6 +29,11 @@ export interface CertificateFiles {
   readonly keyFile: string;
 }
 
+interface TrioOptions {
+  readonly clientCertAuth?: 'optional' | 'yes';
+  readonly tokenTtlSeconds?: number;
+}
+
 export class SecuredTrio {
   readonly directory = temporaryDirectory();
   readonly endpoints: readonly string[];
@@ -46,10 +51,10 @@ export class SecuredTrio {
     this.useSigningKey(newSigningKey());
   }
 
-  static async start(): Promise<SecuredTrio> {
+  static async start(options: TrioOptions = {}): Promise<SecuredTrio> {
     const trio = new SecuredTrio(await servedCluster(IDS.length), await newAuthority('first'));
     for (const id of IDS) await trio.issueNode(id);
-    await trio.#cluster.startAll(({ id, data }) => trio.#prepareNode(id, data));
+    await trio.#cluster.startAll(({ id, data }) => trio.#prepareNode(id, data, options));
     const root = await trio.connect('root');
     await enableAuth(root);
     await root.close();
@@ -114,16 +119,17 @@ export class SecuredTrio {
     await this.#cluster.stopAll();
   }
 
-  #prepareNode(id: number, data: string): NodeOptions {
+  #prepareNode(id: number, data: string, options: TrioOptions): NodeOptions {
+    const { clientCertAuth = 'yes', tokenTtlSeconds = TOKEN_TTL_SECONDS } = options;
     const [certFile, keyFile] = [this.#path(`node-${id}`), this.#path(`node-${id}-key`)];
     const files = { certFile, keyFile, trustedCaFile: this.caFile };
     mkdirSync(data, { recursive: true, mode: 0o700 });
     return {
       config: {
-        tls: files,
+        tls: { ...files, clientCertAuth },
         peerTls: files,
         auth: {
-          token: `jwt,pub-key=${this.jwtFile},priv-key=${this.jwtKeyFile},sign-method=ES256,ttl=${TOKEN_TTL_SECONDS}s`,
+          token: `jwt,pub-key=${this.jwtFile},priv-key=${this.jwtKeyFile},sign-method=ES256,ttl=${tokenTtlSeconds}s`,
         },
         audit: { directory: this.auditDirectory(id) },
       },

@@ -1,7 +1,12 @@
-/** A modal form. It is open for as long as it is rendered, and then returns the focus. */
+/**
+ * A modal form. It is open for as long as it is rendered, and then returns the focus.
+ *
+ * Invariant: it cannot be dismissed while its action is under way, because nothing takes a request back.
+ */
 import type { ComponentChildren } from 'preact';
 import { useId, useLayoutEffect, useRef } from 'preact/hooks';
 import { useAction } from '../hooks.tsx';
+import { isInDoubt } from '../rest.tsx';
 import { Button, ErrorLine } from './controls.tsx';
 
 interface DialogProps {
@@ -24,15 +29,22 @@ function ignoreHeldKey(event: KeyboardEvent): void {
   if (repeat && presses && !(target instanceof HTMLTextAreaElement)) event.preventDefault();
 }
 
+/** Also makes a dialog modal again after it was out of the document. */
+export function showModal(dialog: HTMLDialogElement): void {
+  dialog.open = false;
+  if (dialog.isConnected) dialog.showModal();
+}
+
 export function Dialog({ title, action, isDanger, isWide, onSubmit, onClose, children }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   const titleId = useId();
   const { isBusy, error, run } = useAction();
   // Escape is too easy to press by accident, so only Cancel discards what was typed.
   const isTypedIn = useRef(false);
+  const stays = (): boolean => isBusy || isTypedIn.current;
   useLayoutEffect(() => {
     const opener = document.activeElement;
-    dialog.current?.showModal();
+    showModal(dialog.current!);
     return () => queueMicrotask(() => opener instanceof HTMLElement && opener.focus());
   }, []);
   return (
@@ -42,9 +54,9 @@ export function Dialog({ title, action, isDanger, isWide, onSubmit, onClose, chi
       aria-labelledby={titleId}
       onInput={() => (isTypedIn.current = true)}
       onKeyDown={(event) =>
-        event.key === 'Escape' && isTypedIn.current ? event.preventDefault() : ignoreHeldKey(event)
+        event.key === 'Escape' && stays() ? event.preventDefault() : ignoreHeldKey(event)
       }
-      onClose={() => (onClose === undefined || isTypedIn.current ? dialog.current?.showModal() : onClose())}
+      onClose={() => (onClose === undefined || stays() ? dialog.current?.showModal() : onClose())}
     >
       <form
         class="stack"
@@ -58,7 +70,16 @@ export function Dialog({ title, action, isDanger, isWide, onSubmit, onClose, chi
         {children}
         <ErrorLine error={error} />
         <div class="row end">
-          {onClose && <Button onClick={onClose}>Cancel</Button>}
+          {onClose && (isBusy || isInDoubt(error)) && (
+            <span class="muted" role="status">
+              {isBusy ? 'Under way…' : 'Cancel does not undo it.'}
+            </span>
+          )}
+          {onClose && (
+            <Button disabled={isBusy} onClick={onClose}>
+              Cancel
+            </Button>
+          )}
           <Button type="submit" kind={isDanger ? 'danger' : 'primary'} aria-busy={isBusy}>
             {action}
           </Button>
