@@ -20,7 +20,8 @@ const OPENERS = bytesOf('{ \t\r\n');
 /** Bounds the work for an edited item, which is compared with this many old ones. */
 const MAX_MODELS = 16;
 
-function parsed(bytes: Uint8Array): unknown {
+/** Returns undefined unless the bytes are JSON. */
+export function parsed(bytes: Uint8Array): unknown {
   try {
     return parseExact(utf8.decode(bytes));
   } catch {
@@ -105,7 +106,7 @@ export function typesIn(
   return found;
 }
 
-const itemsOf = (value: unknown): readonly unknown[] =>
+export const itemsOf = (value: unknown): readonly unknown[] =>
   Array.isArray(value) ? value : value instanceof Set || value instanceof Map ? [...value] : [];
 
 export interface Edit {
@@ -136,12 +137,20 @@ export function edited(stored: Uint8Array | undefined, written: Uint8Array): Edi
   } catch (error) {
     throw damageOf(error);
   }
-  if (!isWrapped(result)) return { bytes: written, losses };
+  return { bytes: isWrapped(result) ? wrapperBytes(result, stored, written) : written, losses };
+}
+
+/** @throws KvError INVALID_ARGUMENT if what was written has a number that programs would round */
+export function wrapperBytes(
+  wrapper: unknown,
+  stored: Uint8Array | undefined,
+  written: Uint8Array,
+): Uint8Array {
   const rounded = roundedFractionIn(utf8.decode(written));
   // If another language has stored such numbers, they keep their digits.
   if (rounded !== undefined && roundedFractionIn(utf8.decode(stored)) === undefined)
     throw roundedNumberError(rounded, 'write it in quotes');
-  return { bytes: bytesOf(JSON.stringify(result)), losses };
+  return bytesOf(JSON.stringify(wrapper));
 }
 
 /** Gives JSON the types of `models`, which are the old values that it may stem from. */

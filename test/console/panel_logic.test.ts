@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { rangeOf } from '../../src/client/requests/key_range.ts';
 import { keyOfParts } from '../../src/console/bytes.ts';
 import { fieldsOf, readingsOf, spansOf } from '../../src/console/collections/records.ts';
-import { guessDelimiter, isPartOfQueue } from '../../src/console/keys/folders.ts';
+import { guessDelimiter, layerNeeding } from '../../src/console/keys/folders.ts';
 import {
   backupVerdictOf,
   type Cluster,
@@ -134,13 +134,22 @@ test('seeks a typed value as a number or as parts, and then as text', () => {
     assert.equal(readingsOf(text), [keyOfParts(text)]);
 });
 
-test('guesses the delimiter of most keys, and knows a part of a queue', () => {
+test('guesses the delimiter of most keys', () => {
   const samples = [[], ['a/', 'b:1'], ['a/', 'b:1', 'c:http://'], ['a.b.c'], ['a.txt']];
   assert.equal(samples.map(guessDelimiter), ['/', '/', ':', '.', '/']);
-  assert.equal([keyOfParts('queue', 'q'), keyOfParts('shop', 'queue', 'q', 'value')].map(isPartOfQueue), [
-    false,
-    true,
-  ]);
+});
+
+test('knows the keys and folders that a layer needs, also in a view', () => {
+  for (const [layer, ...parts] of [
+    [undefined, 'queue', 'q'],
+    ['queue', 'shop', 'queue', 'q', 'value'],
+    ['log', 'log', 'l', 'entry', '1', '2'],
+    [undefined, 'log', '2026', 'may'],
+    ['collection', 'collection', 'c', 'index', 'n'],
+    [undefined, 'collection', 'queue', 'record', 'a'],
+    [undefined, 'collection', 'c', 'record', 'queue', 'q', 'value'],
+  ])
+    for (const view of ['', 'shop/']) assert.is(layerNeeding(view + keyOfParts(...parts)), layer);
 });
 
 test('seeks the plain date and the instants of a typed day', () => {

@@ -3,7 +3,7 @@
  * folder.
  */
 import { useEffect, useMemo, useState } from 'preact/hooks';
-import { plainBytes, plainView, typesIn } from '../../client/plain_view.ts';
+import { edited, plainView, typesIn } from '../../client/plain_view.ts';
 import { escapeKey, type Key, type KeyName, keyOf, parseKey, showKey, tupleParts, utf8 } from '../bytes.ts';
 import { counted, formatBytes } from '../format.ts';
 import { href, useLoad } from '../hooks.tsx';
@@ -12,7 +12,9 @@ import { ErrorLine, Field, KeyList, KeyText } from '../ui/controls.tsx';
 import { Dialog } from '../ui/dialog.tsx';
 import { parseHex } from '../value_formats.ts';
 import { differenceOf } from './difference.ts';
-import { countOf, deleteFolder, type Entry, mayWrite, readEntry, replace } from './store.tsx';
+import { siblingsOf } from './folders.ts';
+import { countOf, deleteFolder, type Entry, mayWrite, readEntry, replace, samplerOf } from './store.tsx';
+import { typedEdit } from './typed_edit.ts';
 
 const NOTHING = new Uint8Array(0);
 const SIGNS = { same: ' ', gap: ' ', removed: '−', added: '+' } as const;
@@ -114,15 +116,21 @@ export function FolderDialog({
   );
 }
 
-export function CreateDialog({ prefix, onClose }: { readonly prefix: Key; onClose(): void }) {
+interface CreateProps {
+  readonly prefix: Key;
+  readonly delimiter: string;
+  onClose(): void;
+}
+
+export function CreateDialog({ prefix, delimiter, onClose }: CreateProps) {
   const create = async (fields: FormData): Promise<void> => {
     const key = parseKey(String(fields.get('key')));
     const ttl = ttlOf(fields);
     const text = String(fields.get('value'));
-    const value = fields.get('format') === 'Hex' ? Uint8Array.from(parseHex(text)) : utf8(text);
-    // Refuses a pasted wrapper that contradicts its content.
-    plainBytes(value);
-    await replace(key, null, value, ttl).catch((error: unknown) => {
+    const { bytes } = await (fields.get('format') === 'Hex'
+      ? edited(undefined, parseHex(text))
+      : typedEdit(undefined, utf8(text), samplerOf(siblingsOf(key, delimiter))));
+    await replace(key, null, bytes as Uint8Array<ArrayBuffer>, ttl).catch((error: unknown) => {
       if (hasCode(error, 'PERMISSION_DENIED') && mayWrite(key))
         throw new Error(
           'you may write this key, but checking that it does not exist yet needs the right to read it',
@@ -153,10 +161,14 @@ export function CreateDialog({ prefix, onClose }: { readonly prefix: Key; onClos
 }
 
 function DifferenceView({ before, after }: { readonly before: Uint8Array; readonly after: Uint8Array }) {
-  const { rows, isCut, hasOtherTypes } = useMemo(() => {
+  const { rows, isCut, hasOtherTypes, gained } = useMemo(() => {
     const [old, next] = [plainView(before), plainView(after)];
-    const [oldTypes, types] = [old, next].map(({ value }) => [...typesIn(value)].join());
-    return { ...differenceOf(old.bytes, next.bytes), hasOtherTypes: oldTypes !== types };
+    const [oldTypes, types] = [old, next].map(({ value }) => [...typesIn(value)]) as [string[], string[]];
+    return {
+      ...differenceOf(old.bytes, next.bytes),
+      hasOtherTypes: oldTypes.join() !== types.join(),
+      gained: types.filter((type) => !oldTypes.includes(type)),
+    };
   }, [before, after]);
   if (rows.length === 0 && isCut)
     return (
@@ -183,6 +195,12 @@ function DifferenceView({ before, after }: { readonly before: Uint8Array; readon
           </div>
         ))}
       </section>
+      {gained.length > 0 && (
+        <p class="notice">
+          New types: <bdi class="mono">{gained.slice(0, SHOWN_LOSSES).join(', ')}</bdi>
+          {gained.length > SHOWN_LOSSES && ', …'}
+        </p>
+      )}
       {isCut && <p class="notice warn">The difference is too large to show in full.</p>}
     </>
   );

@@ -14,7 +14,9 @@ import { rest, session } from '../rest.tsx';
 import { Badge, Button, ErrorLine, KeyText } from '../ui/controls.tsx';
 import { ExpiryDialog, WriteDialog } from './dialogs.tsx';
 import type { Draft } from './draft.ts';
-import { type Entry, mayWrite, readEntry, readValue, useLive } from './store.tsx';
+import { layerNeeding, siblingsOf } from './folders.ts';
+import { type Entry, mayWrite, readEntry, readValue, samplerOf, useLive } from './store.tsx';
+import { typedEdit } from './typed_edit.ts';
 import { Editor, Value } from './value.tsx';
 
 const HISTORY_PAGE = 25;
@@ -205,7 +207,7 @@ function Tools({ name, entry }: { readonly name: Key; readonly entry: Entry }) {
       <Button kind="quiet" onClick={() => download(name, entry.value)}>
         Download
       </Button>
-      {mayWrite(name) && !entry.lease && (
+      {mayWrite(name) && !entry.lease && !layerNeeding(name) && (
         <Button kind="quiet" onClick={() => setChanging(true)}>
           Change expiry
         </Button>
@@ -219,7 +221,13 @@ function Tools({ name, entry }: { readonly name: Key; readonly entry: Entry }) {
   );
 }
 
-export function KeyPane({ name, back = href('keys') }: { readonly name: Key; readonly back?: string }) {
+interface PaneProps {
+  readonly name: Key;
+  readonly delimiter?: string;
+  readonly back?: string;
+}
+
+export function KeyPane({ name, delimiter = '', back = href('keys') }: PaneProps) {
   const { data: entry, error } = useLive<Entry | null>((signal, known) => readEntry(name, signal, known), []);
   const [edit, setEdit] = useEdit(name);
   const [showsHistory, setShowsHistory] = useState(false);
@@ -237,10 +245,15 @@ export function KeyPane({ name, back = href('keys') }: { readonly name: Key; rea
     if (write?.action === 'Save') setEdit();
     setShowsHistory(false);
   };
+  const layer = layerNeeding(name);
   const actions = (draft: () => Draft) =>
     mayWrite(name) && (
       <>
-        <Button onClick={() => begin('Delete')}>Delete</Button>
+        {layer ? (
+          <span class="muted">This key is part of a {layer}, and cannot be deleted alone.</span>
+        ) : (
+          <Button onClick={() => begin('Delete')}>Delete</Button>
+        )}
         <Button
           kind="primary"
           onClick={() => setEdit({ draft: draft(), stored: entry!.value, seenRevision })}
@@ -261,8 +274,10 @@ export function KeyPane({ name, back = href('keys') }: { readonly name: Key; rea
         draft={edit.draft}
         onChange={(draft) => setEdit({ ...edit, draft })}
         onCancel={() => setEdit()}
-        onReview={(written) => {
-          const { bytes, losses } = edited(edit.stored, written);
+        onReview={async (written) => {
+          const { bytes, losses } = await (edit.draft.format === 'hex'
+            ? edited(edit.stored, written)
+            : typedEdit(edit.stored, written, samplerOf(siblingsOf(name, delimiter))));
           begin('Save', bytes as Uint8Array<ArrayBuffer>, losses);
         }}
       />

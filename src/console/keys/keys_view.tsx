@@ -1,5 +1,5 @@
 /** The Keys view: a tree or a search, beside the selected key or the live changes. */
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import { type Key, keyOf, keyOfText, parseKey, showKey, tupleParts, unescapeKey } from '../bytes.ts';
 import { counted, formatBytes } from '../format.ts';
 import { useLoad, type ViewProps } from '../hooks.tsx';
@@ -8,7 +8,7 @@ import { Button, ErrorLine, Heading } from '../ui/controls.tsx';
 import { parseHex } from '../value_formats.ts';
 import { Changes } from './changes.tsx';
 import { CreateDialog, FolderDialog } from './dialogs.tsx';
-import { guessDelimiter, isPartOfQueue } from './folders.ts';
+import { folderOf, guessDelimiter, layerNeeding } from './folders.ts';
 import { KeyPane } from './key_pane.tsx';
 import { countOf, mayWrite, useCounted } from './store.tsx';
 import { Folder, type Listing, moveInTree, Search } from './tree.tsx';
@@ -48,32 +48,55 @@ async function usualDelimiter(signal: AbortSignal): Promise<string> {
   return guessDelimiter(items.map(keyOf));
 }
 
+interface Sought {
+  readonly typed: string;
+  readonly mode: string;
+}
+
+/** Each entry of the browser's history keeps its search. A new one takes its route's prefix, or the last. */
+function useSearch(params: URLSearchParams) {
+  const prefix = params.get('prefix');
+  const ofEntry = (last: Sought): Sought =>
+    history.state?.search ?? (prefix === null ? last : { typed: prefix, mode: 'prefix' });
+  const [search, setSearch] = useState(() => ofEntry({ typed: '', mode: 'prefix' }));
+  const [settled, setSettled] = useState(search.typed);
+  const route = String(params);
+  useLayoutEffect(() => {
+    const next = ofEntry(search);
+    setSearch(next);
+    setSettled(next.typed);
+  }, [route]);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(search.typed), TYPING_MS);
+    return () => clearTimeout(timer);
+  }, [search.typed]);
+  // Browsers limit the rate of these calls, so a keystroke makes none.
+  useLayoutEffect(
+    () => history.replaceState({ ...history.state, search }, ''),
+    [settled, search.mode, route],
+  );
+  return {
+    ...search,
+    settled,
+    setTyped: (typed: string) => setSearch({ ...search, typed }),
+    setMode: (mode: string) => setSearch({ ...search, mode }),
+  };
+}
+
 export function KeysView({ params }: ViewProps) {
   const selected = unescapeKey(params.get('key') ?? '') || undefined;
-  const [typed, setTyped] = useState(params.get('prefix') ?? '');
-  const [settled, setSettled] = useState(typed);
-  const [mode, setMode] = useState('prefix');
+  const { typed, settled, mode, setTyped, setMode } = useSearch(params);
   const [chosen, setDelimiter] = useState(localStorage.getItem(DELIMITER));
   const guessed = useLoad(async (signal) => chosen ?? usualDelimiter(signal), []);
   const delimiter = chosen ?? guessed.data ?? '/';
   const [entered, setEntered] = useState<Key>('');
   const [doomed, setDoomed] = useState<Key>();
   const [isCreating, setCreating] = useState(false);
-  useEffect(() => {
-    const timer = setTimeout(() => setSettled(typed), TYPING_MS);
-    return () => clearTimeout(timer);
-  }, [typed]);
-  useEffect(() => {
-    if (!params.has('prefix')) return;
-    setTyped(params.get('prefix')!);
-    setMode('prefix');
-  }, [params.get('prefix')]);
   const { text, error } = sought(settled, mode);
   const prefix = mode === 'prefix' ? text : '';
-  const at = delimiter === '' ? -1 : (selected?.lastIndexOf(keyOfText(delimiter)) ?? -1);
-  const folder = at < 0 ? prefix : selected!.slice(0, at) + keyOfText(delimiter);
   useEffect(() => setEntered(''), [text, mode, delimiter]);
-  const current = entered || prefix;
+  const folder = selected && folderOf(selected, delimiter);
+  const current = folder ?? (entered || prefix);
   const plain = { spellcheck: false, autocapitalize: 'off', autocomplete: 'off' } as const;
   return (
     <>
@@ -138,7 +161,7 @@ export function KeysView({ params }: ViewProps) {
                 {...plain}
               />
             </label>
-            {current && !isPartOfQueue(current) && mayWrite(`${current}\0`) && (
+            {current && !layerNeeding(current) && mayWrite(`${current}\0`) && (
               <Button kind="quiet removes" onClick={() => setDoomed(current)}>
                 Delete{' '}
                 <bdi class="mono">
@@ -149,7 +172,7 @@ export function KeysView({ params }: ViewProps) {
           </div>
         </div>
         {selected ? (
-          <KeyPane key={`key ${selected}`} name={selected} />
+          <KeyPane key={`key ${selected}`} name={selected} delimiter={delimiter} />
         ) : (
           <Changes key={`prefix ${prefix}`} prefix={prefix} />
         )}
@@ -157,7 +180,9 @@ export function KeysView({ params }: ViewProps) {
       {doomed && (
         <FolderDialog prefix={doomed} onDone={() => setEntered('')} onClose={() => setDoomed(undefined)} />
       )}
-      {isCreating && <CreateDialog prefix={folder} onClose={() => setCreating(false)} />}
+      {isCreating && (
+        <CreateDialog prefix={folder || prefix} delimiter={delimiter} onClose={() => setCreating(false)} />
+      )}
     </>
   );
 }

@@ -7,12 +7,14 @@
  *   store's revision stands still.
  */
 import { useEffect, useRef, useState } from 'preact/hooks';
-import type { Key } from '../bytes.ts';
+import { type Key, type KeyName, keyOf } from '../bytes.ts';
 import { type Loaded, useLoad } from '../hooks.tsx';
 import { isReadOnly, type KeyRange, rest, send, session } from '../rest.tsx';
+import type { Sampler } from './typed_edit.ts';
 
 const POLL_MS = 1_000;
 const COUNT_MS = 30_000;
+const SAMPLED_VALUES = 5;
 
 export interface Entry {
   readonly createRevision: number;
@@ -84,6 +86,19 @@ export async function readEntry(key: Key, signal?: AbortSignal, known?: Entry | 
   const isKnown = known?.modRevision === entry.modRevision;
   return { ...entry, value: isKnown ? known.value : await readValue(key, page.revision, signal) };
 }
+
+/** Samples the values of a folder. The keys at the top have nothing in common. */
+export const samplerOf =
+  (prefix: Key): Sampler =>
+  async (contains, isThorough) => {
+    if (prefix === '') return [];
+    const query = { prefixBase64: btoa(prefix), contains, inValues: 1, limit: SAMPLED_VALUES };
+    let page: { items: KeyName[]; nextBase64?: string } | undefined;
+    do page = await rest('GET', 'search', { query: { ...query, startBase64: page?.nextBase64 } });
+    while (isThorough && page!.items.length === 0 && page!.nextBase64 !== undefined);
+    const entries = await Promise.all(page!.items.map((item) => readEntry(keyOf(item))));
+    return entries.flatMap((entry) => (entry ? [entry.value] : []));
+  };
 
 /** A count reads all its keys, so it is not live. */
 export function useCounted<T>(

@@ -166,12 +166,12 @@ interface EditorProps {
   readonly draft: Draft;
   onChange(draft: Draft): void;
   onCancel(): void;
-  /** May throw, and the editor shows why. */
-  onReview(value: Uint8Array<ArrayBuffer>): void;
+  /** May reject, and the editor shows why. */
+  onReview(value: Uint8Array<ArrayBuffer>): Promise<void>;
 }
 
 export function Editor({ draft, onChange, onCancel, onReview }: EditorProps) {
-  const { error, run } = useAction();
+  const { isBusy, error, run } = useAction();
   const field = useRef<HTMLTextAreaElement>(null);
   useLayoutEffect(() => {
     field.current?.setSelectionRange(0, 0);
@@ -201,8 +201,10 @@ export function Editor({ draft, onChange, onCancel, onReview }: EditorProps) {
         part={draft.part}
         onShow={show}
       >
-        <Button onClick={onCancel}>Discard</Button>
-        <Button kind="primary" title="Ctrl+Enter" onClick={review}>
+        <Button disabled={isBusy} onClick={onCancel}>
+          Discard
+        </Button>
+        <Button kind="primary" title="Ctrl+Enter" aria-busy={isBusy} onClick={review}>
           Review and save
         </Button>
       </Bar>
@@ -213,6 +215,7 @@ export function Editor({ draft, onChange, onCancel, onReview }: EditorProps) {
         aria-label="Value"
         spellcheck={false}
         autocapitalize="off"
+        readOnly={isBusy}
         value={draft.text}
         onInput={({ currentTarget }) => onChange({ ...draft, text: currentTarget.value })}
         onKeyDown={(event) => event.key === 'Enter' && (event.ctrlKey || event.metaKey) && review()}
