@@ -19,6 +19,8 @@ export type Sampler = (text: string, isThorough: boolean) => Promise<readonly Ui
 const EACH = '*';
 type Path = readonly (typeof EACH | number | { readonly name: string })[];
 
+/** The start of an object, an array, or a number. */
+const MAY_HAVE_PARTS = /^\s*(?:[{[]|-?\d[-+.\deE]*\s*$|$)/;
 const MAX_SEARCHES = 20;
 /** Such text is worth a search through all values, also if it is no valid date. */
 const LIKE_A_DATE = /^\d+[-./]\d+[-./]\d/;
@@ -102,9 +104,14 @@ export async function typedEdit(
   sample: Sampler,
 ): Promise<Edit> {
   const edit = edited(stored, written);
-  const [json, old] = [parsed(written), stored && valueIn(stored)];
+  // Megabytes of other text are not worth decoding.
+  const json = MAY_HAVE_PARTS.test(String.fromCharCode(...written.subarray(0, 64)))
+    ? parsed(written)
+    : undefined;
+  if (json === undefined) return edit;
+  const old = stored && valueIn(stored);
   // A pasted wrapper brings its own types, and digits alone are text unless they replace a number.
-  if (json === undefined || isWrapped(json) || (isLarge(json) && typeof old !== 'number')) return edit;
+  if (isWrapped(json) || (isLarge(json) && typeof old !== 'number')) return edit;
   const value = edit.bytes === written ? json : valueIn(edit.bytes);
   const models = await modelsFor(value, old, sample);
   const known = new Map<string, ReturnType<typeof kindsAt>>();
