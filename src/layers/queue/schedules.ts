@@ -89,7 +89,7 @@ export function unschedule(queue: QueueContext, name: string): Promise<boolean> 
     const old = scheduleOf(entry.value);
     transactionInternalsOf(tx).write(queue.moves.schedule(name, old, undefined));
     if (old?.lastRunMs !== undefined)
-      await cancelIn(queue, tx, runIdOf(name, old.lastRunMs), ({ value }) => value === 0);
+      await cancelIn(queue, tx, runIdOf(name, old.lastRunMs), { mayCancel: ({ value }) => value === 0 });
     return true;
   });
 }

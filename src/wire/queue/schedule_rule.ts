@@ -58,8 +58,8 @@ export interface ScheduleRecord extends ScheduleRule, SchedulePosition {
 
 /** How the last attempt of a schedule's run has ended. */
 export interface RunEnd {
-  /** `retrying` has failed, and has attempts left. */
-  readonly outcome: 'done' | 'retrying' | 'dead';
+  /** `retrying` has failed, and has attempts left. `cancelled` was stopped while it ran. */
+  readonly outcome: 'done' | 'retrying' | 'dead' | 'cancelled';
   /** When the run was due. */
   readonly runMs: number;
   readonly endedAtMs: number;
@@ -109,7 +109,8 @@ export function scheduleOf(value: unknown): ScheduleRecord | undefined {
 
 export function runEndOf(value: unknown): RunEnd | undefined {
   const { outcome, runMs, endedAtMs, error } = fieldsOf(value);
-  if (outcome !== 'done' && outcome !== 'retrying' && outcome !== 'dead') return undefined;
+  if (outcome !== 'done' && outcome !== 'retrying' && outcome !== 'dead' && outcome !== 'cancelled')
+    return undefined;
   const end = { outcome, runMs: wholeIn(runMs, 0) ?? 0, endedAtMs: wholeIn(endedAtMs, 0) ?? 0 } as const;
   return typeof error === 'string' ? { ...end, error } : end;
 }
