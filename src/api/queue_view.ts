@@ -29,10 +29,19 @@ const NULL = Buffer.from('null');
 const TYPES_START = ',"meta":{"values":';
 const TYPES_END = ',"v":1}}';
 
-/** @param charge Is told of each value before it is parsed. It may throw. */
-export function queueView(channel: Channel, share: TurnShare, charge?: (value: Uint8Array) => void): Channel {
+/**
+ * @param charge Is told of each value before it is parsed. It may throw.
+ * @param viewBytes The length of the prefix of the view that the queues lie in.
+ */
+export function queueView(
+  channel: Channel,
+  share: TurnShare,
+  charge?: (value: Uint8Array) => void,
+  viewBytes = 0,
+): Channel {
+  const sectionOf = ({ key }: StoredRecord): unknown => decodeTuple(userKey(key).subarray(viewBytes))?.[2];
   const charged = (stored: StoredRecord): StoredRecord => {
-    const record = shown(stored);
+    const record = shown(stored, sectionOf(stored));
     charge?.(record.value);
     return record;
   };
@@ -64,8 +73,8 @@ export function queueView(channel: Channel, share: TurnShare, charge?: (value: U
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-function shown(record: StoredRecord): StoredRecord {
-  const [{ value }, section] = [record, sectionOf(record)];
+function shown(record: StoredRecord, section: unknown): StoredRecord {
+  const { value } = record;
   if (section === 'value' || section === 'again') return copyWithValue(record, previewJson(value));
   if (section === 'schedule') return copyWithValue(record, shownSchedule(value));
   if (value.length > MAX_STATE_BYTES && !ITEM_SECTIONS.includes(section))
@@ -75,7 +84,6 @@ function shown(record: StoredRecord): StoredRecord {
   return orNull(record, section);
 }
 
-const sectionOf = ({ key }: StoredRecord): unknown => decodeTuple(userKey(key))?.[2];
 const orNull = (record: StoredRecord, section: unknown): StoredRecord =>
   fitsSection(record.value, section) ? record : copyWithValue(record, NULL);
 

@@ -6,10 +6,12 @@
  * in `jobs with results`. BullMQ has no groups, so the cases with groups stand beside its plain jobs.
  * A round of `job pickup` times single jobs, from the call that adds one to the start of an idle handler.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Queue as BullQueue, Worker as BullWorker } from 'bullmq';
 import { connect } from 'kvorum';
 import { queue } from 'kvorum/queue';
+import { NO_RULES } from '../../../src/layers/queue/options.ts';
 import { LatencyHistogram, median } from '../../harness/latency.ts';
 import { loadCount, type Operation, type Round } from '../../harness/load.ts';
 import type { BenchOptions, Emit } from '../../harness/result.ts';
@@ -120,7 +122,7 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     await mails.setRules({ keepDoneMs: KEEP_DONE_SECONDS * 1_000 });
     await measure('jobs with results', '');
     keepsResults = false;
-    await mails.setRules({});
+    await mails.setRules(NO_RULES);
     concurrency = WIDE_CONCURRENCY;
     await measure(`jobs, ${concurrency} at a time`, '');
     concurrency = 1;

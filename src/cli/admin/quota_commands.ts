@@ -2,7 +2,7 @@
 import { type Command, Option } from 'commander';
 import { flatKey } from '../../client/requests/key_range.ts';
 import { encodeTuple } from '../../client/requests/tuples.ts';
-import type { Key } from '../../client/types/store_types.ts';
+import type { AnyKey, Key } from '../../client/types/store_types.ts';
 import { parseSizeBytes } from '../../foundation/settings/amounts.ts';
 import { type GlobalOptions, positiveInteger, withAdmin, withStore } from '../endpoints.ts';
 import {
@@ -28,6 +28,18 @@ interface SetOptions extends KeyFlags {
 const collectionOption = (): Option =>
   new Option('--collection', '<prefix> is the name of a collection').conflicts('queue');
 
+const quotaOf = <T extends { readonly prefix: Uint8Array }>(
+  quotas: readonly T[],
+  key: AnyKey,
+): T | undefined => quotas.find(({ prefix }) => Buffer.from(flatKey(key)).equals(prefix));
+
+/** Returns 0 for no limit, and undefined if the option is not given. */
+const limitOf = (
+  name: string,
+  text: string | undefined,
+  parse: (name: string, text: string) => number,
+): number | undefined => (text === undefined ? undefined : text === 'null' ? 0 : parse(name, text));
+
 /** A tuple may name a quota that exists, or keys. */
 async function prefixOf(text: string, flags: SetOptions, globals: GlobalOptions, use: KeyUse): Promise<Key> {
   if (flags.queue) return encodeTuple(['queue', text]);
@@ -35,9 +47,7 @@ async function prefixOf(text: string, flags: SetOptions, globals: GlobalOptions,
   const parse = await keyParser({ use, prefixes: [text] }, flags, (key) =>
     withStore(globals, async (store) => {
       const quotas = await store.maintenance.quotas();
-      return (
-        quotas.some(({ prefix }) => Buffer.from(flatKey(key)).equals(prefix)) || inStore(store)(key, true)
-      );
+      return quotaOf(quotas, key) !== undefined || inStore(store)(key, true);
     }),
   );
   return flatKey(parse(text));
@@ -70,7 +80,7 @@ export function addQuotaCommands(program: Command): void {
 
   quota
     .command('set')
-    .description('set the quota of a prefix; the empty prefix covers all keys')
+    .description('set or change the quota of a prefix; the empty prefix covers all keys')
     .argument('<prefix>')
     .option('--queue', '<prefix> is the name of a queue')
     .addOption(collectionOption())
@@ -81,7 +91,8 @@ export function addQuotaCommands(program: Command): void {
     .option('--rate <count>', 'maximum requests per second on each node')
     .addHelpText(
       'after',
-      '\nA store can have 1,000 quotas, and a key counts towards each that matches.\n' +
+      '\nA limit that is not given stays, and the value null removes one.\n' +
+        'A store can have 1,000 quotas, and a key counts towards each that matches.\n' +
         "A transaction is checked by its net effect. A collection's index entries count too.\n" +
         'A request counts towards the rate of every quota that its keys or ranges overlap, and a REST\n' +
         "request counts once. Bursts of one second's worth pass.\n" +
@@ -91,14 +102,18 @@ export function addQuotaCommands(program: Command): void {
     .action((prefix: string, flags: SetOptions) =>
       withAdmin(globals(), async (admin) => {
         const { bytes, keys, rate } = flags;
-        const revision = await admin.maintenance.setQuota(
-          await prefixOf(prefix, flags, globals(), 'governs'),
-          {
-            maxBytes: bytes === undefined ? 0 : parseSizeBytes('--bytes', bytes),
-            maxKeys: keys === undefined ? 0 : positiveInteger('--keys', keys),
-            maxRequestsPerSecond: rate === undefined ? 0 : positiveInteger('--rate', rate),
-          },
-        );
+        const changes = {
+          maxBytes: limitOf('--bytes', bytes, parseSizeBytes),
+          maxKeys: limitOf('--keys', keys, positiveInteger),
+          maxRequestsPerSecond: limitOf('--rate', rate, positiveInteger),
+        };
+        const key = await prefixOf(prefix, flags, globals(), 'governs');
+        const old = quotaOf(await admin.maintenance.quotas(), key);
+        const revision = await admin.maintenance.setQuota(key, {
+          maxBytes: changes.maxBytes ?? old?.maxBytes ?? 0,
+          maxKeys: changes.maxKeys ?? old?.maxKeys ?? 0,
+          maxRequestsPerSecond: changes.maxRequestsPerSecond ?? old?.maxRequestsPerSecond ?? 0,
+        });
         if (globals().json) printJson({ prefix, revision });
         else print('set');
       }),

@@ -13,8 +13,8 @@
 import { fieldsOf } from '../../foundation/is_object.ts';
 import type { Operation, TxnOp } from '../../kv/model/command.ts';
 import { activeRecordOf, attemptsOf, placesOf } from '../../wire/queue/job_keys.ts';
-import { when } from '../../wire/queue/job_moves.ts';
-import { type LapsedClaim, lapsedClaimsOf } from '../../wire/queue/job_notes.ts';
+import { linePlaceOf, when } from '../../wire/queue/job_moves.ts';
+import { type LapsedClaim, lapsedClaimsOf, notesOf } from '../../wire/queue/job_notes.ts';
 import { MAX_CALL_JOBS } from '../../wire/queue/work_codec.ts';
 import { MAX_CALL_BYTES, nameOf, type PendingCall } from './pending_call.ts';
 import type { Entry, QueueStore } from './queue_store.ts';
@@ -89,8 +89,12 @@ export async function refund(
   const writes: Operation[] = [moves.lapsed(id, left)];
   if (parts[0] === 'active') writes.push(moves.put(parts, { ...record, attempt: fewer(record.attempt) }));
   else if (parts[0] !== 'dead') writes.push(moves.put(parts, fewer(value)));
-  else
-    writes.push(...moves.revive(id, record.priority ?? 0, fewer(fieldsOf(value)['attempts']), store.nowMs()));
+  else {
+    const { rules } = notesOf((await store.get(['notes', id]))?.value);
+    const line = linePlaceOf(rules, (await store.get(['value', id]))?.modRevision, state.modRevision);
+    const attempts = fewer(fieldsOf(value)['attempts']);
+    writes.push(...moves.revive(id, record.priority ?? 0, attempts, store.nowMs(), line));
+  }
   return when(
     [moves.unchanged(parts, state.modRevision), moves.unchanged(lapsed!.parts, lapsed!.modRevision)],
     writes,

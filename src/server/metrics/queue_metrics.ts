@@ -3,39 +3,41 @@
  *
  * Invariants:
  * - A scrape returns the figures of the last count, and starts the next. An unscraped node counts nothing.
- * - Counting takes at most a tenth of the time, and covers the first `MAX_QUEUES` queues by name.
- * - Attempts are current, and cover as many of the queues that workers have called. A queue that its workers
- *   keep empty has no keys, so the count does not find it.
- * - A scrape names only the queues that its caller may read. The others share a series without the label
- *   `queue`. It is paused only if all of them are, and otherwise has the lag of those that are not, so an
- *   alert on the lag of a queue that is not paused fires for it too.
+ * - Counting takes at most a tenth of the time, and covers every queue. view_queues.ts finds those in views.
+ * - Attempts are current, and cover the queues that workers have called. A queue that its workers keep empty
+ *   has no keys, so the count does not find it.
+ * - A scrape names the first `MAX_NAMED_QUEUES` queues that its caller may read. The others share a series
+ *   without the label `queue`. It is paused only if all of them are, and otherwise has the lag of those that
+ *   are not, so an alert on the lag of a queue that is not paused fires for it too.
  */
 
 import type { QueueFigures, UnreadableQueue } from '../../api/queue_figures.ts';
-import { prefixOfQueue, queueOfPrefix } from '../../api/queue_names.ts';
+import { nameOfQueue, type QueueName } from '../../api/queue_names.ts';
 import { ServiceChannel } from '../../api/service_channel.ts';
+import { keyText } from '../../client/requests/key_range.ts';
 import { createStore } from '../../client/store.ts';
+import type { Store } from '../../client/types/store_types.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import { Histogram } from '../../foundation/observability/metrics/instruments.ts';
 import type { Labels, MetricsRegistry, Sample } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { TurnShare } from '../../foundation/turns.ts';
+import { storedKey } from '../../kv/model/keyspace.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import type { QueueActivity } from '../../node/queues/activity.ts';
 import type { Identity } from '../../service/identity.ts';
-import { QueueKeys } from '../../wire/queue/job_keys.ts';
+import { rangeOf, ViewQueues } from './view_queues.ts';
 
-const MAX_QUEUES = 100;
+const MAX_NAMED_QUEUES = 100;
 const MAX_NAME_LENGTH = 100;
 const PAUSE_FACTOR = 9;
 
 const STATES = ['ready', 'delayed', 'active', 'dead'] as const;
-const RESULTS = ['done', 'failed'] as const;
+const RESULTS = ['done', 'failed', 'cancelled'] as const;
 
-type Counted = QueueFigures | UnreadableQueue;
+type Counted = QueueName & (QueueFigures | UnreadableQueue);
 
-interface NamedActivity {
-  readonly name: string;
+interface NamedActivity extends QueueName {
   readonly activity: QueueActivity;
 }
 
@@ -55,30 +57,41 @@ const sumOf = <Queue>(queues: readonly Queue[], read: (queue: Queue) => number):
 
 const arePaused = (queues: readonly QueueFigures[]): boolean => queues.every(({ paused }) => paused);
 
-async function countQueues(node: KvorumNode, ports: Ports): Promise<Counted[]> {
+async function countQueues(node: KvorumNode, ports: Ports, inViews: ViewQueues): Promise<Counted[]> {
   const [{ queueNames }, { figuresOrProblemOf }, { queueView }] = await Promise.all([
     import('../../layers/queue/reads.ts'),
     import('../../api/queue_figures.ts'),
     import('../../api/queue_view.ts'),
   ]);
   const { limits } = node.parts.replication.config;
-  const channel = queueView(new ServiceChannel(node.service), new TurnShare(ports));
-  const store = createStore({ channel, limits, ports, maxSessionResults: limits.maxSessionResults });
+  const share = new TurnShare(ports);
+  const storeOf = (view?: Uint8Array): Store => {
+    const channel = queueView(new ServiceChannel(node.service), share, undefined, view?.length);
+    const store = createStore({ channel, limits, ports, maxSessionResults: limits.maxSessionResults });
+    return view === undefined ? store : store.withPrefix(view);
+  };
+  const store = storeOf();
   const figures: Counted[] = [];
-  for (const name of (await queueNames(store, MAX_QUEUES)).names)
-    if (name.length <= MAX_NAME_LENGTH) figures.push(await figuresOrProblemOf(store, name));
+  for (const name of (await queueNames(store, Number.POSITIVE_INFINITY)).names)
+    figures.push(await figuresOrProblemOf(store, name));
+  for (const { name, view } of await inViews.find(store, node.parts.queues.activities.keys()))
+    figures.push({ ...(await figuresOrProblemOf(storeOf(view), name)), view });
   return figures;
 }
 
+/** In the order of the count: those in views come last. */
 function activitiesOf(node: KvorumNode): NamedActivity[] {
   return [...node.parts.queues.activities]
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .flatMap(([prefix, activity]) => {
-      const name = queueOfPrefix(Buffer.from(prefix, 'latin1'));
-      return name === undefined || name.length > MAX_NAME_LENGTH ? [] : [{ name, activity }];
+      const queue = nameOfQueue(Buffer.from(prefix, 'latin1'));
+      return queue === undefined ? [] : [{ ...queue, activity }];
     })
-    .slice(0, MAX_QUEUES);
+    .sort((a, b) => Number(a.view !== undefined) - Number(b.view !== undefined));
 }
+
+const labelsOf = ({ name, view }: QueueName): Labels =>
+  view === undefined ? { queue: name } : { queue: name, view: keyText(storedKey(view)) };
 
 export function addQueueMetrics(
   metrics: MetricsRegistry<Identity>,
@@ -89,27 +102,31 @@ export function addQueueMetrics(
   const { clock } = ports;
   let figures: readonly Counted[] = [];
   let nextCountMs = 0;
+  const inViews = new ViewQueues();
   const count = async (): Promise<void> => {
     const startMs = clock.monotonicMs();
     nextCountMs = Number.POSITIVE_INFINITY;
-    figures = await countQueues(node, ports).catch((error: unknown) => {
+    figures = await countQueues(node, ports, inViews).catch((error: unknown) => {
       if (!node.parts.replication.health.facts.isStopping)
         logger.warn('the queues could not be counted', { error });
       return [];
     });
     nextCountMs = clock.monotonicMs() + PAUSE_FACTOR * (clock.monotonicMs() - startMs);
   };
-  /** Groups the queues into series: one for each queue that the viewer may read, and one for the others. */
-  const seriesOf = <Queue extends { name: string }>(viewer: Identity | undefined, all: readonly Queue[]) => {
-    const isNamed = (name: string): boolean => {
-      const { start: key, end } = new QueueKeys(prefixOfQueue(name)).all;
+  /** Groups the queues into series: one for each queue that gets a name, and one for the others. */
+  const seriesOf = <Queue extends QueueName>(viewer: Identity | undefined, all: readonly Queue[]) => {
+    const series: Series<Queue>[] = [];
+    const others: Queue[] = [];
+    const mayName = (queue: Queue): boolean => {
+      if (Math.max(queue.name.length, queue.view?.length ?? 0) > MAX_NAME_LENGTH) return false;
+      const { start: key, end } = rangeOf(queue);
       return node.service.mayAccess(viewer, { key, end });
     };
-    const groups = Map.groupBy(all, ({ name }) => (isNamed(name) ? name : undefined));
-    return Array.from(
-      groups,
-      ([queue, queues]): Series<Queue> => ({ labels: queue === undefined ? {} : { queue }, queues }),
-    );
+    for (const queue of all)
+      if (series.length < MAX_NAMED_QUEUES && mayName(queue))
+        series.push({ labels: labelsOf(queue), queues: [queue] });
+      else others.push(queue);
+    return others.length === 0 ? series : [...series, { labels: {}, queues: others }];
   };
   const counted = metrics.perScrape((viewer) => {
     if (node.parts.replication.raft.role !== 'leader') figures = [];
@@ -131,7 +148,7 @@ export function addQueueMetrics(
     () =>
       samplesOf(counted().readable, (queues) => {
         const lagging = arePaused(queues) ? queues : queues.filter(({ paused }) => !paused);
-        return Math.max(...lagging.map(({ lagMs }) => lagMs)) / 1_000;
+        return lagging.reduce((longest, { lagMs }) => Math.max(longest, lagMs), 0) / 1_000;
       }),
   );
   metrics.gauge('kvorum_queue_paused', '1 while a queue is paused.', () =>
@@ -141,13 +158,16 @@ export function addQueueMetrics(
     samplesOf(counted().readable, (queues) => sumOf(queues, (one) => one.overdueSchedules)),
   );
   const activities = metrics.perScrape((viewer) => seriesOf(viewer, activitiesOf(node)));
-  metrics.counter('kvorum_queue_attempts_total', 'Attempts that have ended, by result: done or failed.', () =>
-    activities().flatMap(({ labels, queues }) =>
-      RESULTS.map((result) => ({
-        labels: { ...labels, result },
-        value: sumOf(queues, ({ activity }) => activity.attempts[result]),
-      })),
-    ),
+  metrics.counter(
+    'kvorum_queue_attempts_total',
+    'Attempts that have ended, by result: done, failed or cancelled.',
+    () =>
+      activities().flatMap(({ labels, queues }) =>
+        RESULTS.map((result) => ({
+          labels: { ...labels, result },
+          value: sumOf(queues, ({ activity }) => activity.attempts[result]),
+        })),
+      ),
   );
   metrics.histogram('kvorum_queue_wait_seconds', 'Time from when a job is ready until its claim.', () =>
     samplesOf(activities(), (queues) => Histogram.sumOf(queues.map(({ activity }) => activity.waits))),

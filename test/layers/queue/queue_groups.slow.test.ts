@@ -1,5 +1,7 @@
 /** Tests the groups of a queue: their order, their seats, and the calls that manage their jobs. */
+
 import * as assert from 'uvu/assert';
+import { NO_RULES } from '../../../src/layers/queue/options.ts';
 import { type Queue, queue } from '../../../src/layers/queue.ts';
 import { withLab } from '../../node/cluster_lab.ts';
 import { rejects } from '../../support/outcomes.ts';
@@ -82,7 +84,7 @@ scenario('follows groupConcurrency when it is raised and lowered', async (store)
   await jobs.setRules({ groupConcurrency: 3 });
   const more = await claimAll(jobs);
   assert.equal([payloadsOf(first), payloadsOf(more)], ['a1 b1', 'a2 a3']);
-  await jobs.setRules({});
+  await jobs.setRules(NO_RULES);
   for (const job of more) await job.ack();
   assert.is(await jobs.claim(), undefined);
   await first[0]!.ack();

@@ -1,5 +1,7 @@
 /** Tests the rates of a queue and of its groups, and the delays of retries. */
+
 import * as assert from 'uvu/assert';
+import { NO_RULES } from '../../../src/layers/queue/options.ts';
 import { queue } from '../../../src/layers/queue.ts';
 import { QueueStore } from '../../../src/node/queues/queue_store.ts';
 import { withLab } from '../../node/cluster_lab.ts';
@@ -38,7 +40,7 @@ scenario(
     for (const _ of [1, 2]) await (await claimed(jobs)).fail('again');
     assert.is(await jobs.claim({ waitMs: 500 }), undefined);
     const waiting = claimed(jobs);
-    await jobs.setRules({});
+    await jobs.setRules(NO_RULES);
     assert.is((await waiting).attempt, 3);
   },
 );

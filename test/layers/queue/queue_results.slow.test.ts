@@ -43,18 +43,18 @@ scenario('finishes a job whose result is too large or no JSON, and reports that'
   const jobs = queue<number>(store, 'jobs');
   await jobs.setRules(KEEP);
   const codes: string[] = [];
-  await using _ = jobs.work(({ payload }) => ['x'.repeat(16_382), 'x'.repeat(16_383), 1n][payload], {
+  await using _ = jobs.work(({ payload }) => ['x'.repeat(262_142), 'x'.repeat(262_143), 1n][payload], {
     onError: (error) => codes.push((error as KvError).code),
   });
   const lengths = [];
   for (const payload of [0, 1, 2]) {
-    const end = await jobs.wait(await jobs.enqueue(payload));
-    lengths.push(end?.state === 'done' && (end.result as string | undefined)?.length);
+    const end = await jobs.wait(await jobs.enqueue(payload)).catch((error: KvError) => error.code);
+    lengths.push(typeof end === 'object' && end.state === 'done' ? String(end.result).length : end);
   }
   assert.equal(
     [lengths, codes],
     [
-      [16_382, undefined, undefined],
+      [262_142, 'NOT_FOUND', 'NOT_FOUND'],
       ['VALUE_TOO_LARGE', 'INVALID_ARGUMENT'],
     ],
   );
@@ -73,7 +73,7 @@ test('finishes a job without its result at the quota, and tells the worker throu
     assert.match((await rejects((await claimed(jobs)).ack(result), 'QUOTA_EXCEEDED')).message, 'is done');
     const codes: string[] = [];
     const worker = jobs.work(() => result, { onError: (error) => codes.push((error as KvError).code) });
-    await jobs.wait(ids[2]!);
+    await rejects(jobs.wait(ids[2]!), 'NOT_FOUND');
     await worker.close();
     const results = await Promise.all(ids.map(async (id) => (await jobs.getDone(id))!.result));
     assert.equal([results, codes], [[result, undefined, undefined], ['QUOTA_EXCEEDED']]);
@@ -126,7 +126,7 @@ scenario('shows progress until the attempt ends, and extends the claim with it',
   }
   await job.extend();
   assert.is(await shown(), 0.5);
-  for (const wrong of [Number.NaN, 'x'.repeat(257), {}])
+  for (const wrong of [Number.NaN, 'x'.repeat(1_023), undefined, new Date()])
     await rejects(job.progress(wrong as never), 'INVALID_ARGUMENT');
   await job.fail('once');
   await until(async () => (await jobs.claim()) !== undefined);

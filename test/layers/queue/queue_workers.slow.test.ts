@@ -1,8 +1,10 @@
 /** Tests that no attempt is spent on a job that has not begun, and the calls for an incident. */
+
 import * as assert from 'uvu/assert';
 import { internalsOf } from '../../../src/client/internals.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
+import { NO_RULES } from '../../../src/layers/queue/options.ts';
 import { type Job, queue } from '../../../src/layers/queue.ts';
 import type { WorkRequest } from '../../../src/wire/queue/work_codec.ts';
 import { withLab } from '../../node/cluster_lab.ts';
@@ -159,7 +161,7 @@ scenario('binds every worker to the stored rules, and a job to its own', async (
   assert.match(seen.join(), /^usual 0,own 4,usual 4,own [89],own 1[5-9]$/);
   assert.is((await jobs.rules()).concurrency, 1);
   await rejects(jobs.setRules({ maxAtempts: 1 } as never), 'INVALID_ARGUMENT');
-  await jobs.setRules({});
+  await jobs.setRules(NO_RULES);
   assert.equal([await jobs.clear({ state: 'dead' }), await store.count()], [2, 0]);
 });
 
