@@ -89,6 +89,40 @@ test('lists queues through a follower of the previous release when its leader co
   await cluster.close();
 });
 
+test('keeps large results, progress, stops and revivals on nodes and workers of the previous release', async () => {
+  const [cluster, old] = [await RollingCluster.start(1, unpackProgram().main), await previousLibrary()];
+  const { endpoints } = cluster;
+  const stores = [await old.connect({ endpoints }), await connect({ endpoints })] as const;
+  const [before, jobs] = [old.queue<number>(stores[0], 'jobs'), queue<number>(stores[1], 'jobs')];
+  await jobs.setRules({ keepDoneMs: LIMIT_MS });
+  const large = 'x'.repeat(200_000);
+  const handler = async (job: Job<number>): Promise<unknown> => {
+    await job.progress({ page: job.payload });
+    assert.is((await before.get(job.id))?.state, 'active');
+    if (job.payload === 2) await stores[1].transaction((tx) => jobs.in(tx).ack(job));
+    return [large, 1n, large][job.payload];
+  };
+  const worker = jobs.work(handler, { onError: () => undefined });
+  for (const payload of [0, 1, 2]) {
+    const added = await jobs.add(payload);
+    const code = await jobs.wait(added, { timeoutMs: LIMIT_MS }).then(
+      () => 'OK',
+      (error: KvError) => error.code,
+    );
+    const isKept = (await before.getDone(added.id))?.result === large;
+    assert.equal([code, isKept], payload === 1 ? ['NOT_FOUND', false] : ['OK', true]);
+  }
+  await worker.close();
+  const claim = async () => (await before.claim({ waitMs: 5_000 }))!;
+  await jobs.enqueueMany([1, 2, 3].map((payload) => ({ payload, id: `j${9 - payload}`, group: 'g' })));
+  assert.ok(await jobs.cancel((await claim()).id, { running: true }));
+  for (const _ of [2, 3]) await (await claim()).fail('down', { retry: false });
+  await jobs.retryAllDead();
+  assert.is((await claim()).payload, 2);
+  await Promise.all(stores.map((store) => store.close()));
+  await cluster.close();
+});
+
 test.after(() => killAll());
 
 test.run();

@@ -78,4 +78,24 @@ test('names only the queues that the caller may read, and sums the others, when 
   }
 });
 
+test('counts the queues in views, and sums those after the hundredth', async () => {
+  const { server, tcp, stop } = await startTestServer();
+  const { store } = server;
+  try {
+    await store.batch(Array.from({ length: 500 }, (_, at) => ({ type: 'put', key: `a/${at}`, value: '' })));
+    for (const view of [store.withPrefix(['shop', 7]), store.withPrefix('blog/')])
+      await queue(view, 'mails').enqueueMany(Array.from({ length: 50 }, () => ({ payload: 1 })));
+    const ready = (view: string): string => `jobs{queue="mails",view=${JSON.stringify(view)},state="ready"}`;
+    await until(async () => (await scrape(tcp))[ready('"blog/"')] === 50);
+    assert.is(Object.keys(await scrape(tcp)).filter((series) => series.startsWith('paused{')).length, 2);
+    await Promise.all(Array.from({ length: 103 }, (_, at) => queue(store, `q${at}`).enqueue(1)));
+    await until(async () => (await scrape(tcp))['jobs{state="ready"}'] === 103, 'the sum', 30_000);
+    await enableAuth(store);
+    const ofAnn = await scrape(tcp, `ann:${PASSWORD}`);
+    assert.equal([namesIn(ofAnn), ofAnn['jobs{state="ready"}']], [[], 203]);
+  } finally {
+    await stop();
+  }
+});
+
 test.run();

@@ -11,7 +11,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Queue as BullQueue, Worker as BullWorker } from 'bullmq';
 import { connect } from 'kvorum';
 import { queue } from 'kvorum/queue';
-import { NO_RULES } from '../../../src/layers/queue/options.ts';
 import { LatencyHistogram, median } from '../../harness/latency.ts';
 import { loadCount, type Operation, type Round } from '../../harness/load.ts';
 import type { BenchOptions, Emit } from '../../harness/result.ts';
@@ -122,7 +121,7 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     await mails.setRules({ keepDoneMs: KEEP_DONE_SECONDS * 1_000 });
     await measure('jobs with results', '');
     keepsResults = false;
-    await mails.setRules(NO_RULES);
+    await mails.setRules({ keepDoneMs: null });
     concurrency = WIDE_CONCURRENCY;
     await measure(`jobs, ${concurrency} at a time`, '');
     concurrency = 1;

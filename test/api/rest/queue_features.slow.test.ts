@@ -162,8 +162,47 @@ test('REST tells a worker when a quota has left no room for its result', async (
     (await (await rest.request('queues/q/jobs', large)).text()).includes('QUOTA_EXCEEDED'),
   );
   assert.equal(await send(path('ack'), JSON.stringify('x'.repeat(5_000))), { id: 'a', withoutResult: true });
-  const { state, result } = await rest.json('queues/q/done/a');
-  assert.equal([state, result], ['done', undefined]);
+  const { state, result, resultError } = await rest.json('queues/q/done/a');
+  assert.equal([state, result, /no room/.test(resultError)], ['done', undefined, true]);
+});
+
+test('REST keeps a large result, and waits for the job of a revision', async () => {
+  await setRules('keepDone=1h');
+  const [large, { revision }] = ['"'.repeat(100_000), await add('id=a')];
+  const path = await begin('a');
+  const next = await send('jobs?id=a&replace=true', JSON.stringify(large));
+  await send(path('ack'), JSON.stringify(large));
+  await send(path('ack'), JSON.stringify(large), 409);
+  const job = await claimed(queue(store, 'q'));
+  assert.ok(job.payload === large);
+  await job.ack('second');
+  const resultOf = async (at: number) => (await rest.json(`queues/q/done/a?wait=5s&revision=${at}`)).result;
+  assert.ok((await resultOf(revision)) === large);
+  assert.is(await resultOf(next.revision), 'second');
+});
+
+test('REST and the command line stop a running job, which the metrics count as cancelled', async () => {
+  const paths = [await begin('a'), await begin('b')];
+  await rest.json('queues/q/jobs/a', { method: 'DELETE' }, 400);
+  await rest.json('queues/q/jobs/a?running=true', { method: 'DELETE' });
+  await run(0, 'cancel', 'q', 'b', '--running');
+  for (const path of paths) assert.is((await send(path('ack'), '', 409)).code, 'JOB_LOST');
+  const text = await (await fetch(`http://${server.tcp}/metrics`)).text();
+  for (const sample of ['"cancelled"} 2', '"done"} 0']) assert.match(text, `{queue="q",result=${sample}`);
+});
+
+test('REST and the command line merge rules and quotas, and remove a limit with null', async () => {
+  await setRules('rate=1/1s&concurrency=2&keepDone=1s');
+  assert.equal(await setRules('rate=null&maxAttempts=3'), {
+    maxAttempts: 3,
+    concurrency: 2,
+    keepDoneMs: 1_000,
+  });
+  assert.equal(await runJson('rules', 'q', '--keep-done', 'null'), { maxAttempts: 3, concurrency: 2 });
+  for (const limits of ['--bytes 1000 --rate 500', '--keys 7 --rate null'])
+    await kvorum(['quota', 'set', 'q', '--queue', ...limits.split(' '), '--endpoints', server.tcp]);
+  const { maxBytes, maxKeys, maxRequestsPerSecond } = (await store.maintenance.quotas())[0]!;
+  assert.equal([maxBytes, maxKeys, maxRequestsPerSecond], [1_000, 7, 0]);
 });
 
 test('REST waits until a job is done or dead, and stops watching when its caller leaves', async () => {

@@ -113,9 +113,10 @@ test('REST shows damaged dead letters and claims beside the others', async () =>
 
 test('REST reports what became of a job when its id is taken', async () => {
   const jobs = queue(store, 'q');
-  assert.equal(await add('id=a&runAt=2100-01-01T01:00+01:00'), { id: 'a', added: true, outcome: 'added' });
+  const { revision, ...added } = await add('id=a&runAt=2100-01-01T01:00+01:00');
+  assert.equal(added, { id: 'a', added: true, outcome: 'added' });
   assert.is((await listed('delayed'))[0].runAtMs, Date.UTC(2100, 0));
-  assert.equal(await add('id=a', '2'), { id: 'a', added: false, outcome: 'kept' });
+  assert.equal(await add('id=a', '2'), { id: 'a', added: false, outcome: 'kept', revision });
   assert.is((await add('id=a&replace', '3')).outcome, 'replaced');
   const job = await claimed(jobs);
   assert.is((await add('id=a&runAgain', '4')).outcome, 'next');
@@ -141,9 +142,9 @@ test('stored rules bind a REST worker, also when it extends a claim', async () =
   assert.is((await listed('dead')).length, 1);
 
   assert.equal([await rest.json('queues/q/rules'), (await rest.json('queues/q')).rules], [rules, rules]);
-  assert.equal(await put('backoff=0&visibility=1s'), { visibilityMs: 1_000, backoffMs: 0 });
+  assert.equal(await put('backoff=0&visibility=1s'), { ...rules, visibilityMs: 1_000, backoffMs: 0 });
   for (const query of ['', 'concurrency=0', 'visibilityMs=5']) await put(query, 400);
-  assert.equal(await queue(store, 'q').rules(), { visibilityMs: 1_000, backoffMs: 0 });
+  assert.equal(await queue(store, 'q').rules(), { ...rules, visibilityMs: 1_000, backoffMs: 0 });
   await rest.json('queues/q/rules', { method: 'DELETE' });
   assert.equal(await rest.json('queues/q/rules'), {});
 });
@@ -251,7 +252,8 @@ test('the command line shows rich payloads as values, and keeps the stored form 
 test('the command line replaces a job, shows its last error and runs it now', async () => {
   const jobs = queue(store, 'q');
   const addA = (...flags: string[]) => runJson('add', 'q', '1', '--id', 'a', ...flags);
-  assert.equal(await addA('--run-at', '2100-01-01'), { id: 'a', added: true, outcome: 'added' });
+  const { revision, ...added } = await addA('--run-at', '2100-01-01');
+  assert.equal([added, revision > 0], [{ id: 'a', added: true, outcome: 'added' }, true]);
   assert.is((await jobs.length()).delayed, 1);
   const { stdout, stderr } = await run(0, 'add', 'q', '2', '--id', 'a');
   assert.equal([stdout, stderr.includes('nothing was added')], ['a\n', true]);

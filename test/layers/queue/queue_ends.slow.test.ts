@@ -77,7 +77,7 @@ test('stops a running job from another node after the leader has gone', () =>
     await using _ = jobs.work(handler, { onError: (error, job) => job && heard.push(error) });
     const signal = await began.promise;
     await sleep(200);
-    await leader.stop();
+    lab.crash(leader.id);
     await lab.leader();
     const startMs = now();
     assert.equal(

@@ -57,7 +57,7 @@ scenario('keeps a seat through a failure, a postponement and a claim that runs o
   assert.equal([await drain(jobs), await store.count()], [['a1', 'a2'], 0]);
 });
 
-scenario('frees the seat of a dead letter, which joins the end when it is revived', async (store) => {
+scenario('frees the seat of a dead letter, which returns to its place when it is revived', async (store) => {
   const jobs = queue<string>(store, 'jobs');
   for (const payload of ['a1', 'a2', 'a3']) await jobs.enqueue(payload, { group: 'a' });
   const first = await claimed(jobs);
@@ -67,7 +67,7 @@ scenario('frees the seat of a dead letter, which joins the end when it is revive
   await jobs.retryDead(first.id);
   assert.is(await jobs.claim(), undefined);
   await second.ack();
-  assert.equal([await drain(jobs), await store.count()], [['a3', 'a1'], 0]);
+  assert.equal([await drain(jobs), await store.count()], [['a1', 'a3'], 0]);
 });
 
 scenario('frees the seat of a job whose payload is lost', async (store) => {

@@ -76,12 +76,10 @@ served('adds, claims and ends jobs over REST', async (_, store, rest) => {
     rest.json(`${base}/jobs?${query}`, { method: 'POST', body }, status);
   const claim = async () => (await rest.post(`${base}/claims?wait=5s`)).jobs[0];
   const waiting = rest.request(`${base}/claims?wait=5s`, { method: 'POST' });
-  assert.equal(await add('id=x/1&priority=-2', '\ufeff{"n":12345678901234567890}\r\n'), {
-    id: 'x/1',
-    added: true,
-    outcome: 'added',
-  });
-  assert.equal(await add('id=x/1', '2'), { id: 'x/1', added: false, outcome: 'kept' });
+  const { revision, ...added } = await add('id=x/1&priority=-2', '\ufeff{"n":12345678901234567890}\r\n');
+  assert.equal(added, { id: 'x/1', added: true, outcome: 'added' });
+  const { revision: later, ...kept } = await add('id=x/1', '2');
+  assert.equal([kept, later >= revision], [{ id: 'x/1', added: false, outcome: 'kept' }, true]);
   const text = await (await waiting).text();
   assert.match(text, '"attempt":1,"payload":{"n":12345678901234567890}}');
   const change = (verb: string, fence: number, query = '', body?: object, status = 200) =>

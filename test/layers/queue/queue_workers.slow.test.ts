@@ -219,7 +219,8 @@ scenario('tells whether an id was taken, and replaces a waiting or dead job', as
   await sleep(900);
   assert.is(await jobs.claim(), undefined);
   const job = await claimed(jobs);
-  assert.equal([job.payload, await add('4', { replace: true })], ['3', 'kept']);
+  assert.equal([job.payload, await add('4', { replace: true })], ['3', 'next']);
+  await jobs.cancel('a');
   await job.fail('wrong', { retry: false });
   assert.equal(
     [await add('5', { replace: true, delayMs: 0 }), await drain(jobs), await store.count()],

@@ -43,6 +43,14 @@ test('rejects a job that overtakes, shares a seat, vanishes or never ends', () =
   assert.is(check(claim(0), ack(0)), 'job 1 of group a never ends');
 });
 
+test('rejects revived jobs out of order, and a job that ends without losing its claim', () => {
+  const check = (...commits: KeyChange[][]) => textOf(jobsAfter(...commits).found.list);
+  const deaths = [0, 1].flatMap((job) => [claim(job), [...release(job), key('dead', job, {})]]);
+  assert.match(check(...deaths, [key('dead', 0), key('dead', 1)], claim(1)), 'belong to 0 (waiting)');
+  assert.not.match(check(...deaths, [key('dead', 1)], [key('dead', 0)], claim(1)), 'belong to');
+  assert.match(check(claim(0), [key('value', 0)]), 'keeps its claim');
+});
+
 test('rejects a claim beyond a rate, and accepts a burst across two windows', () => {
   const rate = { limit: 2, windowMs: 100 };
   const claims = (...times: number[]) =>

@@ -3,8 +3,10 @@
  * letters, and never the lines and seats that the queue keeps.
  * - A job is committed once, if it may have been enqueued, and always if its enqueue has succeeded.
  * - A job needs a seat from its first claim to its end. When it is claimed, so does every job of its group
- *   that was enqueued before it and has not ended. Together they fit in the group's seats.
+ *   that was enqueued before it and has not ended, unless that was revived after this one joined the line.
+ *   Together they fit in the group's seats.
  * - A job is deleted only by a cancellation, or by an ack that the holder of its claim has sent.
+ * - A running job is cancelled only if that was asked for, and loses its claim in the same commit.
  */
 import { fieldsOf } from '../../../../src/foundation/is_object.ts';
 import { type Commit, changesIn } from '../events/commits.ts';
@@ -17,6 +19,9 @@ export interface JobRequest {
   readonly group: string | undefined;
   outcome: Outcome;
   mayBeCancelled: boolean;
+  mayBeStopped?: boolean;
+  /** A handler has acknowledged the job before it returned its result, which a crash may lose. */
+  hasLateResult?: boolean;
   /** The fences of the claims whose holders have sent an ack. */
   readonly acks: Set<number>;
 }
@@ -25,8 +30,9 @@ export interface CommittedJob {
   readonly number: number;
   readonly request: JobRequest;
   state: 'waiting' | 'begun' | 'dead' | 'done' | 'cancelled';
-  /** A revived dead letter may have lost its place in the group. */
   hasDied: boolean;
+  /** The revision of its enqueue, or of its last revival. */
+  joinedRevision: number;
   /** The fence of the claim that is held. */
   fence: number | undefined;
   end: { readonly revision: number; readonly fence: number | undefined } | undefined;
@@ -67,17 +73,28 @@ export class JobReplay {
     const section = (name: string): [id: string, value: unknown][] =>
       changesIn(commit, 'queue', QUEUE, name).map(({ parts, value }) => [parts[0]!, value]);
     for (const [id, payload] of section('value').sort((a, b) => Number(a[1] ?? -1) - Number(b[1] ?? -1)))
-      if (payload === undefined) this.#end(this.jobs.get(id)!, revision);
+      if (payload === undefined)
+        this.#end(
+          this.jobs.get(id)!,
+          revision,
+          section('done').some(([done, record]) => done === id && record !== undefined),
+        );
       else this.#add(id, Number(payload), revision);
     for (const [id, letter] of section('dead')) {
       const job = this.jobs.get(id)!;
       job.hasDied = true;
+      if (letter === undefined) job.joinedRevision = revision;
       if (job.end === undefined) job.state = letter === undefined ? 'waiting' : 'dead';
     }
     for (const [id, record] of section('active')) {
       const job = this.jobs.get(id)!;
       if (record === undefined) job.fence = undefined;
       else if (job.fence === undefined) this.#claim(job, Number(fieldsOf(record)['until']), revision);
+    }
+    for (const [id] of section('value')) {
+      const { number, end, fence } = this.jobs.get(id)!;
+      if (end !== undefined && fence !== undefined)
+        this.found.add(`job ${number} has ended, but keeps its claim`, { revision });
     }
   }
 
@@ -99,16 +116,18 @@ export class JobReplay {
       request,
       state: 'waiting',
       hasDied: false,
+      joinedRevision: revision,
       fence: undefined,
       end: undefined,
     });
   }
 
-  #end(job: CommittedJob, revision: number): void {
+  #end(job: CommittedJob, revision: number, hasDoneRecord: boolean): void {
     const { number, request, fence } = job;
-    if (fence === undefined ? !request.mayBeCancelled : !request.acks.has(fence))
+    const isCancelled = fence === undefined || (request.mayBeStopped === true && !hasDoneRecord);
+    if (isCancelled ? !request.mayBeCancelled : !request.acks.has(fence))
       this.found.add(`job ${number} is deleted without an ack or a cancellation`, { revision });
-    job.state = fence === undefined ? 'cancelled' : 'done';
+    job.state = isCancelled ? 'cancelled' : 'done';
     job.end = { revision, fence };
   }
 
@@ -123,7 +142,8 @@ export class JobReplay {
     if (group === undefined) return;
     const line = this.open.filter(({ request }) => request.group === group);
     const seated = line.filter(
-      ({ state, hasDied }, at) => state === 'begun' || (at < line.indexOf(job) && !hasDied),
+      ({ state, joinedRevision }, at) =>
+        state === 'begun' || (at < line.indexOf(job) && joinedRevision <= job.joinedRevision),
     );
     if (seated.length <= groupConcurrency) return;
     const others = seated.filter((one) => one !== job).map(({ number, state }) => `${number} (${state})`);

@@ -11,7 +11,9 @@ export interface EndSeen {
   readonly id: string;
   /** A revision that was committed before the call. */
   readonly afterRevision: number;
-  readonly answer: { readonly state: 'done' | 'dead'; readonly result?: unknown } | undefined;
+  readonly answer:
+    | { readonly state: 'done' | 'dead'; readonly result?: unknown; readonly resultError?: string }
+    | undefined;
 }
 
 export const resultOf = (id: string, fence: number | undefined): string => `${id}@${fence}`;
@@ -29,7 +31,8 @@ export function checkResults(
       return call === 'wait' ? state === 'cancelled' : state !== 'done' || end!.revision > afterRevision;
     if (answer.state === 'dead') return hasDied && (end === undefined || end.revision > afterRevision);
     if (state !== 'done') return false;
-    return answer.result === undefined ? mayLackSpace : answer.result === resultOf(id, end!.fence);
+    if (answer.resultError !== undefined) return mayLackSpace || job.request.hasLateResult === true;
+    return answer.result === resultOf(id, end!.fence);
   };
   for (const one of seen) {
     const job = jobs.get(one.id);

@@ -71,6 +71,12 @@ interface Client {
 
 class HandlerFailure extends Error {}
 
+function asLostResult(error: unknown): EndSeen['answer'] {
+  if (error instanceof KvError && error.code === 'NOT_FOUND')
+    return { state: 'done', resultError: error.message };
+  throw error;
+}
+
 /** Draws rates near the load's own, so that they hold jobs back and the queue still drains. */
 function drawRules(random: SeededRandom, horizonMs: number): Rules {
   const rateFor = (claims: number, limit: number): Rate => ({
@@ -197,6 +203,11 @@ export class Tenants {
       'claims in groups': claims.filter(({ group }) => group !== undefined).length,
       'dead letters': all.filter(({ hasDied }) => hasDied).length,
       cancellations: all.filter(({ state }) => state === 'cancelled').length,
+      'stopped jobs': all.filter(({ state, end }) => state === 'cancelled' && end?.fence !== undefined)
+        .length,
+      'revived jobs in groups': all.filter(
+        ({ hasDied, state, request }) => hasDied && state === 'done' && request.group,
+      ).length,
       'crashed workers': this.#crashes,
       'full rate windows': checkRates(claims, this.#rules).fullWindows,
       results: ends.filter(({ answer }) => answer?.state === 'done').length,
@@ -284,16 +295,23 @@ export class Tenants {
     const { id, request } = random.pick(this.#enqueued.slice(-8));
     this.#askEnd(client, 'wait', id).catch(this.#onError);
     const chance = random.next();
-    if (chance < 0.4) {
+    if (chance < 0.3) {
       request.mayBeCancelled = true;
       await jobs.cancel(id);
-    } else if (chance < 0.6) await jobs.retryAllDead();
+    } else if (chance < 0.5) {
+      const [job] = (await jobs.list({ state: 'active', limit: 1 })).entries;
+      if (job === undefined) return;
+      Object.assign(this.#requests[job.payload]!, { mayBeCancelled: true, mayBeStopped: true });
+      await jobs.cancel(job.id, { running: true });
+    } else if (chance < 0.7) await jobs.retryAllDead();
     else await this.#askEnd(client, 'getDone', random.pick(this.#enqueued).id);
   }
 
   async #askEnd({ jobs }: Client, call: EndSeen['call'], id: string): Promise<void> {
     const afterRevision = this.#history.revision;
-    const answer = await (call === 'wait' ? jobs.wait(id, { timeoutMs: 10_000 }) : jobs.getDone(id));
+    const answer = await (call === 'wait'
+      ? jobs.wait(id, { timeoutMs: 10_000 }).catch(asLostResult)
+      : jobs.getDone(id));
     this.#ends.push({ call, id, afterRevision, answer });
   }
 
@@ -379,8 +397,8 @@ export class Tenants {
   /** Ends an attempt in each of the ways that a handler has. */
   async #handle({ real, view, jobs, random }: Client, job: Job<number>): Promise<string | undefined> {
     const result = resultOf(job.id, job.fence);
-    await sleep(real.ports, random.pick([1, 1, 10, 100]));
-    if (random.chance(0.1)) await job.progress(job.attempt);
+    await sleep(real.ports, random.pick([1, 1, 10, 100, 150]), random.chance(0.5) ? job.signal : undefined);
+    if (random.chance(0.1)) await job.progress(random.pick([job.attempt, { attempt: job.attempt }]));
     const chance = random.next();
     if (chance < 0.12) throw new HandlerFailure();
     if (chance < 0.2) await job.fail(new HandlerFailure(), { delayMs: random.pick([0, 100]) });
@@ -390,7 +408,11 @@ export class Tenants {
       this.#requests[job.payload]!.acks.add(job.fence);
       if (chance < 0.5) await job.ack(result);
       else if (chance < 0.65) await view.transaction((tx) => jobs.in(tx).ack(job, result));
-      else return result;
+      else if (chance < 0.75) {
+        this.#requests[job.payload]!.hasLateResult = true;
+        await view.transaction((tx) => jobs.in(tx).ack(job));
+        return result;
+      } else return result;
     }
     return undefined;
   }
