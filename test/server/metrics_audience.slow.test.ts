@@ -83,7 +83,7 @@ test('counts the queues in views, and sums those after the hundredth', async () 
   const { store } = server;
   try {
     await store.batch(Array.from({ length: 500 }, (_, at) => ({ type: 'put', key: `a/${at}`, value: '' })));
-    for (const view of [store.withPrefix(['shop', 7]), store.withPrefix('blog/')])
+    for (const view of [store.withPrefix(['shop']), store.withPrefix('blog/')])
       await queue(view, 'mails').enqueueMany(Array.from({ length: 50 }, () => ({ payload: 1 })));
     const ready = (view: string): string => `jobs{queue="mails",view=${JSON.stringify(view)},state="ready"}`;
     await until(async () => (await scrape(tcp))[ready('"blog/"')] === 50);

@@ -139,7 +139,7 @@ test('REST and the command line return every digit of a result', async () => {
 
   await send((await begin('b'))('ack'), '');
   assert.equal(Object.keys(await rest.json('queues/q/done/b')), ['id', 'state', 'attempts', 'doneAtMs']);
-  const largest = '"'.repeat(8_191);
+  const largest = '"'.repeat(131_071);
   await send((await begin('c'))('ack'), JSON.stringify(largest));
   assert.is((await rest.json('queues/q/done/c')).result, largest);
   await store.put(['queue', 'q', 'done', 'd'], '{"result":"{"}');
