@@ -48,11 +48,19 @@ async function drained(store: Store): Promise<string[]> {
   return ids;
 }
 
-/** Leaves one seated job, three in the line, and a consumer that has read one entry of two. */
+/**
+ * Leaves the mark of a stopped job, one seated job, three in the line of which one is revived, and a consumer
+ * that has read one entry of two.
+ */
 async function fill(store: Store): Promise<number> {
   for (let count = 0; count < 50; count++) await store.put('n', '');
-  for (const id of IDS) await jobsOf(store).enqueue(id, { id, group: 'acme' });
-  await (await jobsOf(store).claim({ waitMs: 30_000 }))!.postpone(0);
+  const jobs = jobsOf(store);
+  const claim = async () => (await jobs.claim({ waitMs: 30_000 }))!;
+  for (const id of ['stopped', ...IDS]) await jobs.enqueue(id, { id, group: 'acme' });
+  await jobs.cancel((await claim()).id, { running: true });
+  for (let count = 0; count < 2; count++) await (await claim()).fail('down', { retry: false });
+  await jobs.retryAllDead();
+  await (await claim()).postpone(0);
   await eventsOf(store).append('read');
   await consumed(store);
   await eventsOf(store).append('unread');

@@ -123,7 +123,7 @@ test('REST and the command line return every digit of a result', async () => {
   const path = await begin('a', 'group=g');
   await rest.json('queues/q/done/a', {}, 404);
   assert.match((await send(path('ack'), '{"n":', 400)).detail, 'not valid JSON');
-  assert.is((await send(path('ack'), JSON.stringify('é'.repeat(8_192)), 413)).code, 'VALUE_TOO_LARGE');
+  assert.is((await send(path('ack'), JSON.stringify('é'.repeat(131_072)), 413)).code, 'VALUE_TOO_LARGE');
   assert.equal(await send(path('ack'), EXACT), { id: 'a' });
   for (const query of ['', '?wait=1s']) {
     const text = await (await rest.request(`queues/q/done/a${query}`)).text();
