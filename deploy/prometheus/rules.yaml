@@ -271,6 +271,29 @@ groups:
           remedy: Run `kvorum queue list`. If no job is active, start the workers or read their errors; `kvorum queue schedules NAME` shows overdue schedules. Otherwise add workers or concurrency, look for a limit with `kvorum queue rules NAME`, and set `timeoutMs` if handlers hang. Raise the threshold if jobs of a low priority are meant to wait.
           runbook_url: docs/operations/troubleshooting.md#queues
 
+  - name: kvorum-logs
+    rules:
+      - alert: KvorumLogConsumerStalled
+        expr: max by (cluster, namespace, job, log, consumer) (kvorum_log_consumer_stalled_seconds) > 600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.log }}The consumer {{ $labels.consumer }} of the log {{ . }}{{ else }}A consumer of a log{{ end }} in {{ $labels.job }} has handled no entry for {{ $value | humanizeDuration }}'
+          description: Entries wait for the consumer, which does not run, or whose handler hangs or throws. It misses those that end meanwhile.
+          remedy: Run `kvorum log list` and `kvorum log consumers NAME`. Start the consumer or read its errors, and raise the retention with `kvorum log retention NAME --keep DURATION` until it has caught up.
+          runbook_url: docs/operations/troubleshooting.md#consumers-of-logs
+      - alert: KvorumLogConsumerBehind
+        expr: max by (cluster, namespace, job, log, consumer) (kvorum_log_consumer_lag_entries) > 10000
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ with $labels.log }}The consumer {{ $labels.consumer }} of the log {{ . }}{{ else }}A consumer of a log{{ end }} in {{ $labels.job }} is {{ $value | humanize }} entries behind'
+          description: The consumer is slower than the log's appends. It misses the entries that end before it reaches them.
+          remedy: Run `kvorum log list` and `kvorum log consumers NAME`. Speed up the handler, and raise the retention with `kvorum log retention NAME --keep DURATION` until it has caught up. Raise the threshold if this lag is usual.
+          runbook_url: docs/operations/troubleshooting.md#consumers-of-logs
+
   - name: kvorum-backup
     rules:
       - alert: KvorumBackupBehind

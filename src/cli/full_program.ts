@@ -19,6 +19,7 @@ import { addDataCommands } from './keys/data_commands.ts';
 import { addDu } from './keys/du_command.ts';
 import { addLeaseCommands } from './keys/lease_commands.ts';
 import { addLockCommands } from './keys/lock_command.ts';
+import { addLogCommands } from './keys/log_commands.ts';
 import { addQueueCommands } from './keys/queue_commands.ts';
 import { addRangeCommands } from './keys/range_commands.ts';
 import { addTxn } from './keys/txn_command.ts';
@@ -49,6 +50,7 @@ export function addAllCommands(program: Command): void {
   addLockCommands(program);
   addCollectionCommands(program);
   addQueueCommands(program);
+  addLogCommands(program);
   addClusterCommands(program);
   addUpgradeCommands(program);
   addTop(program);

@@ -5,10 +5,12 @@ import { AUTH_ROUTES } from './routes/auth_routes.ts';
 import { BROWSE_ROUTES } from './routes/browse_routes.ts';
 import { WHOAMI_ROUTE } from './routes/caller_route.ts';
 import { CLUSTER_ROUTE } from './routes/cluster_route.ts';
+import { GROUP_ROUTES } from './routes/group_routes.ts';
 import { INCREMENT_ROUTE } from './routes/increment_route.ts';
 import { KEY_ROUTES } from './routes/key_routes.ts';
 import { LEASE_ROUTES } from './routes/lease_routes.ts';
 import { ELECTION_ROUTES, LOCK_ROUTES } from './routes/lock_routes.ts';
+import { LOG_ROUTES } from './routes/log_routes.ts';
 import { COMPACT_ROUTE, SNAPSHOT_ROUTE, STATUS_ROUTE } from './routes/maintenance_routes.ts';
 import { MEMBER_ROUTES } from './routes/member_routes.ts';
 import { QUEUE_ROUTES } from './routes/queue_routes.ts';
@@ -54,6 +56,8 @@ export const ROUTES: readonly Route[] = [
   ...QUOTA_ROUTES,
   ...QUEUE_ROUTES,
   ...WORKER_ROUTES,
+  ...GROUP_ROUTES,
+  ...LOG_ROUTES,
   SNAPSHOT_ROUTE,
   ...AUTH_ROUTES,
   LOGIN_ROUTE,

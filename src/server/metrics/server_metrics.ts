@@ -13,6 +13,7 @@ import type { KvorumNode } from '../../node/node.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { ServerSecurity } from '../security/server_security.ts';
 import { addEtcdMetrics } from './etcd_metrics.ts';
+import { addLogMetrics } from './log_metrics.ts';
 import { addMemoryMetrics } from './memory_metrics.ts';
 import { addCertificateMetrics, addStateMetrics, addStatusMetrics } from './node_metrics.ts';
 import { addProcessMetrics } from './process_metrics.ts';
@@ -51,6 +52,7 @@ export function serverMetrics(
   addMemoryMetrics(registry, parts.storage.memory);
   addEtcdMetrics(registry, parts);
   addQueueMetrics(registry, node, ports, logger);
+  addLogMetrics(registry, node, ports, logger);
   const close = addProcessMetrics(registry, ports);
   return { registry, calls, close };
 }

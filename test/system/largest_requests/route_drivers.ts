@@ -74,6 +74,12 @@ export const DRIVERS: Readonly<Record<Scene['kind'], Readonly<Record<string, Dri
     }),
     listSchedules: (scene) => (scene.random.chance(0.5) ? {} : page(scene, 1_000)),
     listGroups: page,
+    listLargestGroups: page,
+    listJobsOfGroup: (scene) => ({
+      ...page(scene),
+      path: { group: scene.random.pick([...scene.ids, 'absent']) },
+    }),
+    getJob: onJob,
     getDoneJob: onJob,
     getQueueRules: plain,
     runJobNow: onJob,

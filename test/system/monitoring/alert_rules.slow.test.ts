@@ -120,6 +120,16 @@ const ALERT_CASES: readonly AlertCase[] = [
     on: 'one node',
     values: { kvorum_queue_oldest_job_seconds: growing(60), kvorum_queue_paused: steady(0) },
   },
+  {
+    alert: 'KvorumLogConsumerStalled',
+    on: 'one node',
+    values: { 'kvorum_log_consumer_stalled_seconds{log="l",consumer="c"}': growing(60) },
+  },
+  {
+    alert: 'KvorumLogConsumerBehind',
+    on: 'one node',
+    values: { kvorum_log_consumer_lag_entries: steady(20_000) },
+  },
   { alert: 'KvorumDiskStalled', on: 'one node', values: { kvorum_disk_stalled: steady(1) } },
   { alert: 'KvorumNodeUnhealthy', on: 'one node', values: { kvorum_healthy: steady(0) } },
   {
@@ -195,6 +205,12 @@ const NO_ALERT_CASES: readonly Omit<AlertCase, 'alert'>[] = [
       'kvorum_queue_paused{queue="q"}': steady(1),
     },
   },
+  // A consumer that is always a little behind, and one that catches up with a burst.
+  {
+    on: 'one node',
+    values: { kvorum_log_consumer_lag_entries: steady(500), kvorum_log_consumer_stalled_seconds: steady(0) },
+  },
+  { on: 'one node', values: { kvorum_log_consumer_lag_entries: '0x48 50000x11' } },
   // A short bulk load.
   { on: 'all nodes', values: { kvorum_storage_write_limit_bytes_per_second: '5e6x5' } },
   // An archiver's pod is replaced.
