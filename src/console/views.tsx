@@ -6,6 +6,7 @@ import { KeysView } from './keys/keys_view.tsx';
 import { ClusterView } from './panels/cluster_view.tsx';
 import { LeasesView } from './panels/leases_view.tsx';
 import { LocksView } from './panels/locks_view.tsx';
+import { LogsView } from './panels/logs_view.tsx';
 import { QueuesView } from './panels/queues_view.tsx';
 import { UsersView } from './panels/users_view.tsx';
 
@@ -21,6 +22,7 @@ export const VIEWS: readonly View[] = [
   { path: 'keys', title: 'Keys', Component: KeysView },
   { path: 'collections', title: 'Collections', Component: CollectionsView },
   { path: 'queues', title: 'Queues', Component: QueuesView },
+  { path: 'logs', title: 'Logs', Component: LogsView },
   // The store around them.
   { path: 'cluster', title: 'Cluster', Component: ClusterView },
   { path: 'leases', title: 'Leases', Component: LeasesView },

@@ -109,7 +109,7 @@ test('offers no change when the console is read-only', () =>
           await see(text);
           assert.equal(
             await page.locator('main button:not([aria-pressed], [aria-expanded])').allTextContents(),
-            route === 'leases' ? ['Open'] : [],
+            { leases: ['Open'], 'queues?queue=q': ['Find'] }[route] ?? [],
             route,
           );
         }

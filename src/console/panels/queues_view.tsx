@@ -1,10 +1,10 @@
-/** The view of the job queues: their counts and rates, and the rules, schedules, jobs and groups of one. */
-import { useEffect, useRef, useState } from 'preact/hooks';
-import { counted, formatCount, formatRelative, formatSpan, formatTime } from '../format.ts';
+/** The view of the job queues: their counts and rates, and the rules and schedules of one. */
+import { useRef, useState } from 'preact/hooks';
+import { keyOfParts } from '../bytes.ts';
+import { counted, formatCount, formatSpan } from '../format.ts';
 import { href, useKept, type ViewProps } from '../hooks.tsx';
 import { rest, session } from '../rest.tsx';
 import { Badge, Button, type Column, ErrorLine, Heading, Table } from '../ui/controls.tsx';
-import { formatJson } from '../value_formats.ts';
 import {
   Figure,
   Finder,
@@ -14,7 +14,6 @@ import {
   PAGE_ROWS,
   Problem,
   pathOf,
-  type Question,
   Section,
   UNKNOWN,
   useCurrent,
@@ -22,20 +21,12 @@ import {
   useQuestion,
   useRows,
 } from './parts.tsx';
+import { Groups } from './queue_groups.tsx';
+import { JobList, OneJob, POLL_MS, STATES, type State, when } from './queue_jobs.tsx';
 
-/** Counting a long queue takes a while. */
-const POLL_MS = 5_000;
 /** Few, so that the jobs below them stay in view. */
 const SCHEDULE_ROWS = 5;
 const MAX_SCHEDULES = 1_000;
-const STATES = [
-  ['ready', 'Ready'],
-  ['delayed', 'Delayed'],
-  ['active', 'Active'],
-  ['dead', 'Dead'],
-] as const;
-
-type State = (typeof STATES)[number][0];
 interface Activity {
   readonly lastMinute: Readonly<Record<'done' | 'failed', number>>;
   readonly newestFailure?: { readonly id: string; readonly error: string; readonly atMs: number };
@@ -61,23 +52,6 @@ type Rate = Readonly<Record<'limit' | 'windowMs', number>>;
 type NumericRule =
   'visibilityMs' | 'maxAttempts' | 'backoffMs' | 'concurrency' | 'groupConcurrency' | 'keepDoneMs';
 type Rules = Partial<Readonly<Record<NumericRule, number> & Record<'rate' | 'groupRate', Rate>>>;
-interface Group {
-  readonly name: string;
-  readonly seated: readonly string[];
-  readonly waiting: number;
-}
-interface Job extends Partial<Readonly<Record<'runAtMs' | 'claimedUntilMs' | 'failedAtMs', number>>> {
-  readonly id: string;
-  readonly attempts: number;
-  readonly maxAttempts?: number;
-  readonly priority: number;
-  readonly payload: string;
-  readonly group?: string;
-  readonly progress?: number | string;
-  readonly error?: string;
-  readonly stack?: string;
-  readonly cause?: string;
-}
 interface Schedule
   extends Partial<Readonly<Record<'everyMs' | 'nextRunMs' | 'lastRunMs' | 'overdueMs', number>>> {
   readonly name: string;
@@ -91,31 +65,13 @@ interface Schedule
   };
 }
 
-/** The title of each state's time, and what it says without jobs. */
-const TEXTS = {
-  ready: ['Due', 'No job is ready.'],
-  delayed: ['Runs', 'No job is delayed.'],
-  active: ['Claim ends', 'No job is running.'],
-  dead: ['Failed', 'No job has used up its attempts.'],
-} as const;
-/** The method, the path around the job's id, and the effect. */
-const MOVES = {
-  Retry: ['POST', 'dead', ['retry'], 'A worker will run the job again, with no attempts used.'],
-  'Run now': ['POST', 'jobs', ['run'], 'The job stops waiting, and the next free worker runs it.'],
-  Delete: ['DELETE', 'dead', [], 'The job and its payload are removed for good.'],
-  Cancel: ['DELETE', 'jobs', [], 'The job and its payload are removed for good, and it does not run.'],
-} as const;
-const VERBS = { ready: ['Cancel'], delayed: ['Run now', 'Cancel'], dead: ['Retry', 'Delete'] } as const;
-const END_TONES = { done: 'good', retrying: 'warn', dead: 'bad' } as const;
+const END_TONES = { done: 'good', retrying: 'warn', dead: 'bad', cancelled: undefined } as const;
 const NO_JOBS = { ready: 0, delayed: 0, active: 0, dead: 0, lagMs: 0, overdueSchedules: 0 };
 
 const spanText = (ms: number): string => (ms < 1_000 ? `${ms} ms` : formatSpan(ms));
 const lagText = (ms: number): string => (ms > 0 ? formatSpan(ms) : UNKNOWN);
 const rateText = (activity: Activity | undefined, result: 'done' | 'failed'): string =>
   activity ? formatCount(activity.lastMinute[result]) : UNKNOWN;
-
-const when = (ms: number | undefined) =>
-  ms ? <span title={formatTime(ms)}>{formatRelative(ms)}</span> : '–';
 
 const NewestError = ({ activity }: { readonly activity: Activity | undefined }) =>
   activity?.newestFailure ? (
@@ -126,14 +82,6 @@ const NewestError = ({ activity }: { readonly activity: Activity | undefined }) 
   ) : (
     <span>{UNKNOWN}</span>
   );
-
-const Details = ({ id, payload, error, stack = error, cause }: Job) => (
-  <div class="stack">
-    <p class="key muted">{nameText(id)}</p>
-    <pre class="key">{formatJson(payload) ?? payload}</pre>
-    {stack && <pre class="key failure">{cause ? `${stack}\nCaused by: ${cause}` : stack}</pre>}
-  </div>
-);
 
 function QueueList() {
   const { cursor, pager } = usePages<string>('queues');
@@ -221,121 +169,6 @@ function QueueList() {
   );
 }
 
-interface JobsProps {
-  readonly name: string;
-  readonly state: State;
-  /** Counts this view's changes. */
-  readonly changes: number;
-  ask(question: Question): void;
-}
-
-function Jobs({ name, state, changes, ask }: JobsProps) {
-  const { cursor, pager } = usePages<string>('jobs', state);
-  const [opened, setOpened] = useState<string>();
-  const query = { state, limit: PAGE_ROWS, cursor };
-  const { data, error, reload } = useCurrent(
-    (signal) =>
-      rest<{ jobs: Job[]; cursor?: string }>('GET', pathOf('queues', name, 'jobs'), { query, signal }),
-    [cursor],
-    POLL_MS,
-  );
-  useEffect(() => void (data && reload()), [changes]);
-  const button = (verb: keyof typeof MOVES, job: Job) => {
-    const [method, section, end, effect] = MOVES[verb];
-    const isDanger = method === 'DELETE';
-    const question = {
-      title: verb === 'Run now' ? 'Run this job now?' : `${verb} this job?`,
-      action: verb === 'Cancel' ? 'Cancel job' : verb,
-      isDanger,
-      children: [<OneLine key="payload" text={job.payload} />, <p key="effect">{effect}</p>],
-      onSubmit: async () => rest(method, pathOf('queues', name, section, job.id, ...end)),
-    };
-    return (
-      <Button
-        kind={isDanger ? 'quiet removes' : 'quiet'}
-        writes
-        aria-label={`${verb} ${job.id}`}
-        onClick={() => ask(question)}
-      >
-        {verb}
-      </Button>
-    );
-  };
-  const columns: (Column<Job> | false)[] = [
-    {
-      title: 'Payload',
-      kind: 'text',
-      cell: ({ id, payload }) => (
-        <Button
-          class="opener"
-          aria-expanded={id === opened}
-          onClick={() => setOpened(id === opened ? undefined : id)}
-        >
-          <OneLine text={payload} />
-        </Button>
-      ),
-    },
-    data?.jobs.some(({ error }) => error !== undefined) === true && {
-      title: state === 'dead' ? 'Error' : 'Last error',
-      kind: 'text',
-      cell: ({ error }) => <OneLine text={String(error ?? '')} />,
-    },
-    {
-      title: 'Job',
-      kind: 'brief',
-      cell: ({ id }) => (
-        <span class="mono muted" title={id}>
-          {nameText(id)}
-        </span>
-      ),
-    },
-    data?.jobs.some(({ group }) => group !== undefined) === true && {
-      title: 'Group',
-      kind: 'brief',
-      cell: ({ group = '' }) => <OneLine text={nameText(group)} />,
-    },
-    data?.jobs.some(({ progress }) => progress !== undefined) === true && {
-      title: 'Progress',
-      kind: 'brief',
-      cell: ({ progress = '' }) => <OneLine text={String(progress)} />,
-    },
-    data?.jobs.some(({ priority }) => priority !== 0) === true && {
-      title: 'Priority',
-      kind: 'number',
-      cell: ({ priority }) => priority,
-    },
-    {
-      title: 'Attempts',
-      kind: 'number',
-      cell: ({ attempts, maxAttempts }) => (maxAttempts ? `${attempts} of ${maxAttempts}` : attempts),
-    },
-    {
-      title: TEXTS[state][0],
-      kind: 'number',
-      cell: (job) => when(job.runAtMs ?? job.claimedUntilMs ?? job.failedAtMs),
-    },
-    state !== 'active' && {
-      title: 'Actions',
-      kind: 'actions',
-      cell: (job) => VERBS[state].map((verb) => button(verb, job)),
-    },
-  ];
-  return (
-    <>
-      <ErrorLine error={error} />
-      <Table
-        label="Jobs"
-        columns={columns.filter((one) => one !== false)}
-        rows={data?.jobs}
-        id={({ id }) => id}
-        details={(job) => job.id === opened && <Details {...job} />}
-        empty={cursor ? 'No more jobs.' : TEXTS[state][1]}
-      />
-      {pager(data?.cursor)}
-    </>
-  );
-}
-
 function Schedules({ name }: { readonly name: string }) {
   const { data, error } = useCurrent(
     (signal) =>
@@ -398,40 +231,6 @@ function Schedules({ name }: { readonly name: string }) {
   );
 }
 
-function Groups({ name }: { readonly name: string }) {
-  const { cursor, pager } = usePages<string>('groups');
-  const query = { limit: PAGE_ROWS, cursor };
-  const { data, error } = useCurrent(
-    (signal) =>
-      rest<{ groups: Group[]; cursor?: string }>('GET', pathOf('queues', name, 'groups'), { query, signal }),
-    [cursor],
-    POLL_MS,
-  );
-  const columns: Column<Group>[] = [
-    { title: 'Group', kind: 'text', cell: ({ name }) => <OneLine text={nameText(name)} /> },
-    {
-      title: 'Seated jobs',
-      kind: 'text',
-      cell: ({ seated }) => <OneLine text={seated.map(nameText).join(', ') || UNKNOWN} />,
-    },
-    { title: 'Waiting', kind: 'number', cell: ({ waiting }) => formatCount(waiting) },
-  ];
-  if (!data?.groups.length && cursor === undefined) return <ErrorLine error={error} />;
-  return (
-    <Section title="Groups">
-      <ErrorLine error={error} />
-      <Table
-        label="Groups"
-        columns={columns}
-        rows={data?.groups}
-        id={({ name }) => name}
-        empty="No more groups."
-      />
-      {pager(data?.cursor)}
-    </Section>
-  );
-}
-
 function rulesText(rules: Rules): string {
   const { visibilityMs, maxAttempts, backoffMs, concurrency, groupConcurrency, rate, groupRate, keepDoneMs } =
     rules;
@@ -461,13 +260,29 @@ const Summary = ({ lagMs, activity, rules }: Counts & { readonly rules: Rules })
   </dl>
 );
 
-function OneQueue({ name }: { readonly name: string }) {
-  const { data, error, reload } = useCurrent(
-    (signal) =>
-      rest<Counts & { rules: Rules }>('GET', pathOf('queues', name), { query: { limit: 1 }, signal }),
-    [],
-    POLL_MS,
-  );
+const jobsIn = (counts: Counts): number => STATES.reduce((sum, [state]) => sum + counts[state], 0);
+
+/** A queue is not registered. It exists while it has a key, or the leader has seen its workers. */
+async function loadQueue(name: string, signal: AbortSignal) {
+  const queue = await rest<Counts & { rules: Rules }>('GET', pathOf('queues', name), {
+    query: { limit: 1 },
+    signal,
+  });
+  const { lastMinute, waitingWorkers, newestFailure } = queue.activity ?? {};
+  if (jobsIn(queue) > 0 || lastMinute?.done || waitingWorkers || newestFailure)
+    return { ...queue, exists: true };
+  const query = { prefixBase64: btoa(keyOfParts('queue', name)), limit: 1 };
+  const { items } = await rest<{ items: unknown[] }>('GET', 'tree', { query, signal });
+  return { ...queue, exists: items.length > 0 };
+}
+
+function OneQueue({ name, params }: ViewProps & { readonly name: string }) {
+  const { data: loaded, error, reload } = useCurrent((signal) => loadQueue(name, signal), [], POLL_MS);
+  // A queue whose last job ends while it is shown was not mistyped.
+  const hasExisted = useRef(false);
+  hasExisted.current ||= loaded?.exists === true;
+  const data = hasExisted.current ? loaded : undefined;
+  const [job, group] = [params.get('job'), params.get('group')];
   const [changes, setChanges] = useState(0);
   const { dialog, ask } = useQuestion(() => {
     reload();
@@ -492,6 +307,18 @@ function OneQueue({ name }: { readonly name: string }) {
       {label}
     </Button>
   );
+  const actions = { name, changes, ask };
+  const finder = (
+    <div class="row">
+      {(job || group) && <a href={href('queues', { queue: name })}>All jobs</a>}
+      <Finder
+        label="Job id"
+        action="Find"
+        value={job ?? ''}
+        onFind={(id) => location.assign(href('queues', { queue: name, job: id || undefined }))}
+      />
+    </div>
+  );
   return (
     <>
       <ItemHeading path="queues" list="Queues" name={nameText(name)}>
@@ -515,11 +342,27 @@ function OneQueue({ name }: { readonly name: string }) {
               ))}
       </ItemHeading>
       <Problem error={error}>You may not read the keys of this queue.</Problem>
-      {data && (
+      {loaded && !data && (
+        <p class="card empty" role="status">
+          There is no queue with this name, so check its spelling. A queue exists while it has jobs, results,
+          schedules, rules or workers.
+        </p>
+      )}
+      {data && <Summary {...data} />}
+      {data && job && (
+        <Section title={`Job ${nameText(job)}`} aside={finder}>
+          <OneJob key={job} id={job} keepDoneMs={data.rules.keepDoneMs} {...actions} />
+        </Section>
+      )}
+      {data && !job && group && (
+        <Section title={`Jobs of the group ${nameText(group)}`} aside={finder}>
+          <JobList key={group} group={group} {...actions} />
+        </Section>
+      )}
+      {data && !job && !group && (
         <>
-          <Summary {...data} />
           <Schedules name={name} />
-          <Section title="Jobs">
+          <Section title="Jobs" aside={finder}>
             <div class="states">
               {STATES.map(([one, title]) => (
                 <Button
@@ -532,9 +375,9 @@ function OneQueue({ name }: { readonly name: string }) {
                 </Button>
               ))}
             </div>
-            <Jobs key={state} {...{ name, state, changes, ask }} />
+            <JobList key={state} state={state} {...actions} />
           </Section>
-          <Groups name={name} />
+          <Groups name={name} jobs={jobsIn(data)} changes={changes} />
         </>
       )}
       {dialog}
@@ -544,5 +387,5 @@ function OneQueue({ name }: { readonly name: string }) {
 
 export function QueuesView({ params }: ViewProps) {
   const name = params.get('queue');
-  return name ? <OneQueue key={name} name={name} /> : <QueueList />;
+  return name ? <OneQueue key={name} name={name} params={params} /> : <QueueList />;
 }
