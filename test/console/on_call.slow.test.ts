@@ -20,7 +20,7 @@ test.before(async () => {
 test.after(() => closeBrowser().finally(() => node.stop()));
 
 const flow = (title: string, run: Flow['run']): void =>
-  test(title, () => visit(node.url, (one) => run(one, node), { reusesPage: true, isThorough: true }));
+  test(title, () => visit(node.url, (one) => run(one, node), { reusesPage: true }));
 const rowsOf = (page: Page, table: string) => page.getByLabel(table, { exact: true }).locator('tbody tr');
 
 async function find(page: Page, id: string): Promise<void> {

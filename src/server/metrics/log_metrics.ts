@@ -2,24 +2,30 @@
  * The lag of the consumers of `kvorum/log`, as the leader counts it (leader_count.ts).
  *
  * Invariants:
- * - The count covers all logs, but a scrape sees at most `MAX_NAMED` consumers and one value for the others.
- * - A scrape names only the logs that its caller may read. The others share a series without labels, which
- *   has their largest values, so that an alert fires for them too.
+ * - The count covers all logs. view_queues.ts finds those in views.
+ * - A scrape names the first `MAX_NAMED` consumers of the logs that its caller may read. The others share a
+ *   series without labels, which has their largest values, so that an alert fires for them too.
  */
+
+import type { QueueName } from '../../api/queue_names.ts';
 import { parsedBytesOf } from '../../api/rest/routing/heap_share.ts';
 import { ServiceChannel } from '../../api/service_channel.ts';
+import { keyText } from '../../client/requests/key_range.ts';
 import { encodeTuple } from '../../client/requests/tuples.ts';
 import { createStore } from '../../client/store.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Labels, MetricsRegistry } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import { bytesBelow } from '../../foundation/tuple_layout.ts';
+import { bytesBelow, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import { nextTurn, TurnShare } from '../../foundation/turns.ts';
-import { storedKey } from '../../kv/model/keyspace.ts';
+import { storedKey, userKey } from '../../kv/model/keyspace.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import type { Identity } from '../../service/identity.ts';
+import { LOG_KEYS, logOf } from '../../wire/log/log_keys.ts';
+import type { Range } from '../../wire/queue/job_keys.ts';
 import { leaderCount } from './leader_count.ts';
+import { ViewQueues } from './view_queues.ts';
 
 const MAX_NAMED = 100;
 const MAX_NAME_LENGTH = 100;
@@ -33,12 +39,31 @@ interface Lag {
   readonly entries: number;
   readonly stalledMs: number;
 }
+interface CountedLog extends QueueName {
+  readonly range: Range;
+  readonly consumers: readonly (Lag & { readonly name: string })[];
+}
 interface Count {
-  readonly named: (Lag & { readonly labels: Readonly<Record<'log' | 'consumer', string>> })[];
+  readonly logs: CountedLog[];
+  /** Of the consumers beyond `MAX_FOLLOWED`. */
   rest: Lag | undefined;
   unreadable: number;
   /** When a count first saw each consumer with a lag at its present position. */
   readonly sinceMs: Map<string, number>;
+}
+
+const LOG_START = stringParts(['log']) + STRING_TAG;
+
+const rangeOf = ({ name, view = Buffer.of() }: QueueName): Range =>
+  bytesBelow(storedKey(Buffer.concat([view, encodeTuple(['log', name])])));
+
+function ofKey(stored: Uint8Array): QueueName | undefined {
+  const prefix = logOf(stored, LOG_KEYS);
+  if (prefix === undefined) return undefined;
+  const at = prefix.lastIndexOf(LOG_START);
+  const name = Buffer.from(prefix.slice(at + LOG_START.length, -1), 'latin1').toString();
+  const view = Buffer.from(userKey(stored.subarray(0, at)));
+  return { name, view: view.length > 0 ? view : undefined };
 }
 
 const largest = (a: Lag | undefined, b: Lag): Lag => ({
@@ -46,7 +71,12 @@ const largest = (a: Lag | undefined, b: Lag): Lag => ({
   stalledMs: Math.max(a?.stalledMs ?? 0, b.stalledMs),
 });
 
-async function countLogs(node: KvorumNode, ports: Ports, last: Count | undefined): Promise<Count> {
+async function countLogs(
+  node: KvorumNode,
+  ports: Ports,
+  inViews: ViewQueues,
+  last: Count | undefined,
+): Promise<Count> {
   const [{ layerNames }, { figuresIfConsumed, logFiguresOrProblemOf }, { logChannel }] = await Promise.all([
     import('../../layers/layer_names.ts'),
     import('../../api/log_figures.ts'),
@@ -54,34 +84,43 @@ async function countLogs(node: KvorumNode, ports: Ports, last: Count | undefined
   ]);
   let parsedBytes = 0;
   const channel = logChannel(new ServiceChannel(node.service), new TurnShare(ports), (value) => {
+    if (value.length === 0) return;
     parsedBytes += parsedBytesOf(value);
     if (parsedBytes > MAX_PARSED_BYTES)
       throw new KvError('REQUEST_TOO_LARGE', 'the log is too large to count');
   });
   const { limits } = node.parts.replication.config;
   const store = createStore({ channel, limits, ports, maxSessionResults: limits.maxSessionResults });
-  const count: Count = { named: [], rest: undefined, unreadable: 0, sinceMs: new Map() };
-  const add = (log: string, consumer: string, position: string, entries: number): void => {
-    const [place, nowMs] = [JSON.stringify([log, consumer, position]), ports.clock.monotonicMs()];
-    const sinceMs = (entries > 0 ? last?.sinceMs.get(place) : undefined) ?? nowMs;
-    if (entries > 0 && count.sinceMs.size < MAX_FOLLOWED) count.sinceMs.set(place, sinceMs);
-    const lag = { entries, stalledMs: nowMs - sinceMs };
-    if (count.named.length < MAX_NAMED && Math.max(log.length, consumer.length) <= MAX_NAME_LENGTH)
-      count.named.push({ ...lag, labels: { log, consumer } });
-    else count.rest = largest(count.rest, lag);
+  const count: Count = { logs: [], rest: undefined, unreadable: 0, sinceMs: new Map() };
+  let followed = 0;
+  const add = async (log: QueueName): Promise<void> => {
+    await nextTurn(ports.timers);
+    parsedBytes = 0;
+    const figures = await logFiguresOrProblemOf(
+      log.view ? store.withPrefix(log.view) : store,
+      log.name,
+      figuresIfConsumed,
+    );
+    if (figures === undefined) return;
+    if ('problem' in figures) return void count.unreadable++;
+    const [range, nowMs] = [rangeOf(log), ports.clock.monotonicMs()];
+    followed += figures.consumers.length;
+    const consumers = figures.consumers.map(({ name, position, lag: entries }) => {
+      if (entries === 0 || followed > MAX_FOLLOWED) return { name, entries, stalledMs: 0 };
+      const place = JSON.stringify([Buffer.from(range.start).toString('latin1'), name, position]);
+      const sinceMs = last?.sinceMs.get(place) ?? nowMs;
+      count.sinceMs.set(place, sinceMs);
+      return { name, entries, stalledMs: nowMs - sinceMs };
+    });
+    if (followed <= MAX_FOLLOWED) count.logs.push({ ...log, range, consumers });
+    else count.rest = consumers.reduce<Lag | undefined>(largest, count.rest);
   };
   for (let cursor: string | undefined = ''; cursor !== undefined;) {
-    parsedBytes = 0;
     const page = await layerNames('log', store, NAMES_PER_PAGE, cursor);
-    for (const log of page.names) {
-      parsedBytes = 0;
-      const figures = await logFiguresOrProblemOf(store, log, figuresIfConsumed);
-      if (figures !== undefined && 'problem' in figures) count.unreadable++;
-      else for (const { name, position, lag } of figures?.consumers ?? []) add(log, name, position, lag);
-      await nextTurn(ports.timers);
-    }
+    for (const name of page.names) await add({ name });
     cursor = page.cursor;
   }
+  for (const log of await inViews.find(store, [])) await add(log);
   return count;
 }
 
@@ -91,17 +130,27 @@ export function addLogMetrics(
   ports: Ports,
   logger: Logger,
 ): void {
+  const inViews = new ViewQueues({ ofKey, rangeOf });
   const lastCount = leaderCount<Count>('logs', { node, ports, logger }, (last) =>
-    countLogs(node, ports, last),
+    countLogs(node, ports, inViews, last),
   );
   const counted = metrics.perScrape((viewer) => {
     const count = lastCount();
     const series: (Lag & { readonly labels: Labels })[] = [];
     let rest = count?.rest;
-    for (const one of count?.named ?? []) {
-      const { start: key, end } = bytesBelow(storedKey(encodeTuple(['log', one.labels.log])));
-      if (node.service.mayAccess(viewer, { key, end })) series.push(one);
-      else rest = largest(rest, one);
+    for (const { name: log, view, range, consumers } of count?.logs ?? []) {
+      const isNamed =
+        series.length < MAX_NAMED &&
+        Math.max(log.length, view?.length ?? 0) <= MAX_NAME_LENGTH &&
+        node.service.mayAccess(viewer, { key: range.start, end: range.end });
+      for (const { name: consumer, entries, stalledMs } of consumers)
+        if (isNamed && series.length < MAX_NAMED && consumer.length <= MAX_NAME_LENGTH)
+          series.push({
+            entries,
+            stalledMs,
+            labels: { log, consumer, ...(view && { view: keyText(storedKey(view)) }) },
+          });
+        else rest = largest(rest, { entries, stalledMs });
     }
     if (rest !== undefined) series.push({ ...rest, labels: {} });
     return { series, unreadable: count?.unreadable };

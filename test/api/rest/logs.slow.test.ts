@@ -14,6 +14,8 @@ import { RestClient } from './rest_client.ts';
 reuseCommandProcess();
 
 const HOUR_MS = 3_600_000;
+/** The node rests nine times as long as a count has taken. */
+const SCRAPE_LIMIT_MS = 60_000;
 const EXACT = '{"n":12345678901234567890,"price":0.12345678901234567890123}';
 const ANN = { authorization: `Basic ${btoa('ann:pw')}` };
 const LAG = 'kvorum_log_consumer_lag_entries';
@@ -38,10 +40,14 @@ const namesOf = (items: readonly { name: string }[]): string[] => items.map(({ n
 
 async function scrapeUntil(wanted: string | RegExp, headers = {}): Promise<string> {
   let text = '';
-  await until(async () => {
-    text = await (await fetch(`http://${node.tcp}/metrics`, { headers })).text();
-    return typeof wanted === 'string' ? text.includes(`\n${wanted}\n`) : wanted.test(text);
-  }, String(wanted));
+  await until(
+    async () => {
+      text = await (await fetch(`http://${node.tcp}/metrics`, { headers })).text();
+      return typeof wanted === 'string' ? text.includes(`\n${wanted}\n`) : wanted.test(text);
+    },
+    String(wanted),
+    SCRAPE_LIMIT_MS,
+  );
   return text;
 }
 
@@ -66,6 +72,15 @@ test('shows the lag of a consumer when its first batch has never passed', async 
   });
   await until(() => hasFailed);
   assert.equal((await rest.json('logs/l')).consumers, [{ name: 'broken', position: '', lag: 3 }]);
+});
+
+test('reports the lag of logs that have one name in several views', async () => {
+  await consumedLog(store.withPrefix('a/'), 'log', 3, 1);
+  await consumedLog(store.withPrefix(['log', 'b']), 'log', 4, 1);
+  await consumedLog(store, 'log', 5, 1);
+  const text = await scrapeUntil(`${LAG}{log="log",consumer="mailer",view="\\"a/\\""} 2`);
+  assert.match(text, `${LAG}{log="log",consumer="mailer"} 4`);
+  assert.match(text, /consumer="mailer",view=".*b.*"\} 3$/m);
 });
 
 test('pages through the entries in both directions, and between two positions', async () => {

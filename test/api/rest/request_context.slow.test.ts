@@ -20,7 +20,8 @@ const QUERIES: readonly (readonly [operations: RegExp, query: string])[] = [
   [/(ack|fail|extend|postpone)Job/, 'fence=1'],
   [/compact/, 'revision=1'],
   [/setQueueRules/, 'concurrency=1'],
-  [/listJobs/, 'state=ready'],
+  [/listJobs$/, 'state=ready'],
+  [/setLogRetention/, 'keep=1h'],
   [/deleteTree|Quota$|(grant|revoke)Keys/, 'prefix=q'],
 ];
 const BODIES: Readonly<Record<string, object>> = {
@@ -29,6 +30,7 @@ const BODIES: Readonly<Record<string, object>> = {
   increment: { key: 'n' },
   updateMember: {},
   enqueueJob: {},
+  appendToLog: {},
   addUser: { name: '9', password: null },
   changePassword: { password: null },
   addRole: { name: '9' },

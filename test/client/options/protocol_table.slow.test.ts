@@ -34,6 +34,8 @@ const IN_PATH: Query = {
   action: 'backup',
   queue: 'q',
   job: 'j',
+  group: 'g',
+  log: 'l',
 };
 const SAMPLES: Query = {
   ...{ key: 'z', prefix: 'p/', start: 'p/2', end: 'p/2', level: 'eventual', revision: '3', at: '1' },
@@ -136,6 +138,8 @@ for (const route of ROUTES)
       );
       // This store has no queue. api/rest/inspection.test.ts pages through some.
       if (route.path.startsWith('/v1/queues')) continue;
+      // Nor a log. api/rest/logs.slow.test.ts tries each parameter.
+      if (route.path.startsWith('/v1/logs')) continue;
       // It has no collection either. api/rest/collection_writes.test.ts writes to one.
       if (name === 'keepIndexes' || name === 'raw') continue;
       // It always has a leader. cli/broken_cluster.slow.test.ts asks a node without one.

@@ -274,7 +274,7 @@ groups:
   - name: kvorum-logs
     rules:
       - alert: KvorumLogConsumerStalled
-        expr: max by (cluster, namespace, job, log, consumer) (kvorum_log_consumer_stalled_seconds) > 600
+        expr: max by (cluster, namespace, job, view, log, consumer) (kvorum_log_consumer_stalled_seconds) > 600
         for: 5m
         labels:
           severity: warning
@@ -284,7 +284,7 @@ groups:
           remedy: Run `kvorum log list` and `kvorum log consumers NAME`. Start the consumer or read its errors, and raise the retention with `kvorum log retention NAME --keep DURATION` until it has caught up.
           runbook_url: docs/operations/troubleshooting.md#consumers-of-logs
       - alert: KvorumLogConsumerBehind
-        expr: max by (cluster, namespace, job, log, consumer) (kvorum_log_consumer_lag_entries) > 10000
+        expr: max by (cluster, namespace, job, view, log, consumer) (kvorum_log_consumer_lag_entries) > 10000
         for: 15m
         labels:
           severity: warning
