@@ -261,7 +261,7 @@ groups:
   - name: kvorum-queues
     rules:
       - alert: KvorumQueueStalled
-        expr: max by (cluster, namespace, job, queue) (kvorum_queue_oldest_job_seconds unless kvorum_queue_paused == 1) > 600
+        expr: max by (cluster, namespace, job, queue, view) (kvorum_queue_oldest_job_seconds unless kvorum_queue_paused == 1) > 600
         for: 5m
         labels:
           severity: warning

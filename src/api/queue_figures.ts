@@ -11,7 +11,7 @@ import { queue } from '../layers/queue.ts';
 import { partsOfText } from '../wire/queue/job_keys.ts';
 import { DEFAULT_RULES } from '../wire/queue/job_notes.ts';
 
-const OWN_FAILURES: readonly ErrorCode[] = [
+export const OWN_FAILURES: readonly ErrorCode[] = [
   'INVALID_ARGUMENT',
   'KEY_TOO_LARGE',
   'PERMISSION_DENIED',

@@ -98,7 +98,7 @@ function shownSchedule(value: Uint8Array): Uint8Array {
 
 const previewJson = (payload: Uint8Array): Buffer => Buffer.from(JSON.stringify(previewOf(payload)));
 
-function previewOf(payload: Uint8Array): string {
+export function previewOf(payload: Uint8Array): string {
   const isSmall = payload.length <= 2 * PREVIEW_END_BYTES;
   const bytes = isSmall ? bufferOf(plainView(payload).bytes) : unwrapped(bufferOf(payload));
   const text =

@@ -62,9 +62,10 @@ const PLAIN_CALLS = {
   drop: [NO_OPTION],
 } as const;
 
-/** A log as the tools of operators see it. */
-export interface OpenedLog
-  extends Pick<Log<unknown>, 'append' | 'read' | 'follow' | 'lag' | 'setRetention' | 'drop'> {
+type SharedCall = 'read' | 'follow' | 'lag' | 'setRetention' | 'drop';
+
+/** A log as the tools of operators see it. Its values are the stored bytes, so no digit or type is lost. */
+export interface OpenedLog extends Pick<Log<Uint8Array>, SharedCall | 'append'> {
   /** Returns undefined if the log does not exist. */
   stats(): Promise<LogStats | undefined>;
 }
@@ -83,7 +84,7 @@ function checkedRetention(view: LogView, call: 'log' | 'setRetention', given: Lo
   return retentionOf({ keepMs: Math.ceil(keepMs), maxEntries });
 }
 
-function sharedCalls(entries: LogEntries): Omit<OpenedLog, 'append' | 'stats'> {
+function sharedCalls(entries: LogEntries): Pick<Log<unknown>, SharedCall> {
   const { view } = entries;
   const { core } = internalsOf(view);
   return {
@@ -132,11 +133,12 @@ export function handleOf(store: AnyStore, name: string, options: LogOptions): Lo
  */
 export function openLog(store: AnyStore, name: string): OpenedLog {
   const view = viewOf(store, checkedName('log', name));
+  const bytes = view.withCodec<unknown>({ encode: (value) => value as Uint8Array, decode: (value) => value });
   return {
-    ...sharedCalls(new LogEntries(view)),
+    ...(sharedCalls(new LogEntries(view, bytes)) as Pick<OpenedLog, SharedCall>),
     async append(value) {
       const { newest } = await retentionsOf(view);
-      if (newest !== undefined) return new Appends(view, newest).append(value);
+      if (newest !== undefined) return new Appends(bytes, newest).append(value);
       throw invalidArgument(`the log ${JSON.stringify(name)} has no retention: set one first`);
     },
     stats: () => statsOf(view),

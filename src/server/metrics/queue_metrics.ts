@@ -26,11 +26,11 @@ import { storedKey } from '../../kv/model/keyspace.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import type { QueueActivity } from '../../node/queues/activity.ts';
 import type { Identity } from '../../service/identity.ts';
+import { leaderCount } from './leader_count.ts';
 import { rangeOf, ViewQueues } from './view_queues.ts';
 
 const MAX_NAMED_QUEUES = 100;
 const MAX_NAME_LENGTH = 100;
-const PAUSE_FACTOR = 9;
 
 const STATES = ['ready', 'delayed', 'active', 'dead'] as const;
 const RESULTS = ['done', 'failed', 'cancelled'] as const;
@@ -99,20 +99,8 @@ export function addQueueMetrics(
   ports: Ports,
   logger: Logger,
 ): void {
-  const { clock } = ports;
-  let figures: readonly Counted[] = [];
-  let nextCountMs = 0;
   const inViews = new ViewQueues();
-  const count = async (): Promise<void> => {
-    const startMs = clock.monotonicMs();
-    nextCountMs = Number.POSITIVE_INFINITY;
-    figures = await countQueues(node, ports, inViews).catch((error: unknown) => {
-      if (!node.parts.replication.health.facts.isStopping)
-        logger.warn('the queues could not be counted', { error });
-      return [];
-    });
-    nextCountMs = clock.monotonicMs() + PAUSE_FACTOR * (clock.monotonicMs() - startMs);
-  };
+  const lastCount = leaderCount('queues', { node, ports, logger }, () => countQueues(node, ports, inViews));
   /** Groups the queues into series: one for each queue that gets a name, and one for the others. */
   const seriesOf = <Queue extends QueueName>(viewer: Identity | undefined, all: readonly Queue[]) => {
     const series: Series<Queue>[] = [];
@@ -129,8 +117,7 @@ export function addQueueMetrics(
     return others.length === 0 ? series : [...series, { labels: {}, queues: others }];
   };
   const counted = metrics.perScrape((viewer) => {
-    if (node.parts.replication.raft.role !== 'leader') figures = [];
-    else if (clock.monotonicMs() >= nextCountMs) void count();
+    const figures = lastCount() ?? [];
     const readable = figures.flatMap((one) => ('problem' in one ? [] : one));
     return { all: seriesOf(viewer, figures), readable: seriesOf(viewer, readable) };
   });

@@ -15,10 +15,21 @@ const FIRST_PAGE_KEYS = 16;
 const MAX_PAGE_KEYS = 4_096;
 const MAX_QUEUES = 100_000;
 
+interface Layer {
+  ofKey(stored: Uint8Array): QueueName | undefined;
+  rangeOf(name: QueueName): Range;
+}
+
 export class ViewQueues {
-  /** By their stored prefixes, as Latin-1 text. */
+  /** By the starts of their ranges, as Latin-1 text. */
   readonly #known = new Map<string, QueueName>();
+  readonly #layer: Layer;
   #from: Uint8Array | undefined;
+
+  /** @param layer Another one makes this a search for logs. */
+  constructor(layer: Layer = { ofKey: queueOfKey, rangeOf }) {
+    this.#layer = layer;
+  }
 
   /**
    * Continues the search, and returns the queues in views that have keys.
@@ -28,7 +39,7 @@ export class ViewQueues {
     for (const prefix of called) this.#note(nameOfQueue(Buffer.from(prefix, 'latin1')));
     await this.#search(store);
     for (const [prefix, queue] of this.#known) {
-      const { start, end } = rangeOf(queue);
+      const { start, end } = this.#layer.rangeOf(queue);
       const keys = store.scan({ gte: userKey(start), lt: userKey(end), limit: 1, keysOnly: true });
       if ((await Array.fromAsync(keys)).length === 0) this.#known.delete(prefix);
     }
@@ -37,7 +48,7 @@ export class ViewQueues {
 
   #note(queue: QueueName | undefined): void {
     if (queue?.view === undefined || this.#known.size >= MAX_QUEUES) return;
-    this.#known.set(Buffer.from(prefixOfQueue(queue.name, queue.view)).toString('latin1'), queue);
+    this.#known.set(Buffer.from(this.#layer.rangeOf(queue).start).toString('latin1'), queue);
   }
 
   async #search(store: Store): Promise<void> {
@@ -46,7 +57,7 @@ export class ViewQueues {
       left -= page.length;
       let last: QueueName | undefined;
       for (const { key } of page) {
-        last = queueOfKey(storedKey(key));
+        last = this.#layer.ofKey(storedKey(key));
         this.#note(last);
       }
       if (page.length < limit) {
@@ -54,7 +65,7 @@ export class ViewQueues {
         return;
       }
       const after = keyAfter(page.at(-1)!.key);
-      this.#from = last === undefined ? after : laterKey(after, userKey(rangeOf(last).end));
+      this.#from = last === undefined ? after : laterKey(after, userKey(this.#layer.rangeOf(last).end));
       limit = last === undefined ? Math.min(MAX_PAGE_KEYS, 4 * limit) : FIRST_PAGE_KEYS;
     }
   }

@@ -41,6 +41,8 @@ export const LOG_ALARM = logBefore(...ALARMS);
 export const LOG_EXPIRY = logBefore(...ALARMS, ['entry', '\\d{16}', '\\d{6}\\0$']);
 /** Also matches the bounds of a range. */
 export const LOG_ENTRIES = logBefore(['entry\\0']);
+/** Every log with a consumer or an entry has one of these. */
+export const LOG_KEYS = logBefore(['consumer\\0'], ['count\\0$'], ['entry\\0']);
 
 /** Returns the prefix of the log that has a key of this shape, with one character for each byte. */
 export function logOf(key: Uint8Array, shape: RegExp): string | undefined {

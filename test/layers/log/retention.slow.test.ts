@@ -226,12 +226,12 @@ withStore(
   async (store) => {
     const opened = openLog(store, 'events');
     assert.is(await opened.stats(), undefined);
-    await rejects(opened.append(0), 'INVALID_ARGUMENT');
+    await rejects(opened.append(Buffer.from('0')), 'INVALID_ARGUMENT');
     const events = logOf(store, HOUR);
     const [, position] = await fill(events, [0, 1]);
     await consumed(events);
     await store.advanceTime(30 * MINUTE);
-    await opened.append(2);
+    await opened.append(Buffer.from('2'));
     await store.advanceTime(35 * MINUTE);
     const consumers = [{ name: 'c', position, lag: 1 }];
     assert.equal(await opened.stats(), { length: 1, retention: { keepMs: HOUR }, consumers });

@@ -58,6 +58,11 @@ const LAYERS: Record<string, (store: Store) => Calls> = {
       readwrite: [
         () => jobs.enqueue(1, { id: 'a' }),
         async () => (await jobs.claim())!.ack(),
+        async () => {
+          await jobs.enqueue(1, { id: 'stopped', priority: 9 });
+          await (await jobs.claim())!.progress({ page: 1 });
+          assert.ok(await jobs.cancel('stopped', { running: true }));
+        },
         () => jobs.schedule('s', 1, { everyMs: 600_000 }).then(() => jobs.unschedule('s')),
         async () => {
           const rate = { limit: 1_000, windowMs: 60_000 };
