@@ -279,7 +279,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ with $labels.log }}The consumer {{ $labels.consumer }} of the log {{ . }}{{ else }}A consumer of a log{{ end }} in {{ $labels.job }} has handled no entry for {{ $value | humanizeDuration }}'
+          summary: "{{ with $labels.log }}The consumer {{ $labels.consumer }} of the log {{ . }}{{ else }}A consumer of a log{{ end }} in {{ $labels.job }} has handled no entry for {{ $value | humanizeDuration }}"
           description: Entries wait for the consumer, which does not run, or whose handler hangs or throws. It misses those that end meanwhile.
           remedy: Run `kvorum log list` and `kvorum log consumers NAME`. Start the consumer or read its errors, and raise the retention with `kvorum log retention NAME --keep DURATION` until it has caught up.
           runbook_url: docs/operations/troubleshooting.md#consumers-of-logs
@@ -289,7 +289,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ with $labels.log }}The consumer {{ $labels.consumer }} of the log {{ . }}{{ else }}A consumer of a log{{ end }} in {{ $labels.job }} is {{ $value | humanize }} entries behind'
+          summary: "{{ with $labels.log }}The consumer {{ $labels.consumer }} of the log {{ . }}{{ else }}A consumer of a log{{ end }} in {{ $labels.job }} is {{ $value | humanize }} entries behind"
           description: The consumer is slower than the log's appends. It misses the entries that end before it reaches them.
           remedy: Run `kvorum log list` and `kvorum log consumers NAME`. Speed up the handler, and raise the retention with `kvorum log retention NAME --keep DURATION` until it has caught up. Raise the threshold if this lag is usual.
           runbook_url: docs/operations/troubleshooting.md#consumers-of-logs
