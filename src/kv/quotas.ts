@@ -45,6 +45,8 @@ interface Quota extends QuotaState {
 }
 
 export class QuotaTable {
+  /** Is told of each write below a quota, with what it has added. It must not throw, or keep the key. */
+  onUsage: ((quota: QuotaState, key: Uint8Array, bytes: number, keys: number) => void) | undefined;
   private index = new PrefixIndex<Quota>([]);
 
   /** Whether any quota exists. If not, callers can skip all quota checks. */
@@ -116,6 +118,7 @@ export class QuotaTable {
     for (let quota = this.index.longestMatch(key); quota !== undefined; quota = quota.parent) {
       quota.bytes += bytes;
       quota.keys += keys;
+      this.onUsage?.(quota, key, bytes, keys);
     }
   }
 

@@ -121,12 +121,16 @@ export class QuotaCounter {
     this.#options = options;
   }
 
-  /**
-   * Counts the first quota whose usage is still unknown, if any. Called several times a second on the leader.
-   */
+  /** Counts the quotas whose usage is still unknown, if any. Called several times a second on the leader. */
   run(): Promise<void> | undefined {
-    const quota = this.#options.stateMachine.quotas.list.find(({ countingFrom }) => countingFrom !== 0);
-    return quota && this.#count(quota.prefix, quota.countingFrom);
+    const pending = this.#options.stateMachine.quotas.list.filter(({ countingFrom }) => countingFrom !== 0);
+    return pending.length === 0 ? undefined : this.#countAll(pending);
+  }
+
+  async #countAll(quotas: readonly QuotaState[]): Promise<void> {
+    for (const { prefix, countingFrom } of quotas)
+      if (countingFrom !== 0 && this.#isCountPending(prefix, countingFrom))
+        await this.#count(prefix, countingFrom);
   }
 
   async #count(prefix: Uint8Array, revision: number): Promise<void> {

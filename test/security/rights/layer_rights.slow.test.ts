@@ -9,6 +9,7 @@ import { KvorumKeyv } from '../../../src/layers/adapters/keyv.ts';
 import { KvorumLevel } from '../../../src/layers/adapters/level.ts';
 import { KvorumSessionStore } from '../../../src/layers/adapters/session.ts';
 import { kvorumDriver } from '../../../src/layers/adapters/unstorage.ts';
+import { cache as openCache } from '../../../src/layers/cache.ts';
 import { collection } from '../../../src/layers/collections.ts';
 import { rateLimit } from '../../../src/layers/limiter.ts';
 import { log } from '../../../src/layers/log.ts';
@@ -112,6 +113,22 @@ const LAYERS: Record<string, (store: Store) => Calls> = {
         () => events.retention(),
         () => events.read({ reverse: true }),
       ],
+    };
+  },
+  cache(store) {
+    const pages = openCache(store, 'NAME', { maxKeys: 1 });
+    const isEvicted = async (): Promise<boolean> => (await pages.get('old')) === undefined;
+    return {
+      readwrite: [
+        async () => {
+          await pages.set('old', 1);
+          await pages.getOrSet('new', () => 2);
+          await until(isEvicted, 'the eviction');
+          await pages.clear();
+        },
+      ],
+      read: [() => pages.get('k')],
+      write: [() => pages.set('k', 1), () => pages.delete('k')],
     };
   },
   '`rateLimit`': (store) => ({ readwrite: [() => rateLimit(store, 'k', { limit: 9, windowMs: 1_000 })] }),
