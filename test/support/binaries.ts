@@ -85,6 +85,9 @@ const UNPACKED_SUITE = 'trixie';
  * Nodes, or would slow every installation from git.
  */
 const NPM_PACKAGES = {
+  // The first brings Keyv 5, and the second Keyv 6.
+  'cache-manager7': 'cache-manager@7',
+  'cache-manager8': 'cache-manager@8',
   keyv6: 'keyv@6',
   'level-rocksdb': 'level-rocksdb@5',
   'jsdom-runners': 'jest@30 jest-environment-jsdom@30 vitest@4 jsdom@26',
@@ -104,6 +107,8 @@ export const ROCKSDB_MODULES = join(programFolder(NPM_PACKAGES['level-rocksdb'])
 
 /** The files of libraries and of particular versions, which a search of the PATH cannot find. */
 const FIXED_PATHS: Readonly<Record<string, string>> = {
+  'cache-manager7': join(programFolder(NPM_PACKAGES['cache-manager7']), 'node_modules', 'cache-manager'),
+  'cache-manager8': join(programFolder(NPM_PACKAGES['cache-manager8']), 'node_modules', 'cache-manager'),
   etcd35: join(programFolder(UNPACKED_PACKAGES.etcd35), 'usr', 'bin', 'etcd'),
   keyv6: join(programFolder(NPM_PACKAGES.keyv6), 'node_modules', 'keyv', 'dist', 'index.mjs'),
   'level-rocksdb': join(ROCKSDB_MODULES, 'level-rocksdb', 'package.json'),
