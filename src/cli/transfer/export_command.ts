@@ -26,6 +26,7 @@ export function addExport(program: Command): void {
       collect,
     )
     .option('--leased', 'export keys that have a lease too, as permanent keys')
+    .option('--caches', 'export the entries and bounds of caches too')
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum export all.jsonl.gz\n  kvorum export users.csv --prefix users/\n  kvorum export orders.csv --collection orders',

@@ -63,7 +63,7 @@ export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): vo
 
 export function addStateMetrics(
   metrics: Metrics,
-  { storage, watches, checks, replication }: NodeParts,
+  { storage, watches, checks, replication, caches }: NodeParts,
 ): void {
   const { stateMachine } = storage;
   metrics.counter(
@@ -107,6 +107,11 @@ export function addStateMetrics(
     'kvorum_sessions',
     'Sessions of clients that are kept for exactly-once retries.',
     () => stateMachine.sessionCount,
+  );
+  metrics.counter(
+    'kvorum_cache_evictions_total',
+    'Entries of caches that this node has evicted as the leader.',
+    () => caches.evictions,
   );
   metrics.gauge('kvorum_quotas', 'Prefixes with a quota.', () => stateMachine.quotas.list.length);
   metrics.gauge('kvorum_quota_highest_use_ratio', 'Highest usage ratio of any quota; 1 is full.', () =>

@@ -1,0 +1,29 @@
+/**
+ * Recognizes the keys of caches in a scan: a valid bound, its alarm, and the entries that it governs. Other
+ * keys, however alike, are never evicted, so an export must keep them.
+ */
+import { nameOf } from '../../client/transactions/write_buffer.ts';
+import type { KeyEntry } from '../../client/types/store_types.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
+import { below } from '../../foundation/tuple_layout.ts';
+import { boundOf } from '../../wire/cache/cache_bound.ts';
+import { BOUND, BOUND_ALARM, cacheBefore, ENTRIES } from '../../wire/cache/cache_keys.ts';
+
+export class CacheFilter {
+  /** The caches that the scan is in. One may lie in a view below another's prefix. */
+  readonly #caches: string[] = [];
+
+  /** REQUIRES: the keys come in ascending order, in which a bound precedes its entries. */
+  isOfCache({ key, value }: Pick<KeyEntry, 'key' | 'value'>): boolean {
+    const caches = this.#caches;
+    if (caches.length === 0 && key.at(-1) !== 0) return false;
+    const name = nameOf(key);
+    while (caches.length > 0 && !name.startsWith(caches.at(-1)!)) caches.pop();
+    const cache = cacheBefore(name, BOUND);
+    if (cache !== undefined && boundOf(tryParseJson(value))) return caches.push(cache) > 0;
+    return caches.some((prefix) => {
+      const { start, end } = below(prefix + ENTRIES);
+      return name === prefix + BOUND_ALARM || (start <= name && name < end);
+    });
+  }
+}
