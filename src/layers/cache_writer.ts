@@ -50,9 +50,13 @@ export class CacheWriter implements CacheEntries {
     return this.#core.ports.clock.monotonicMs() >= this.#renewAtMs;
   }
 
-  async put<V>(view: Store<V, V, Tuple>, key: Tuple, value: V, ttlMs: number | undefined): Promise<void> {
-    // The caller may reuse its array.
-    const parts = [...key];
+  /** REQUIRES: the caller does not change `key` afterwards. */
+  async put<V>(
+    view: Store<V, V, unknown>,
+    key: string | Tuple,
+    value: V,
+    ttlMs: number | undefined,
+  ): Promise<void> {
     try {
       if (!this.#mustRenew) await view.put(key, value, ttlMs === undefined ? RAW : { ttlMs, raw: true });
       else {
@@ -61,12 +65,12 @@ export class CacheWriter implements CacheEntries {
       }
     } catch (error) {
       if (!hasCode(error, 'QUOTA_EXCEEDED')) throw error;
-      await this.#drop(view, parts);
+      await this.#drop(view, key);
     }
   }
 
   /** A higher bound must get through although the cache is at the ceiling of the old one. */
-  async #drop(view: AnyStore, key: Tuple): Promise<void> {
+  async #drop(view: AnyStore, key: string | Tuple): Promise<void> {
     try {
       await (this.#mustRenew
         ? this.#withBound(deletion(storedKeyOf(key, internalsOf(view).limits)))

@@ -176,7 +176,8 @@ export class CacheEvictor {
   async #delete(keys: readonly Uint8Array[], compares: Compare[], areEntries = false): Promise<boolean> {
     const { engine, raft, stateMachine } = this.#host;
     const success = keys.map((key) => ({ type: 'delete', key, end: undefined, prevKv: false }) as const);
-    const command = { type: 'txn', id: NO_WRITE_ID, compares, success, failure: [] } as const;
+    // Being exempt saves the planner one read of each key, by which it would check the quotas.
+    const command = { type: 'txn', id: NO_WRITE_ID, compares, success, failure: [], isExempt: true } as const;
     // A single node has no peer to repair from, so it must not log what it cannot apply.
     if (hasNoPeers(raft.status().configuration, raft.id))
       await engine.checkReadable(stateMachine.reads(command));
