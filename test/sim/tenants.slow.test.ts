@@ -26,6 +26,9 @@ test('passes with work for every checker when nodes crash', () => {
     'consumed entries',
     'trimmed entries',
     'overtaken readers',
+    'ended cache entries',
+    'keys beside a cache',
+    'cache hits',
   ])
     assert.ok((counts[kind] ?? 0) >= 3, `${kind}: ${counts[kind]}`);
 });

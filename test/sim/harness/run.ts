@@ -29,6 +29,7 @@ import type { Disturbance } from './guarantees/lease_check.ts';
 import { InvariantViolated } from './invariants/checks.ts';
 import { compareHashes } from './invariants/equal_state.ts';
 import { judge } from './judge.ts';
+import { Caching } from './load/caching.ts';
 import { directClient } from './load/direct_calls.ts';
 import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
 import { OrderedWrites } from './load/ordered_writes.ts';
@@ -181,6 +182,7 @@ class Run {
   readonly #scheduling: Scheduling | undefined;
   readonly #tenants: Tenants | undefined;
   readonly #trimming: Trimming | undefined;
+  readonly #caching: Caching | undefined;
   readonly #disturbances: Disturbances;
   readonly #random: SeededRandom;
   readonly #slowReads: SlowReads | undefined;
@@ -248,6 +250,8 @@ class Run {
       this.#tenants = new Tenants(world, random.fork('tenants'), admin, spreadMs + lullMs);
     if (parts.has('tenants'))
       this.#trimming = new Trimming(world, random.fork('trimming'), admin, spreadMs + lullMs);
+    if (parts.has('tenants'))
+      this.#caching = new Caching(world, random.fork('caching'), admin, spreadMs + lullMs);
     const nowMs = (): number => SIM_EPOCH_MS + world.nowMs;
     this.#disturbances = new Disturbances(world, nowMs);
     this.#workload = new Workload({
@@ -281,6 +285,7 @@ class Run {
           ...this.#checkHistory(),
           ...(this.#scheduling?.violations() ?? []),
           ...(this.#trimming?.violations(this.#hasAlarms) ?? []),
+          ...(this.#caching?.violations(this.#hasAlarms) ?? []),
           ...(this.#tenants?.violations(this.#wasLowOnSpace() || this.#hasAlarms) ?? []),
         ];
       this.#startsBeforeOutage = this.#starts();
@@ -319,6 +324,7 @@ class Run {
       this.#scheduling?.run(),
       this.#tenants?.run(),
       this.#trimming?.run(),
+      this.#caching?.run(),
       workload.done.then(() => ordered.stop()),
     ]);
     if (this.#slowReads !== undefined) this.#slowReads.pauses = false;
@@ -330,7 +336,12 @@ class Run {
     });
     endDisturbance();
     this.#watchTargetRevision = await workload.settle(async () => {
-      await Promise.all([this.#scheduling?.settle(), this.#tenants?.settle(), this.#trimming?.settle()]);
+      await Promise.all([
+        this.#scheduling?.settle(),
+        this.#tenants?.settle(),
+        this.#trimming?.settle(),
+        this.#caching?.settle(),
+      ]);
     });
     // A run with explicit kinds targets those faults, so it skips the hash comparison.
     if (this.#options.kinds === undefined) await compareHashes(this.#world, hazards.checks.report);
@@ -420,7 +431,11 @@ class Run {
       applications: recorder.applications?.counts(),
       replicas: this.#workload.replicaCounts(),
       schedules: this.#scheduling?.counts(),
-      tenants: this.#tenants && { ...this.#tenants.counts(), ...this.#trimming?.counts() },
+      tenants: this.#tenants && {
+        ...this.#tenants.counts(),
+        ...this.#trimming?.counts(),
+        ...this.#caching?.counts(),
+      },
       slowdowns: this.#outage?.slowdowns,
       irritations: this.#outage?.irritations,
       ordered: this.#orderCounts,

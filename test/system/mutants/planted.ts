@@ -852,6 +852,29 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     ],
   },
   {
+    name: 'cache-evicts-a-foreign-key',
+    what: 'The leader takes all keys behind the prefix of the entries for entries: it evicts those beside a cache.',
+    file: 'victims.ts',
+    by: ['caching'],
+    settings: TENANTS_UNDER_CRASHES,
+    ops: 300,
+    edits: [
+      {
+        find: '= bytesBelow(usage.prefix)',
+        replace: '= { start: usage.prefix, end: Uint8Array.of(...usage.prefix.subarray(0, -11), 0xff) }',
+      },
+    ],
+  },
+  {
+    name: 'cache-evicts-what-its-quota-counts',
+    what: "The leader lists every key that a cache's quota counts: it evicts one that only begins like an entry.",
+    file: 'victims.ts',
+    by: ['caching'],
+    settings: TENANTS_UNDER_CRASHES,
+    ops: 300,
+    edits: [{ find: '(key[from] ?? 0xff) === 0xff', replace: 'false' }],
+  },
+  {
     name: 'group-seat-freed-by-a-retry',
     what: 'A job that waits for its retry loses its seat: the next job of its group overtakes it.',
     file: 'groups.ts',
