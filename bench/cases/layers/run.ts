@@ -9,6 +9,7 @@ import { warmUpTurns } from '../../harness/warm_up.ts';
 import { kvorumConfig } from '../../peers/engines/kvorum.ts';
 import { takeTurns } from '../applications/turns.ts';
 import { measureBlockedGroups } from './blocked_groups.ts';
+import { measureCache } from './cache.ts';
 import { measureJobs } from './jobs.ts';
 import { measureLog } from './log.ts';
 import { measureSchedules } from './schedules.ts';
@@ -21,6 +22,7 @@ const SECTIONS: Readonly<Record<string, BenchRun>> = {
   jobs: measureJobs,
   groups: measureBlockedGroups,
   log: measureLog,
+  cache: measureCache,
   schedules: measureSchedules,
 };
 export const LAYER_SECTIONS = Object.keys(SECTIONS);
