@@ -178,6 +178,9 @@ test('compacts evicted values within the limit of history', async () => {
   try {
     const { store, node } = lab.node(1);
     const pages = cache(store, 'c', { maxBytes: 200_000 });
+    // The first count of the cache's quota holds the history back for a while.
+    await fill(pages, 0, 1);
+    await sleep(30_000);
     for (let at = 0; at < 2_000; at += 50) {
       await fill(pages, at, at + 50, 'x'.repeat(10_000));
       await sleep(500);

@@ -5,11 +5,12 @@ import * as assert from 'uvu/assert';
 import { connect, open, type Tuple } from '../../../src/index.ts';
 import { cache } from '../../../src/layers/cache.ts';
 import { participant } from '../../embedded/processes/participants.ts';
+import { freePorts } from '../../support/free_ports.ts';
 import { killAll, kvorum, serve, temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 import { entriesOf, fill, untilCounted, untilKeys } from './cache_lab.ts';
 
-test.after.each(killAll);
+test.after(killAll);
 
 /** Keys that look like those of a cache, which none governs. */
 const FOREIGN: readonly Tuple[] = [
@@ -21,10 +22,11 @@ const FOREIGN: readonly Tuple[] = [
 ];
 
 async function served() {
-  const { clientAddress } = await serve({ path: temporaryDirectory() });
+  const [clientPort = 0, peerPort = 0] = await freePorts(2);
+  const { endpoint: clientAddress } = await serve({ data: temporaryDirectory(), clientPort, peerPort });
   const run = async (...words: string[]): Promise<string> => {
-    const { code, stdout, stderr } = await kvorum([...words, '--endpoints', clientAddress]);
-    assert.is(code, 0, stderr);
+    const { status, stdout, stderr } = await kvorum([...words, '--endpoints', clientAddress]);
+    assert.is(status, 0, stderr);
     return stdout;
   };
   return { store: await connect({ endpoints: [clientAddress] }), run, clientAddress };
@@ -87,7 +89,16 @@ test('exports caches only when asked, and evicts only their entries after an imp
   };
   await assertEvicted();
   await target.deleteRange({ prefix: ['cache'] });
-  await to.run('restore', '--prefix', '["cache"]', '--tuple', '--to-revision', `${revision}`, '--yes');
+  await to.run(
+    'restore',
+    '--into-cluster',
+    '--prefix',
+    '["cache"]',
+    '--tuple',
+    '--revision',
+    `${revision}`,
+    '--yes',
+  );
   assert.is(await target.count(entriesOf('pages')), 20);
   await assertEvicted();
 });
