@@ -22,7 +22,8 @@ const CALLERS = 64;
 const KIB = 1024;
 /** With the default of `--keys`, a cache has 32 MiB. */
 const ROOM_BYTES_PER_KEY = 336;
-const MIN_ROOM_BYTES = 4 * KIB * KIB;
+/** Redis also counts the responses in flight. */
+const MIN_ROOM_BYTES = 16 * KIB * KIB;
 /** In the run for the hit rate: the keys that are asked for, and the calls, for each entry that fits. */
 const [KEYS_PER_ENTRY, CALLS_PER_ENTRY] = [10, 10];
 const ZIPF_EXPONENT = 0.99;
@@ -55,13 +56,13 @@ function zipf(keys: number): () => number {
 
 function cachePeer(place: string, store: Store, maxBytes: number): Peer {
   const { get, set } = cache(store, 'pages', { maxBytes });
-  return { name: `kvorum ${place}`, get, set, count: () => store.count(['cache', 'pages', 'evictable']) };
+  return { name: place, get, set, count: () => store.count(['cache', 'pages', 'evictable']) };
 }
 
 function plainPeer(place: string, store: Store): Peer {
   const plain = store.withCodec(jsonCodec<string>());
   return {
-    name: `plain keys ${place}`,
+    name: `plain ${place}`,
     get: (key) => plain.get(key),
     set: (key, value) => plain.put(key, value),
   };
@@ -79,7 +80,7 @@ async function startPeers(
     const path = join(options.directory, `${name}-${peers.length}`);
     const embedded = cleanUps.use(await open({ path, config: kvorumConfig('fsync') }));
     const node = cleanUps.adopt(await startKvorum(options, { count: 1 }), (one) => one.stop());
-    peers.push(peerOf('embedded', embedded, maxBytes), peerOf('on one node', node.store, maxBytes));
+    peers.push(peerOf('embedded', embedded, maxBytes), peerOf('one node', node.store, maxBytes));
   }
   const server = await startRedis(options, 'fsync', ['--maxmemory-policy', 'allkeys-lru']);
   if (server === undefined) return peers;

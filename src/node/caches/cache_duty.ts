@@ -3,70 +3,45 @@
  * A cache shows by its alarm, and from then on by its quota.
  */
 import type { QuotaState } from '../../kv/quotas.ts';
-import { BOUND_ALARM, cacheBefore, ENTRIES } from '../../wire/cache/cache_keys.ts';
+import { BOUND_ALARM, cacheBefore, ENTRIES } from '../../wire/cache_keys.ts';
 import type { CacheEvictor, EvictorHost } from './cache_evictor.ts';
 
 const cacheOf = (key: Uint8Array, ending: string): string | undefined =>
   key.at(-1) === 0 ? cacheBefore(Buffer.prototype.latin1Slice.call(key, 0, key.length), ending) : undefined;
 
-export class CacheDuty {
-  readonly #host: EvictorHost;
-  readonly #Evictor: typeof CacheEvictor | undefined;
-  /** The prefixes of the caches whose alarms are due. */
-  readonly #alarmed = new Set<string>();
-  #evictor: CacheEvictor | undefined;
-  #running: Promise<void> | undefined;
-  #quotas: readonly QuotaState[] = [];
-  #counted = new Map<string, QuotaState>();
-
-  /** @param Evictor Given by the simulator, whose time cannot wait for an import. */
-  constructor(host: EvictorHost, Evictor: typeof CacheEvictor | undefined) {
-    this.#host = host;
-    this.#Evictor = Evictor;
-  }
-
-  /** The entries that this node has evicted since its start. */
-  get evictions(): number {
-    return this.#evictor?.evictions ?? 0;
-  }
-
-  /** Whether a due key is a cache's alarm, which the evictor deletes once the cache has its quota. */
-  readonly takesOver = (key: Uint8Array): boolean => {
+/** @param Given Passed by the simulator, whose time cannot wait for an import. */
+export function cacheDuty(host: EvictorHost, Given: typeof CacheEvictor | undefined) {
+  const alarmed = new Set<string>();
+  let evictor: CacheEvictor | undefined;
+  let running: Promise<void> | undefined;
+  const caches = (): Map<string, QuotaState | undefined> => {
+    const found = new Map<string, QuotaState | undefined>([...alarmed].map((cache) => [cache, undefined]));
+    for (const quota of host.stateMachine.quotas.list) {
+      const cache = cacheOf(quota.prefix, ENTRIES);
+      if (cache !== undefined) found.set(cache, quota);
+    }
+    return found;
+  };
+  const evict = async (): Promise<void> => {
+    evictor ??= new (Given ?? (await import('./cache_evictor.ts')).CacheEvictor)(host, alarmed);
+    await evictor.run(caches);
+  };
+  /** Called several times a second on the leader. Never rejects. */
+  const run = (): Promise<void> | undefined => {
+    if (running !== undefined || caches().size === 0) return running;
+    running = evict()
+      .catch((error: unknown) => host.logger.warn('failed to load the eviction of caches', { error }))
+      .finally(() => (running = undefined));
+    return running;
+  };
+  /** Whether a due key is a cache's alarm, which the evictor ends once the cache has its quota. */
+  const takesOver = (key: Uint8Array): boolean => {
     const cache = cacheOf(key, BOUND_ALARM);
     if (cache === undefined) return false;
     // Until it has its quota, a cache has no ceiling, so this does not wait for the next look.
-    if (!this.#alarmed.has(cache)) void Promise.resolve(this.#running).then(() => this.run());
-    this.#alarmed.add(cache);
+    if (!alarmed.has(cache)) void Promise.resolve(running).then(run);
+    alarmed.add(cache);
     return true;
   };
-
-  /** Returns the quotas on the entries of caches, by the cache's prefix. */
-  readonly #caches = (): ReadonlyMap<string, QuotaState> => {
-    const { list } = this.#host.stateMachine.quotas;
-    if (list === this.#quotas) return this.#counted;
-    [this.#quotas, this.#counted] = [list, new Map()];
-    for (const quota of list) {
-      const cache = cacheOf(quota.prefix, ENTRIES);
-      if (cache !== undefined) this.#counted.set(cache, quota);
-    }
-    return this.#counted;
-  };
-
-  /** Called several times a second on the leader. Never rejects. */
-  run(): Promise<void> | undefined {
-    if (this.#alarmed.size + this.#caches().size === 0) return undefined;
-    this.#running ??= this.#evict()
-      .catch((error: unknown) => this.#host.logger.warn('failed to load the eviction of caches', { error }))
-      .finally(() => (this.#running = undefined));
-    return this.#running;
-  }
-
-  async #evict(): Promise<void> {
-    this.#evictor ??= new (this.#Evictor ?? (await import('./cache_evictor.ts')).CacheEvictor)(
-      this.#host,
-      this.#alarmed,
-      this.#caches,
-    );
-    await this.#evictor.run();
-  }
+  return { run, takesOver, evictions: (): number => evictor?.evictions ?? 0 };
 }

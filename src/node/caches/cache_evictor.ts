@@ -1,170 +1,134 @@
 /**
- * Keeps caches within their bounds, on the leader (wire/cache/cache_keys.ts has the keys).
- *
- * At a cache's alarm the leader sets a quota, which counts the entries and is their hard ceiling. While the
- * count exceeds the bound, it deletes entries through the log (victims.ts chooses them).
+ * Keeps caches within their bounds, on the leader. At a cache's alarm it sets a quota, which counts the
+ * entries and is their ceiling. While the count exceeds the bound, it deletes entries (victims.ts).
  *
  * Invariants:
  * - A command evicts only if the cache still has the bound for which it was planned.
- * - An alarm is deleted only after its quota is set, so every later leader finds one of the two.
+ * - An alarm ends only after its quota is set, so every later leader finds one of the two.
  * - The caches take turns, and one that fails does not stop the others.
  */
 import { hasCode, refusalError } from '../../foundation/errors.ts';
-import { copyWithLength, isDue, type ScanPage } from '../../foundation/record.ts';
+import { copyWithLength, type ScanPage } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { nextTurn } from '../../foundation/turns.ts';
-import type { CommandResult, Compare, PlainCommand, QuotaLimits } from '../../kv/model/command.ts';
-import { EMPTY_BYTES } from '../../kv/model/limits.ts';
+import type { CommandResult, Compare, PlainCommand } from '../../kv/model/command.ts';
 import { formatPrefix, MAX_QUOTAS, type QuotaState } from '../../kv/quotas.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';
-import { boundOf, type CacheBound, ceilingOf, mayBeCeiling } from '../../wire/cache/cache_bound.ts';
-import { BOUND, BOUND_ALARM, ENTRIES } from '../../wire/cache/cache_keys.ts';
+import { BOUND, BOUND_ALARM, boundOf, type CacheBound, ENTRIES } from '../../wire/cache_keys.ts';
+import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
+import { when } from '../../wire/queue/job_moves.ts';
 import { readLatest } from '../calls/reads/latest_read.ts';
 import type { Uses } from '../replication/replicator.ts';
-import { Batch, type Scan, type Usage, Victims } from './victims.ts';
+import { Batch, type Scan, Victims } from './victims.ts';
 
 const RETRY_MS = 5_000;
+/** The ceiling is twice the bound and this room for the writes between two looks. */
+const [SPARE_BYTES, SPARE_KEYS] = [64 * 1024 * 1024, 100_000];
 /** For the lists of writes of all caches together. */
 const LISTS_BYTES = 32 * 1024 * 1024;
 
 export type EvictorHost = Uses<
-  'encodeAsCluster' | 'engine' | 'pendingInstall' | 'raft' | 'readyLoop' | 'stateMachine' | 'storeClock'
+  'encodeAsCluster' | 'engine' | 'pendingInstall' | 'raft' | 'readyLoop' | 'stateMachine'
 >;
 
-interface StoredBound {
-  readonly bound: CacheBound | undefined;
-  /** Holds while the key has this value. Its revision would not do, because handles write it again. */
-  readonly isSame: Compare;
-}
-
 const keyIn = (cache: string, ending: string): Uint8Array => Buffer.from(cache + ending, 'latin1');
-
-function compareOf(key: Uint8Array, wanted: Uint8Array | number): Compare {
-  const equal = { result: '=', key, end: undefined, value: EMPTY_BYTES, lease: 0n, number: 0 } as const;
-  return typeof wanted === 'number'
-    ? { ...equal, target: 'modRevision', number: wanted }
-    : { ...equal, target: 'value', value: wanted };
-}
+/** Whether a quota's limits are too low for a ceiling, so that an operator must have set them. */
+const isOperators = ({ maxBytes, maxKeys }: QuotaState): boolean =>
+  (maxBytes > 0 && maxBytes <= SPARE_BYTES) || (maxKeys > 0 && maxKeys <= SPARE_KEYS);
 
 export class CacheEvictor {
   evictions = 0;
   readonly #host: EvictorHost;
   readonly #alarmed: Set<string>;
-  readonly #caches: () => ReadonlyMap<string, QuotaState>;
   readonly #victims = new WeakMap<QuotaState, Victims>();
-  /** When the caches that have failed get their next turn. */
   readonly #retryAtMs = new Map<string, number>();
+  #listBytes = 0;
 
-  /**
-   * @param alarmed The caches whose alarms are due. The evictor removes those that it has served.
-   * @param caches Returns the quotas on the entries of caches.
-   */
-  constructor(host: EvictorHost, alarmed: Set<string>, caches: () => ReadonlyMap<string, QuotaState>) {
-    this.#host = host;
-    this.#alarmed = alarmed;
-    this.#caches = caches;
+  /** @param alarmed The prefixes of the caches whose alarms are due. The evictor removes those it serves. */
+  constructor(host: EvictorHost, alarmed: Set<string>) {
+    [this.#host, this.#alarmed] = [host, alarmed];
     host.stateMachine.quotas.onUsage = (quota, key, bytes, keys) =>
-      this.#victims.get(quota)?.note(key, bytes, keys, LISTS_BYTES / caches().size);
+      this.#victims.get(quota)?.note(key, bytes, keys, this.#listBytes);
   }
 
-  /** Resolves when every cache has reached its bound once, or has failed. */
-  async run(): Promise<void> {
-    const { raft, stateMachine, timers, clock } = this.#host;
-    for (const [cache, atMs] of this.#retryAtMs)
-      if (atMs <= clock.monotonicMs()) this.#retryAtMs.delete(cache);
-    const turn = async (cache: string): Promise<boolean> => {
-      // The alarm CORRUPT would reject every delete.
-      if (raft.role !== 'leader' || stateMachine.alarms.has('corrupt') || this.#retryAtMs.has(cache))
-        return false;
-      return this.#visit(cache).catch((error: unknown) => this.#failed(cache, error));
-    };
-    // One cache that stays over its bound must not keep the others waiting, so every pass takes all.
-    for (let isBusy = true; isBusy;) {
-      isBusy = false;
-      for (const cache of new Set([...this.#alarmed, ...this.#caches().keys()]))
-        if (await turn(cache)) isBusy = true;
-      if (isBusy) await nextTurn(timers);
+  /** Resolves when no cache is over its bound, but those that have failed. */
+  async run(cachesNow: () => ReadonlyMap<string, QuotaState | undefined>): Promise<void> {
+    const { raft, stateMachine, timers, clock, logger } = this.#host;
+    const retries = this.#retryAtMs;
+    for (const [cache, atMs] of retries) if (atMs <= clock.monotonicMs()) retries.delete(cache);
+    // The alarm CORRUPT would reject every delete.
+    while (raft.role === 'leader' && !stateMachine.alarms.has('corrupt')) {
+      const caches = cachesNow();
+      let isBusy = false;
+      this.#listBytes = LISTS_BYTES / caches.size;
+      for (const [cache, quota] of caches) {
+        if (retries.has(cache)) continue;
+        const isAlarmed = this.#alarmed.delete(cache);
+        try {
+          if (await this.#visit(cache, quota, isAlarmed)) isBusy = true;
+        } catch (error) {
+          if (isAlarmed) this.#alarmed.add(cache);
+          if (hasCode(error, 'CLOSED', 'NOT_LEADER')) return;
+          retries.set(cache, clock.monotonicMs() + RETRY_MS);
+          logger.warn('cache eviction failed; retrying', { cache: formatPrefix(keyIn(cache, '')), error });
+        }
+      }
+      if (!isBusy) return;
+      await nextTurn(timers);
     }
-  }
-
-  #failed(cache: string, error: unknown): false {
-    const { clock, logger } = this.#host;
-    if (hasCode(error, 'CLOSED', 'NOT_LEADER')) return false;
-    this.#retryAtMs.set(cache, clock.monotonicMs() + RETRY_MS);
-    logger.warn('failed to evict from a cache; retrying', { cache: formatPrefix(keyIn(cache, '')), error });
-    return false;
   }
 
   /** Returns whether the cache needs another visit at once. */
-  async #visit(cache: string): Promise<boolean> {
-    const stored = await this.#readBound(cache);
-    const isAlarmed = this.#alarmed.has(cache);
-    if (isAlarmed || this.#caches().has(cache)) await this.#fitQuota(cache, stored);
-    if (isAlarmed && (await this.#endAlarm(cache, stored))) this.#alarmed.delete(cache);
-    const quota = this.#caches().get(cache);
-    if (quota === undefined || stored.bound === undefined) return false;
+  async #visit(cache: string, quota: QuotaState | undefined, isAlarmed: boolean): Promise<boolean> {
+    const { engine, stateMachine, logger, checkOpen } = this.#host;
+    checkOpen();
+    const [key, prefix] = [keyIn(cache, BOUND), keyIn(cache, ENTRIES)];
+    const record = await readLatest(this.#host, (revision) => engine.get(key, revision, true));
+    const value = new Uint8Array(record?.value ?? []);
+    const bound = boundOf(tryParseJson(value));
+    // Handles write their bound again and again, so its revision would not do.
+    const same: Compare = { target: 'value', result: '=', key, end: undefined, value, lease: 0n, number: 0 };
+    if (bound && !quota && stateMachine.quotas.list.length >= MAX_QUOTAS) {
+      // Nothing counts this cache, so only this keeps it from filling the disk.
+      logger.warn(`emptying a cache: the store has ${MAX_QUOTAS} quotas`, { cache: formatPrefix(prefix) });
+      const usage = { prefix, bytes: 0, keys: Number.MAX_SAFE_INTEGER };
+      const victims = new Victims(usage, stateMachine.revision);
+      let batch: Batch;
+      do batch = new Batch(usage, { maxBytes: 0, maxKeys: 1 });
+      while ((await this.#evict(victims, batch, same)) && !batch.wantsMore);
+    } else if (!quota || !isOperators(quota)) await this.#fitQuota(prefix, quota, bound);
+    if (isAlarmed) await this.#propose({ type: 'expire', keys: [keyIn(cache, BOUND_ALARM)] });
+    if (!quota || !bound) return false;
     const victims = this.#victims.getOrInsertComputed(quota, () => new Victims(quota));
-    return quota.countingFrom === 0 && this.#evict(victims, new Batch(quota, stored.bound), stored);
+    return quota.countingFrom === 0 && this.#evict(victims, new Batch(quota, bound), same);
   }
 
-  async #readBound(cache: string): Promise<StoredBound> {
-    const key = keyIn(cache, BOUND);
-    const record = await readLatest(this.#host, (revision) => this.#host.engine.get(key, revision, true));
-    const value = record && new Uint8Array(record.value);
-    return { bound: value && boundOf(tryParseJson(value)), isSame: compareOf(key, value ?? 0) };
-  }
-
-  /** Sets the ceiling of the bound, or removes that of a deleted cache. Keeps what an operator has set. */
-  async #fitQuota(cache: string, stored: StoredBound): Promise<void> {
-    const [old, prefix] = [this.#caches().get(cache), keyIn(cache, ENTRIES)];
-    const set = (limits?: QuotaLimits) => this.#propose({ type: 'quota', prefix, limits });
-    if (old !== undefined && !mayBeCeiling(old)) return;
-    if (stored.bound === undefined) {
-      if (old?.countingFrom === 0 && old.keys === 0 && old.maxRequestsPerSecond === 0) await set();
-      return;
-    }
-    const ceiling = ceilingOf(stored.bound);
-    if (ceiling.maxBytes === old?.maxBytes && ceiling.maxKeys === old.maxKeys) return;
-    if (old !== undefined || this.#host.stateMachine.quotas.list.length < MAX_QUOTAS)
-      await set({ ...ceiling, maxRequestsPerSecond: old?.maxRequestsPerSecond ?? 0 });
-    else await this.#empty(prefix, stored);
-  }
-
-  /** Nothing counts a cache without a quota, so only this keeps it from filling the disk. */
-  async #empty(prefix: Uint8Array, stored: StoredBound): Promise<void> {
-    this.#host.logger.warn(`emptying a cache, because the store has ${MAX_QUOTAS} quotas: remove one`, {
-      cache: formatPrefix(prefix),
-    });
-    const usage: Usage = { prefix, bytes: 0, keys: Number.MAX_SAFE_INTEGER };
-    const victims = new Victims(usage, this.#host.stateMachine.revision);
-    for (let batch: Batch | undefined; batch?.victims.length !== 0;) {
-      batch = new Batch(usage, { maxBytes: 0, maxKeys: 1 });
-      if (!(await this.#evict(victims, batch, stored))) return;
-    }
-  }
-
-  /** Returns false if a write has come between, which may have found the alarm still set. */
-  async #endAlarm(cache: string, { isSame }: StoredBound): Promise<boolean> {
-    const { engine, storeClock } = this.#host;
-    const key = keyIn(cache, BOUND_ALARM);
-    const header = await readLatest(this.#host, (revision) => engine.getHeader(key, revision));
-    if (!isDue(header, storeClock.nowMs())) return true;
-    return this.#delete([key], [isSame, compareOf(key, header!.modRevision)]);
+  /** Sets the ceiling of the bound, or removes that of a cache whose bound and entries are gone. */
+  async #fitQuota(prefix: Uint8Array, old: QuotaState | undefined, bound?: CacheBound): Promise<void> {
+    const limits = bound && {
+      maxBytes: bound.maxBytes && 2 * bound.maxBytes + SPARE_BYTES,
+      maxKeys: bound.maxKeys && 2 * bound.maxKeys + SPARE_KEYS,
+      maxRequestsPerSecond: old?.maxRequestsPerSecond ?? 0,
+    };
+    const isUnused = old?.countingFrom === 0 && old.keys === 0 && old.maxRequestsPerSecond === 0;
+    if (limits ? limits.maxBytes !== old?.maxBytes || limits.maxKeys !== old.maxKeys : isUnused)
+      await this.#propose({ type: 'quota', prefix, limits });
   }
 
   /** Returns whether more must go. */
-  async #evict(victims: Victims, batch: Batch, { isSame }: StoredBound): Promise<boolean> {
+  async #evict(victims: Victims, batch: Batch, same: Compare): Promise<boolean> {
     if (!batch.wantsMore || !(await victims.choose(batch, this.#scan))) return false;
-    if (batch.victims.length > 0 && !(await this.#delete(batch.victims, [isSame], true))) return false;
+    if (batch.deletes.length === 0) return true;
+    // Being exempt saves the planner one read of each key, by which it would check the quotas.
+    const result = await this.#propose({ ...when([same], batch.deletes), id: NO_WRITE_ID, isExempt: true });
+    if (result.type !== 'txn' || !result.succeeded) return false;
+    for (const one of result.results) if (one.type === 'delete') this.evictions += one.deleted;
     return batch.excess > 0;
   }
 
   readonly #scan: Scan = async (range) => {
-    const copied = ({ records, more }: ScanPage): ScanPage => ({
-      records: records.map(copyWithLength),
-      more,
-    });
+    const copied = (page: ScanPage): ScanPage => ({ ...page, records: page.records.map(copyWithLength) });
     const request = { ...range, reverse: false, keysOnly: true, lengths: true, readsOnce: true };
     return readLatest(this.#host, (revision) => {
       const page = this.#host.engine.scan({ ...request, revision });
@@ -172,26 +136,13 @@ export class CacheEvictor {
     });
   };
 
-  /** Returns whether the comparisons held. */
-  async #delete(keys: readonly Uint8Array[], compares: Compare[], areEntries = false): Promise<boolean> {
-    const { engine, raft, stateMachine } = this.#host;
-    const success = keys.map((key) => ({ type: 'delete', key, end: undefined, prevKv: false }) as const);
-    // Being exempt saves the planner one read of each key, by which it would check the quotas.
-    const command = { type: 'txn', id: NO_WRITE_ID, compares, success, failure: [], isExempt: true } as const;
+  async #propose(command: PlainCommand): Promise<CommandResult> {
+    const { engine, raft, stateMachine, readyLoop, deadline } = this.#host;
     // A single node has no peer to repair from, so it must not log what it cannot apply.
     if (hasNoPeers(raft.status().configuration, raft.id))
       await engine.checkReadable(stateMachine.reads(command));
-    const result = await this.#propose(command);
-    if (result.type !== 'txn' || !result.succeeded) return false;
-    for (const one of areEntries ? result.results : [])
-      if (one.type === 'delete') this.evictions += one.deleted;
-    return true;
-  }
-
-  async #propose(command: PlainCommand): Promise<CommandResult> {
-    const { readyLoop, deadline, checkOpen } = this.#host;
-    checkOpen();
-    const result = await readyLoop.propose(this.#host.encodeAsCluster(command), deadline());
+    const bytes = command.type === 'expire' ? encodeCommand(command) : this.#host.encodeAsCluster(command);
+    const result = await readyLoop.propose(bytes, deadline());
     if (result.type === 'failed') throw refusalError(result);
     return result;
   }

@@ -12,24 +12,23 @@
 import { LinkedMap } from '../../foundation/linked_map.ts';
 import { keyAfter, type ScanPage, type ScanRequest, valueLengthOf } from '../../foundation/record.ts';
 import { bytesBelow } from '../../foundation/tuple_layout.ts';
+import type { DeleteOp } from '../../kv/model/command.ts';
 import { type QuotaState, quotaBytes } from '../../kv/quotas.ts';
-import type { CacheBound } from '../../wire/cache/cache_bound.ts';
+import type { CacheBound } from '../../wire/cache_keys.ts';
 
-const MAX_KEYS = 1_000;
-const MAX_KEY_BYTES = 256 * 1024;
-const PAGE_KEYS = 2_000;
-const MIN_PAGE_KEYS = 16;
+const [MAX_KEYS, MAX_KEY_BYTES] = [1_000, 256 * 1024];
+const [MIN_PAGE_KEYS, PAGE_KEYS] = [16, 2_000];
 const SAMPLE_KEYS = 1_000;
 const OLD_SHARE = 1 / 4;
 /** The heap that a listed key takes beside its bytes. */
 const LISTED_BYTES = 128;
 
 export type Scan = (request: Pick<ScanRequest, 'start' | 'end' | 'limit' | 'maxBytes'>) => Promise<ScanPage>;
-export type Usage = Pick<QuotaState, 'prefix' | 'bytes' | 'keys'>;
+type Usage = Pick<QuotaState, 'prefix' | 'bytes' | 'keys'>;
 
 /** The victims of one command, and what they leave of the cache. */
 export class Batch {
-  readonly victims: Uint8Array[] = [];
+  readonly deletes: DeleteOp[] = [];
   readonly #bound: CacheBound;
   #bytes: number;
   #keys: number;
@@ -46,11 +45,11 @@ export class Batch {
   }
 
   get wantsMore(): boolean {
-    return this.victims.length < MAX_KEYS && this.#keyBytes < MAX_KEY_BYTES && this.excess > 0;
+    return this.deletes.length < MAX_KEYS && this.#keyBytes < MAX_KEY_BYTES && this.excess > 0;
   }
 
   add(key: Uint8Array, bytes: number): void {
-    this.victims.push(key);
+    this.deletes.push({ type: 'delete', key, end: undefined, prevKv: false });
     this.#keyBytes += key.length;
     this.#bytes = Math.max(0, this.#bytes - bytes);
     this.#keys--;
@@ -104,7 +103,7 @@ export class Victims {
       batch.add(key, oldest.value);
       written.delete(oldest.key);
     }
-    return batch.victims.length > 0;
+    return batch.deletes.length > 0;
   }
 
   async #moveHand(batch: Batch, scan: Scan): Promise<boolean> {

@@ -108,11 +108,7 @@ export function addStateMetrics(
     'Sessions of clients that are kept for exactly-once retries.',
     () => stateMachine.sessionCount,
   );
-  metrics.counter(
-    'kvorum_cache_evictions_total',
-    'Entries of caches that this node has evicted as the leader.',
-    () => caches.evictions,
-  );
+  metrics.counter('kvorum_cache_evictions_total', 'Cache entries evicted by this node.', caches.evictions);
   metrics.gauge('kvorum_quotas', 'Prefixes with a quota.', () => stateMachine.quotas.list.length);
   metrics.gauge('kvorum_quota_highest_use_ratio', 'Highest usage ratio of any quota; 1 is full.', () =>
     highestUsageRatio(stateMachine.quotas.list),

@@ -6,8 +6,7 @@ import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { KeyEntry } from '../../client/types/store_types.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { below } from '../../foundation/tuple_layout.ts';
-import { boundOf } from '../../wire/cache/cache_bound.ts';
-import { BOUND, BOUND_ALARM, cacheBefore, ENTRIES } from '../../wire/cache/cache_keys.ts';
+import { BOUND, BOUND_ALARM, boundOf, cacheBefore, ENTRIES } from '../../wire/cache_keys.ts';
 
 export class CacheFilter {
   /** The caches that the scan is in. One may lie in a view below another's prefix. */

@@ -24,7 +24,7 @@ test('evicts from the oldest quarter when the leader has not seen the writes', (
     await untilKeys(store, 'c', 400);
     const kept = await numbersIn(store, 'c');
     assert.is(kept.filter((n) => n >= 110).length, 330);
-    assert.is(node.parts.caches.evictions, 40);
+    assert.is(node.parts.caches.evictions(), 40);
   }));
 
 test('evicts in the order of the last writes, without a scan, when the leader has seen them all', () =>
@@ -43,7 +43,7 @@ test('evicts in the order of the last writes, without a scan, when the leader ha
       return scan(request);
     };
     await fill(pages, 10, 14);
-    await until(() => node.parts.caches.evictions === 3, 'the evictions');
+    await until(() => node.parts.caches.evictions() === 3, 'the evictions');
     assert.is(scans, 0);
     assert.equal(await numbersIn(store, 'c'), [0, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
   }));
@@ -55,7 +55,8 @@ test('ends just within a bound in bytes when entries differ in size', () =>
     for (let round = 0; round < 4; round++) {
       for (let i = 0; i < 200; i++) await pages.set(`k${i + 150 * round}`, 'x'.repeat((i * 37) % 1_000));
       await sleep(1_000);
-      const { bytes } = (await store.maintenance.quotas())[0]!;
+      const { bytes, maxBytes } = (await store.maintenance.quotas())[0]!;
+      assert.is(maxBytes, 100_000 + 64 * 1024 * 1024);
       assert.ok(bytes <= 50_000 && bytes > 45_000, `${bytes} bytes`);
     }
   }));
@@ -187,7 +188,7 @@ test('compacts evicted values within the limit of history', async () => {
       const { keptBytes } = node.parts.storage.engine.history;
       assert.ok(keptBytes < 2 * historyBytes, `${keptBytes} bytes after ${at} entries`);
     }
-    assert.ok(node.parts.caches.evictions > 1_900);
+    assert.ok(node.parts.caches.evictions() > 1_900);
   } finally {
     await lab.stop();
   }
