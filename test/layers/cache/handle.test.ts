@@ -39,6 +39,17 @@ test('stores, expires, deletes and clears entries', () =>
     assert.is(await store.count(['cache']), 1);
   }));
 
+test('reads the right entries when gets of many forms of keys overlap on a follower', () =>
+  withLab(3, async (lab) => {
+    const { store } = lab.follower(await lab.leader());
+    const keys = ['', 'a', 'b', 'ab', 'é', 'a\0', 'x'.repeat(64), 'y'.repeat(64), 'x'.repeat(65)];
+    for (const view of [store, store.withPrefix(['shop'])]) {
+      const pages = cache(view, 'größe', BOUND);
+      for (const key of keys) await pages.set([key], key);
+      assert.equal(await Promise.all(keys.map((key) => pages.get(key))), keys);
+    }
+  }));
+
 test('refuses unknown options, invalid bounds and invalid keys', () =>
   withLab(1, async (lab) => {
     const { store } = lab.node(1);
