@@ -3,6 +3,7 @@
 import type { Command } from 'commander';
 import { addAuditCommands } from './admin/audit_command.ts';
 import { addAuthCommands } from './admin/auth_commands.ts';
+import { addCacheCommands } from './admin/cache_commands.ts';
 import { addCheckHistory } from './admin/check_history_command.ts';
 import { addClusterCommands } from './admin/cluster_commands.ts';
 import { addMaintenanceCommands } from './admin/maintenance_commands.ts';
@@ -51,6 +52,7 @@ export function addAllCommands(program: Command): void {
   addCollectionCommands(program);
   addQueueCommands(program);
   addLogCommands(program);
+  addCacheCommands(program);
   addClusterCommands(program);
   addUpgradeCommands(program);
   addTop(program);

@@ -3,6 +3,7 @@ import type { FunctionComponent } from 'preact';
 import { CollectionsView } from './collections/collections_view.tsx';
 import type { ViewProps } from './hooks.tsx';
 import { KeysView } from './keys/keys_view.tsx';
+import { CachesView } from './panels/caches_view.tsx';
 import { ClusterView } from './panels/cluster_view.tsx';
 import { LeasesView } from './panels/leases_view.tsx';
 import { LocksView } from './panels/locks_view.tsx';
@@ -23,6 +24,7 @@ export const VIEWS: readonly View[] = [
   { path: 'collections', title: 'Collections', Component: CollectionsView },
   { path: 'queues', title: 'Queues', Component: QueuesView },
   { path: 'logs', title: 'Logs', Component: LogsView },
+  { path: 'caches', title: 'Caches', Component: CachesView },
   // The store around them.
   { path: 'cluster', title: 'Cluster', Component: ClusterView },
   { path: 'leases', title: 'Leases', Component: LeasesView },

@@ -3,6 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
 import { connect, type KvError, richCodec, type Store } from '../../src/index.ts';
+import { cache } from '../../src/layers/cache.ts';
 import { log } from '../../src/layers/log.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { codeOf, rejects } from '../support/outcomes.ts';
@@ -105,6 +106,8 @@ test('serves groups, rates, results and logs to programs of both releases at eve
   ].map((program) => runThroughout(program, stop.signal, errors));
   const refusal = await rejects(log(store, 'steady', KEEP).setRetention(KEEP), 'UNSUPPORTED');
   assert.match(refusal.message, 'upgrade every member');
+  await rejects(cache(store, 'pages', { maxKeys: 1 }).set('k', 1), 'UNSUPPORTED');
+  assert.is(await store.count(['cache']), 0);
   const first = await cluster.leader();
   const [second, third] = cluster.members.filter((member) => member !== first) as [
     RollingMember,
