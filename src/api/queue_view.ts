@@ -16,7 +16,7 @@ import { copyWithValue, type MaybePromise, type StoredRecord } from '../foundati
 import type { TurnShare } from '../foundation/turns.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { spanOfField } from '../wire/bytes/json_scanner.ts';
-import { STATE_SECTIONS } from '../wire/queue/job_keys.ts';
+import { STATE_SECTIONS } from '../wire/queue/job_of_key.ts';
 import { fitsSection, MAX_STATE_BYTES } from '../wire/queue/record_sizes.ts';
 import { MAX_SCHEDULE_BYTES } from '../wire/queue/schedule_rule.ts';
 import { MAX_PAYLOAD_LENGTH } from './queue_names.ts';

@@ -30,7 +30,7 @@ import type { Clock } from '../foundation/ports.ts';
 import { compareKeys } from '../foundation/record.ts';
 import { collectionKeyOf } from '../layers/collections/keys.ts';
 import { type Item, Loader } from '../layers/collections/loader.ts';
-import { jobKeyOf, STATE_SECTIONS } from '../wire/queue/job_keys.ts';
+import { jobKeyOf, STATE_SECTIONS } from '../wire/queue/job_of_key.ts';
 import { CopyGuard, isConsumerLock } from './copy_guard.ts';
 import type { ChangeKind, KeyChange, PastEntry } from './key_change.ts';
 import { LogChanges } from './log_changes.ts';

@@ -14,6 +14,7 @@ import { type Logger, silentLogger } from '../../src/foundation/observability/lo
 import { type Config, type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
 import type { Identity } from '../../src/node/directory/identity.ts';
+import { LogVisit } from '../../src/node/logs/log_visit.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import type { Member } from '../../src/raft/types.ts';
 import { ScryptPasswords } from '../../src/security/passwords.ts';
@@ -109,6 +110,7 @@ export class ClusterLab {
       transport: (identity) => this.network.transport(identity.nodeId),
       endpoints: [memberOf(id).clientAddress],
       batching: 'io',
+      LogVisit,
       onEnd: (reason) => {
         ended.reason = reason;
         ended.is = true;

@@ -17,6 +17,14 @@ export interface LogKey extends Pick<StoredRecord, 'createRevision' | 'modRevisi
   readonly value: unknown;
 }
 
+export interface LogSource {
+  readonly engine: Engine;
+  readonly timers: Timers;
+  /** As `logOf` returns it. */
+  readonly prefix: string;
+  readonly revision: number;
+}
+
 export const positionOf = ({ parts }: LogKey): string => `${parts[1]}-${parts[2]}`;
 
 export class LogReader {
@@ -25,8 +33,7 @@ export class LogReader {
   readonly #engine: Engine;
   readonly #timers: Timers;
 
-  /** @param prefix As `logOf` returns it. */
-  constructor(engine: Engine, timers: Timers, prefix: string, revision: number) {
+  constructor({ engine, timers, prefix, revision }: LogSource) {
     this.keys = new QueueKeys(Buffer.from(prefix, 'latin1'));
     this.revision = revision;
     this.#engine = engine;

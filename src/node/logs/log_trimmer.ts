@@ -18,14 +18,15 @@ import type { DueKey, LogExpiry } from '../background/expiry.ts';
 import { readLatest } from '../calls/reads/latest_read.ts';
 import type { Uses } from '../replication/replicator.ts';
 import { readLevel } from '../upgrade/features.ts';
-import { LogReader } from './log_reader.ts';
-import { LogVisit, MAX_VISIT_BYTES, type Visit } from './log_visit.ts';
+import type { LogVisit, Visit } from './log_visit.ts';
 
 /** Below this feature level, another leader would end entries without recording that. */
 const TRIM_LEVEL = 7;
 const PAGE_ROWS = 128;
 const PAGE_BYTES = 1024 * 1024;
 const MAX_LOGS_PER_COMMAND = 64;
+/** A command takes no further log once it has this size. */
+const COMMAND_BYTES = 64 * 1024;
 /** From this delay on, a read of a log does not leave it to the background. */
 const BEHIND_MS = 1_000;
 const RETRY_MS = 5_000;
@@ -48,6 +49,7 @@ type Agenda = Map<string, { readonly expired: Uint8Array[]; readonly continues: 
 
 export class LogTrimmer implements LogExpiry {
   readonly #host: Host;
+  #Visit: typeof LogVisit | undefined;
   #trims = false;
   /** Since when keys are due that no pass has begun with, that the running one has, and that failed. */
   #dueMs = NEVER;
@@ -57,8 +59,10 @@ export class LogTrimmer implements LogExpiry {
   #onCommand: (() => void) | undefined;
   readonly #forReads = new Map<string, Promise<void>>();
 
-  constructor(host: Host) {
+  /** @param Visit By default, it is loaded when the first log is due. */
+  constructor(host: Host, Visit: typeof LogVisit | undefined) {
     this.#host = host;
+    this.#Visit = Visit;
   }
 
   get hasWork(): boolean {
@@ -165,7 +169,7 @@ export class LogTrimmer implements LogExpiry {
       );
       if (visit) planned.push({ ...visit, prefix, expired, continues });
       bytes += visit?.bytes ?? 0;
-      if (bytes >= MAX_VISIT_BYTES / 4 || planned.length === MAX_LOGS_PER_COMMAND) break;
+      if (bytes >= COMMAND_BYTES || planned.length === MAX_LOGS_PER_COMMAND) break;
       if (slice.isExpired()) await slice.yieldToIo();
     }
     if (planned.length === 0) return;
@@ -195,9 +199,11 @@ export class LogTrimmer implements LogExpiry {
     const { engine, timers, stateMachine, storeClock } = this.#host;
     const timeOf = (revision: number): number =>
       Math.ceil(stateMachine.timeOf(revision) ?? storeClock.nowMs());
+    this.#Visit ??= (await import('./log_visit.ts')).LogVisit;
+    const Visit = this.#Visit;
     return readLatest(this.#host, (revision) => {
-      const reader = new LogReader(engine, timers, prefix, revision);
-      return new LogVisit(reader, { nowMs: Math.floor(storeClock.nowMs()), timeOf }).plan(expired, continues);
+      const times = { nowMs: Math.floor(storeClock.nowMs()), timeOf };
+      return new Visit({ engine, timers, prefix, revision }, times).plan(expired, continues);
     });
   }
 

@@ -26,11 +26,11 @@ import {
 import { LOG_EXPIRY, logOf } from '../../wire/log/log_keys.ts';
 import type { Parts } from '../../wire/queue/job_keys.ts';
 import { JobMoves, when } from '../../wire/queue/job_moves.ts';
-import { type LogKey, type LogReader, positionOf } from './log_reader.ts';
+import { type LogKey, LogReader, type LogSource, positionOf } from './log_reader.ts';
 import { thinned } from './marks.ts';
 
 const MAX_DELETES = 1_000;
-export const MAX_VISIT_BYTES = 256 * 1024;
+const MAX_VISIT_BYTES = 256 * 1024;
 /** More than a delete takes beside the prefix of its log. */
 const DELETE_BYTES = 48;
 /** An empty log keeps its head this long, so that a reader can resume after a quiet night. */
@@ -67,7 +67,8 @@ export class LogVisit {
   readonly #deleteBytes: number;
   readonly #maxDeletes: number;
 
-  constructor(log: LogReader, times: VisitTimes) {
+  constructor(source: LogSource, times: VisitTimes) {
+    const log = new LogReader(source);
     this.#log = log;
     this.#moves = new JobMoves(log.keys);
     this.#times = times;

@@ -16,7 +16,7 @@ import type { ServiceCall } from '../../service/pipeline.ts';
 import { writtenCommand } from '../../service/pipeline.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
 import type { AuthRequest } from '../../wire/messages/messages.ts';
-import { jobKeyOf } from '../../wire/queue/job_keys.ts';
+import { jobKeyOf } from '../../wire/queue/job_of_key.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 import { jsonBytes, textField } from './audit_text.ts';
 import { MAX_LINE_BYTES } from './chain.ts';
