@@ -1,6 +1,7 @@
 /** Tests that each job's end is its own: waits, stopped jobs, late and large results, and revived groups. */
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../../src/foundation/errors.ts';
+import { log } from '../../../src/layers/log.ts';
 import { type AddResult, type Job, type Queue, queue } from '../../../src/layers/queue.ts';
 import { withLab } from '../../node/cluster_lab.ts';
 import { rejects } from '../../support/outcomes.ts';
@@ -45,6 +46,51 @@ scenario('answers each add with its own job when an id is used again', async (st
   assert.is(await endOf(other, added[0]!), 5);
   await rejects(jobs.wait({ ...added[0]!, revision: -1 }), 'INVALID_ARGUMENT');
 });
+
+scenario('answers an add in a transaction with its own job, also beside an ack', async (store) => {
+  const jobs = queue<number>(store, 'jobs');
+  await jobs.setRules(KEEP);
+  const first = await store.transaction((tx) => jobs.in(tx).add(1, { id: 'a' }));
+  await runOne(jobs);
+  await jobs.enqueue(0);
+  const other = await claimed(jobs);
+  const second = await store.transaction((tx) => {
+    jobs.in(tx).ack(other);
+    return jobs.in(tx).add(2, { id: 'a' });
+  });
+  await runOne(jobs);
+  await jobs.add(3, { id: 'a' }).then(() => runOne(jobs));
+  assert.equal([await endOf(jobs, first), await endOf(jobs, JSON.parse(JSON.stringify(second)))], [1, 2]);
+});
+
+test('outlasts an outage that has begun before a wait, a follow, or the write of a late result', () =>
+  withLab(3, async (lab) => {
+    const leader = await lab.leader();
+    const { store } = lab.follower(leader);
+    const others = [...lab.nodes.values()].filter((one) => one.store !== store).map(({ id }) => id);
+    const [jobs, events] = [queue<number>(store, 'jobs'), log<number>(store, 'events', { keepMs: 600_000 })];
+    await jobs.setRules({ ...KEEP, visibilityMs: 1_000 });
+    await events.append(7);
+    const [late, waiting] = [await jobs.add(1), await jobs.add(2, { delayMs: 60_000 })];
+    const outage = Promise.withResolvers<void>();
+    const handle = async (job: Job<number>): Promise<number> => {
+      if (job.payload === 2) return 2;
+      await store.transaction((tx) => jobs.in(tx).ack(job));
+      for (const id of others) lab.crash(id);
+      outage.resolve();
+      return 1;
+    };
+    await using _ = jobs.work(handle, quiet);
+    await outage.promise;
+    const entries = events.follow()[Symbol.asyncIterator]();
+    const begun = Promise.all([jobs.wait(waiting, { timeoutMs: 120_000 }), entries.next()]);
+    begun.catch(() => undefined);
+    await sleep(40_000);
+    for (const id of others) await lab.startNode(id);
+    const [end, entry] = await begun;
+    await entries.return!();
+    assert.equal([end?.state, entry.value.value, (await jobs.getDone(late.id))?.result], ['done', 7, 1]);
+  }));
 
 scenario('keeps the time of a job that replaces a running one, or refuses it', async (store) => {
   const jobs = queue<number>(store, 'jobs');
