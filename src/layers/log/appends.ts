@@ -7,6 +7,7 @@
 import { type AnyTransaction, internalsOf, transactionInternalsOf } from '../../client/internals.ts';
 import { incrementOperation, valueBytes } from '../../client/requests/operations.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
+import { deletion } from '../../client/transactions/write_buffer.ts';
 import { PLAIN, type Scope, scopeOf } from '../../client/transactions/write_scope.ts';
 import type { IncrementOp, PutOp } from '../../kv/model/command.ts';
 import { EMPTY_BYTES } from '../../kv/model/limits.ts';
@@ -19,8 +20,6 @@ import { COUNT_KEY, type LogView, storedKeyIn, writeTo } from './view.ts';
 
 const indexText = (index: number): string => String(index).padStart(6, '0');
 const FIRST_INDEX = indexText(0);
-/** The appends of a transaction that wait for the feature level. Later ones join them. */
-const waiting = new WeakSet<object>();
 
 export class Appends {
   readonly #view: LogView;
@@ -58,11 +57,16 @@ export class Appends {
     return valueBytes(value, form, limits);
   }
 
+  get #ttlMs(): number {
+    return this.#asked.keepMs < UNLIMITED ? this.#asked.keepMs : 0;
+  }
+
+  /** While the feature level is unknown, they have the new form. */
   #puts(value: Uint8Array, index: number): PutOp[] {
     const entry = index === 0 ? this.#firstEntry : withRevisionPart(this.#entry, [indexText(index)]);
-    if (this.#trims) return [{ ...entry, value }, this.#alarm];
+    if (this.#trims !== false) return [{ ...entry, value }, this.#alarm];
     this.#level.refresh(this.#alarm);
-    return [{ ...entry, value, ttlMs: this.#asked.keepMs < UNLIMITED ? this.#asked.keepMs : 0 }];
+    return [{ ...entry, value, ttlMs: this.#ttlMs }];
   }
 
   /** A plain write, so that appends which nobody awaits keep their order. */
@@ -92,18 +96,20 @@ export class Appends {
   appendIn(tx: AnyTransaction, value: unknown): void {
     const [attempt, joined] = [transactionInternalsOf(tx), tx.join(this.#view)];
     attempt.checkOpen();
-    const bytes = this.#bytesOf(value);
-    const write = (): void => attempt.write(this.#puts(bytes, attempt.writes.appendedCount));
+    const index = attempt.writes.appendedCount;
+    const puts = this.#puts(this.#bytesOf(value), index);
     // Take the counter's place first, so that no entry is buffered without it.
     joined.add(COUNT_KEY, { by: 0 });
-    if (this.#trims !== undefined && !waiting.has(attempt)) write();
-    else {
-      waiting.add(attempt);
+    attempt.write(puts);
+    if (this.#trims === undefined)
       attempt.beforeCommit(async () => {
-        if (this.#trims === undefined) await this.#level.ask(this.#alarm);
-        return write;
+        const trims = this.#trims ?? (await this.#level.ask(this.#alarm));
+        return () => {
+          if (trims) return;
+          attempt.writes.setAppendedTtl(index, this.#ttlMs);
+          attempt.write([deletion(this.#alarm.key)]);
+        };
       });
-    }
     joined.add(COUNT_KEY);
   }
 }
