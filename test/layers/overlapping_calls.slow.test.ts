@@ -17,7 +17,7 @@ import { Loader } from '../../src/layers/collections/loader.ts';
 import { type CollectionCalls, collection } from '../../src/layers/collections.ts';
 import { rateLimit } from '../../src/layers/limiter.ts';
 import { log } from '../../src/layers/log.ts';
-import { queue } from '../../src/layers/queue.ts';
+import { type AddResult, queue } from '../../src/layers/queue.ts';
 import { test } from '../support/suite.ts';
 import { turns } from '../support/waiting.ts';
 import { everywhere, type JsonStore } from './write_order_lab.ts';
@@ -35,6 +35,8 @@ interface Subject {
 }
 type Layer = (store: JsonStore, use: (subject: Subject) => Promise<unknown>) => Promise<unknown>;
 
+/** The two runs that are compared share a store. */
+const withoutRevision = ({ id, outcome }: AddResult) => ({ id, outcome });
 const HOUR_MS = 3_600_000;
 const RECORD_READS = 'get getEntry getMany count scan list findOne find findRange';
 const QUEUE_READS = 'length lagMs peek get list isPaused rules deadLetters schedules groups getDone wait';
@@ -106,7 +108,7 @@ const jobs =
       writes: {
         enqueue: (n) => own().enqueue(n, { id: 'a', replace: true, runAgain: true, delayMs: HOUR_MS }),
         'enqueue without id': (n) => own().enqueue(n).then(ignore),
-        add: (n) => own().add(n, { id: 'a' }),
+        add: (n) => own().add(n, { id: 'a' }).then(withoutRevision),
         enqueueMany: (n) => own().enqueueMany(['b', 'a'].map((id) => ({ payload: n, id, replace: true }))),
         cancel: () => own().cancel('a'),
         runNow: () => own().runNow('a'),
@@ -143,7 +145,7 @@ const LAYERS: Record<string, Layer> = {
       const handle = own.in(tx);
       const writes: Writes = {
         enqueue: (n) => handle.enqueue(n, { id: 'a' }),
-        add: (n) => handle.add(n, { id: 'a', replace: true }),
+        add: (n) => handle.add(n, { id: 'a', replace: true }).then(withoutRevision),
         cancel: () => handle.cancel('a'),
         ack: () => handle.ack(job),
       };
@@ -161,16 +163,20 @@ const LAYERS: Record<string, Layer> = {
       postpone: () => job.postpone(HOUR_MS),
       extend: () => job.extend(),
       progress: (n) => job.progress(n),
-      add: (n) => own.add(n, { id: 'a', replace: true, runAgain: true }),
+      add: (n) => own.add(n, { id: 'a', replace: true, runAgain: true }).then(withoutRevision),
       cancel: () => own.cancel('a'),
     };
     return use({ handle: job, writes, others: '', read: () => jobsOf(store) });
   },
   'a log'(store, use) {
     const own = () => log(store, 'events', { keepMs: HOUR_MS });
-    const read = async () => (await own().read()).map(({ value }) => value);
-    const writes: Writes = { append: (n) => own().append(n) };
-    return use({ handle: own(), writes, others: 'in read follow consume lag', read });
+    const read = async () => [(await own().read()).map(({ value }) => value), await own().retention()];
+    const writes: Writes = {
+      append: (n) => own().append(n).then(ignore),
+      setRetention: (n) => own().setRetention({ keepMs: HOUR_MS + n }),
+      drop: () => own().drop(),
+    };
+    return use({ handle: own(), writes, others: 'in read follow consume lag retention', read });
   },
   'a store': (store, use) =>
     use({

@@ -112,7 +112,8 @@ for (const [what, use] of Object.entries(USES))
 test("the previous release reads this one's rich values, indexes, marks, jobs and schedules", async () => {
   const path = temporaryDirectory();
   {
-    await using store = await open({ path });
+    // By default, a log's first append raises the level.
+    await using store = await open({ path, config: { upgrade: { finish: 'manual' } } });
     await fillLayers(current, store, PREVIOUS_LEVEL);
   }
   await using store = await previous.open({ path });

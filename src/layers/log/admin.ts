@@ -1,7 +1,7 @@
 /** Reads and sets the retention of a log, sums up its state, and drops it. */
 import { internalsOf } from '../../client/internals.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
-import { deletion, nameOf } from '../../client/transactions/write_buffer.ts';
+import { deletion } from '../../client/transactions/write_buffer.ts';
 import { PLAIN, scopeOf } from '../../client/transactions/write_scope.ts';
 import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
@@ -96,8 +96,6 @@ export async function statsOf(view: LogView): Promise<LogStats | undefined> {
 
 /** A long log loses its head with its oldest entries, so that no reader skips an entry unawares. */
 export async function drop(view: LogView): Promise<void> {
-  const { order } = internalsOf(view).core;
-  await order.after({ keys: [nameOf(storedKeyIn(view, COUNT_KEY))] }, NO_OPTIONS);
   for (const size = new BatchSize(DROPPED_ENTRIES); ;) {
     let refusal: unknown;
     try {
