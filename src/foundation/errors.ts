@@ -247,3 +247,8 @@ export function compactedError(what: string, compactRevision: number): KvError {
     details: { compactRevision },
   });
 }
+
+/** Whether the store has definitely rejected a write for its contents, so that a smaller one may succeed. */
+export function isRefusal(error: unknown): error is KvError {
+  return error instanceof KvError && !error.maybeApplied && (!error.retryable || error.code === 'NO_SPACE');
+}

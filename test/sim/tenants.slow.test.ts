@@ -29,6 +29,10 @@ test('passes with work for every checker when nodes crash', () => {
     'ended cache entries',
     'keys beside a cache',
     'cache hits',
+    'joined calls',
+    'jobs claimed ahead',
+    'seats handed over',
+    'dropped queue caches',
   ])
     assert.ok((counts[kind] ?? 0) >= 3, `${kind}: ${counts[kind]}`);
 });

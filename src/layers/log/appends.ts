@@ -8,27 +8,29 @@ import { type AnyTransaction, internalsOf, transactionInternalsOf } from '../../
 import { incrementOperation, valueBytes } from '../../client/requests/operations.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { deletion } from '../../client/transactions/write_buffer.ts';
-import { PLAIN, type Scope, scopeOf } from '../../client/transactions/write_scope.ts';
-import type { IncrementOp, PutOp } from '../../kv/model/command.ts';
+import { PLAIN, type Scope } from '../../client/transactions/write_scope.ts';
+import { STRING_BREAK } from '../../foundation/tuple_layout.ts';
+import type { PutOp } from '../../kv/model/command.ts';
 import { EMPTY_BYTES } from '../../kv/model/limits.ts';
-import { revisionSuffix, withRevisionPart } from '../../kv/model/revision_keys.ts';
+import { revisionPut, revisionSuffix, withRevisionPart } from '../../kv/model/revision_keys.ts';
 import { plainPut } from '../../kv/model/steps.ts';
 import { alarmMs, type Retention, UNLIMITED } from '../../wire/log/log_head.ts';
 import { alarm } from '../../wire/log/log_keys.ts';
+import { type CommonWrite, commonWrite, JoinedWrites, type Written } from '../joined_writes.ts';
 import { LogLevel } from './level.ts';
-import { COUNT_KEY, type LogView, storedKeyIn, writeTo } from './view.ts';
+import { COUNT_KEY, explained, type LogView, storedKeyIn } from './view.ts';
 
 const indexText = (index: number): string => String(index).padStart(6, '0');
-const FIRST_INDEX = indexText(0);
 
 export class Appends {
   readonly #view: LogView;
   readonly #asked: Retention;
   readonly #level: LogLevel;
-  readonly #entry: PutOp;
-  readonly #firstEntry: PutOp;
+  /** What the keys of all entries begin with. */
+  readonly #entryStart: Uint8Array;
   readonly #alarm: PutOp;
-  readonly #count: IncrementOp;
+  readonly #count: CommonWrite;
+  readonly #common: readonly CommonWrite[];
   readonly #scope: Scope;
   #asking: Promise<boolean> | undefined;
 
@@ -37,14 +39,14 @@ export class Appends {
     this.#view = view;
     this.#asked = asked;
     this.#level = LogLevel.of(core);
-    this.#entry = plainPut(storedKeyIn(view, ['entry']), EMPTY_BYTES);
-    this.#firstEntry = withRevisionPart(this.#entry, [FIRST_INDEX]);
+    this.#entryStart = withRevisionPart(plainPut(storedKeyIn(view, ['entry']), EMPTY_BYTES)).key;
     this.#alarm = alarm(
       storedKeyIn(view, ['trim', `${asked.keepMs}`, `${asked.maxEntries}`]),
       alarmMs(asked),
     );
-    this.#count = incrementOperation(COUNT_KEY, {}, limits);
-    this.#scope = scopeOf([this.#count], PLAIN);
+    this.#count = commonWrite(incrementOperation(COUNT_KEY, {}, limits));
+    this.#common = [commonWrite(this.#alarm), this.#count];
+    this.#scope = { keys: [this.#count.name], group: PLAIN };
   }
 
   /** A length has no older form, so there the node's refusal is the answer. */
@@ -61,12 +63,15 @@ export class Appends {
     return this.#asked.keepMs < UNLIMITED ? this.#asked.keepMs : 0;
   }
 
-  /** While the feature level is unknown, they have the new form. */
-  #puts(value: Uint8Array, index: number): PutOp[] {
-    const entry = index === 0 ? this.#firstEntry : withRevisionPart(this.#entry, [indexText(index)]);
-    if (this.#trims !== false) return [{ ...entry, value }, this.#alarm];
+  #entryAt(index: number, value: Uint8Array, ttlMs: number): PutOp {
+    return revisionPut(this.#entryStart, Buffer.from(`${STRING_BREAK}${indexText(index)}\0`), value, ttlMs);
+  }
+
+  /** Whether an append sets the alarm, or else gives its entry a TTL. It does while the level is unknown. */
+  #setsAlarm(): boolean {
+    if (this.#trims !== false) return true;
     this.#level.refresh(this.#alarm);
-    return [{ ...entry, value, ttlMs: this.#ttlMs }];
+    return false;
   }
 
   /** A plain write, so that appends which nobody awaits keep their order. */
@@ -75,11 +80,24 @@ export class Appends {
     core.checkOpen();
     const bytes = this.#bytesOf(value);
     const asking = this.#trims === undefined ? this.#askFirst() : undefined;
-    const revision = await core.order.run(this.#scope, NO_OPTIONS, async () => {
-      if (this.#trims === undefined) await asking;
-      return writeTo(this.#view, [...this.#puts(bytes, 0), this.#count]);
-    });
-    return `${revisionSuffix(revision)}-${FIRST_INDEX}`;
+    const send = (): Promise<Written> => {
+      const setsAlarm = this.#setsAlarm();
+      return JoinedWrites.of(core).write({
+        payloadBytes: bytes.length,
+        name: undefined,
+        isOrdered: true,
+        common: setsAlarm ? this.#common : [this.#count],
+        operations: (index) => [this.#entryAt(index, bytes, setsAlarm ? 0 : this.#ttlMs)],
+      });
+    };
+    try {
+      const { revision, index } = await core.order.run(this.#scope, NO_OPTIONS, () =>
+        this.#trims === undefined ? asking!.then(send) : send(),
+      );
+      return `${revisionSuffix(revision)}-${indexText(index)}`;
+    } catch (error) {
+      throw explained(error);
+    }
   }
 
   /** The ticket holds the log's later appends back. They begin when it has an answer or an error. */
@@ -88,7 +106,7 @@ export class Appends {
     const { order } = internalsOf(this.#view).core;
     const ask = async (): Promise<boolean> => this.#level.trims ?? this.#level.ask(this.#alarm);
     const forget = (): void => (this.#asking = undefined);
-    this.#asking = order.run(scopeOf([this.#count]), NO_OPTIONS, ask);
+    this.#asking = order.run({ keys: [this.#count.name] }, NO_OPTIONS, ask);
     this.#asking.then(forget, forget);
     return this.#asking;
   }
@@ -97,7 +115,10 @@ export class Appends {
     const [attempt, joined] = [transactionInternalsOf(tx), tx.join(this.#view)];
     attempt.checkOpen();
     const index = attempt.writes.appendedCount;
-    const puts = this.#puts(this.#bytesOf(value), index);
+    const bytes = this.#bytesOf(value);
+    const puts = this.#setsAlarm()
+      ? [this.#entryAt(index, bytes, 0), this.#alarm]
+      : [this.#entryAt(index, bytes, this.#ttlMs)];
     // Take the counter's place first, so that no entry is buffered without it.
     joined.add(COUNT_KEY, { by: 0 });
     attempt.write(puts);

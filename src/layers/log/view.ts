@@ -32,10 +32,14 @@ export async function writeTo(view: LogView, success: readonly Operation[]): Pro
   const command = { type: 'txn', id: NO_WRITE_ID, compares: [], success, failure: [] } as const;
   try {
     return core.accept('txn', await core.write(command, NO_OPTIONS)).revision;
-  } catch (cause) {
-    // A node of the previous release can say only that it does not know the alarm.
-    if (!hasCode(cause, 'UNSUPPORTED') || !cause.message.includes('unknown operation')) throw cause;
-    const message = "a log's maxEntries and stored retention need feature level 7: upgrade every member";
-    throw new KvError('UNSUPPORTED', message, { cause });
+  } catch (error) {
+    throw explained(error);
   }
+}
+
+/** A node of the previous release can say only that it does not know the alarm. */
+export function explained(cause: unknown): unknown {
+  if (!hasCode(cause, 'UNSUPPORTED') || !cause.message.includes('unknown operation')) return cause;
+  const message = "a log's maxEntries and stored retention need feature level 7: upgrade every member";
+  return new KvError('UNSUPPORTED', message, { cause });
 }

@@ -25,7 +25,7 @@ function served(
   });
 }
 
-served('takes one call for each job when 8 workers share a backlog', async ({ tcp }, store) => {
+served('takes at most one call for each job when 8 workers share a backlog', async ({ tcp }, store) => {
   const payloads = Array.from({ length: 1_000 }, (_, n) => n);
   await queue(store, 'jobs').enqueueMany(payloads.map((payload) => ({ payload })));
   const clients = await Promise.all(Array.from({ length: 8 }, () => connect({ endpoints: [tcp] })));
@@ -42,7 +42,7 @@ served('takes one call for each job when 8 workers share a backlog', async ({ tc
     done.toSorted((a, b) => a - b),
     payloads,
   );
-  assert.ok(calls >= 1_000 && calls <= 1_000 + 3 * 8, `${calls} calls`);
+  assert.ok(calls <= 1_000 + 3 * 8, `${calls} calls`);
 });
 
 served('runs each job once when the only worker blocks for longer than its claims last', async (_, store) => {

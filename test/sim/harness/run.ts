@@ -29,6 +29,7 @@ import type { Disturbance } from './guarantees/lease_check.ts';
 import { InvariantViolated } from './invariants/checks.ts';
 import { compareHashes } from './invariants/equal_state.ts';
 import { judge } from './judge.ts';
+import { Bursts } from './load/bursts.ts';
 import { Caching } from './load/caching.ts';
 import { directClient } from './load/direct_calls.ts';
 import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
@@ -183,6 +184,7 @@ class Run {
   readonly #tenants: Tenants | undefined;
   readonly #trimming: Trimming | undefined;
   readonly #caching: Caching | undefined;
+  readonly #bursts: Bursts | undefined;
   readonly #disturbances: Disturbances;
   readonly #random: SeededRandom;
   readonly #slowReads: SlowReads | undefined;
@@ -246,12 +248,13 @@ class Run {
     this.#hasAlarms = parts.has('quotas');
     this.#hazards = new Hazards(world);
     if (parts.has('schedules')) this.#scheduling = new Scheduling(world, random.fork('scheduling'), admin);
-    if (parts.has('tenants'))
-      this.#tenants = new Tenants(world, random.fork('tenants'), admin, spreadMs + lullMs);
-    if (parts.has('tenants'))
-      this.#trimming = new Trimming(world, random.fork('trimming'), admin, spreadMs + lullMs);
-    if (parts.has('tenants'))
-      this.#caching = new Caching(world, random.fork('caching'), admin, spreadMs + lullMs);
+    if (parts.has('tenants')) {
+      const horizonMs = spreadMs + lullMs;
+      this.#tenants = new Tenants(world, random.fork('tenants'), admin, horizonMs);
+      this.#trimming = new Trimming(world, random.fork('trimming'), admin, horizonMs);
+      this.#caching = new Caching(world, random.fork('caching'), admin, horizonMs);
+      this.#bursts = new Bursts(world, random.fork('bursts'), admin, horizonMs);
+    }
     const nowMs = (): number => SIM_EPOCH_MS + world.nowMs;
     this.#disturbances = new Disturbances(world, nowMs);
     this.#workload = new Workload({
@@ -286,6 +289,7 @@ class Run {
           ...(this.#scheduling?.violations() ?? []),
           ...(this.#trimming?.violations(this.#hasAlarms) ?? []),
           ...(this.#caching?.violations(this.#hasAlarms) ?? []),
+          ...(this.#bursts?.violations() ?? []),
           ...(this.#tenants?.violations(this.#wasLowOnSpace() || this.#hasAlarms) ?? []),
         ];
       this.#startsBeforeOutage = this.#starts();
@@ -325,6 +329,7 @@ class Run {
       this.#tenants?.run(),
       this.#trimming?.run(),
       this.#caching?.run(),
+      this.#bursts?.run(),
       workload.done.then(() => ordered.stop()),
     ]);
     if (this.#slowReads !== undefined) this.#slowReads.pauses = false;
@@ -341,6 +346,7 @@ class Run {
         this.#tenants?.settle(),
         this.#trimming?.settle(),
         this.#caching?.settle(),
+        this.#bursts?.settle(),
       ]);
     });
     // A run with explicit kinds targets those faults, so it skips the hash comparison.
@@ -435,6 +441,7 @@ class Run {
         ...this.#tenants.counts(),
         ...this.#trimming?.counts(),
         ...this.#caching?.counts(),
+        ...this.#bursts?.counts(),
       },
       slowdowns: this.#outage?.slowdowns,
       irritations: this.#outage?.irritations,

@@ -827,6 +827,38 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [{ find: ", this.unchanged(['seen', id], 0)]", replace: ']' }],
   },
   {
+    name: 'stale-head-of-a-queue',
+    what: 'The head in memory misses a job that sorts before its first: later jobs are claimed before it.',
+    file: 'head.ts',
+    by: ['bursts'],
+    settings: TENANTS_UNDER_CRASHES,
+    ops: 300,
+    edits: [
+      {
+        find: 'if (entry !== undefined)',
+        replace: 'if (entry !== undefined && (at > 0 || this.#entries.length === 0))',
+      },
+    ],
+  },
+  {
+    name: 'line-taken-for-empty',
+    what: "A group's line counts as empty although its seat is taken: a new job passes those that wait.",
+    file: 'groups.ts',
+    by: ['groups'],
+    settings: TENANTS_UNDER_CRASHES,
+    ops: 300,
+    edits: [{ find: 'line?.isAssumed && stored !== undefined', replace: 'false' }],
+  },
+  {
+    name: 'put-passes-joined-calls',
+    what: 'A put is sent before the enqueues and appends that wait to be joined.',
+    file: 'joined_writes.ts',
+    by: ['bursts'],
+    settings: TENANTS_UNDER_CRASHES,
+    ops: 300,
+    edits: [{ find: 'if (this.#waiting.length === 0) return;', replace: 'return;' }],
+  },
+  {
     name: 'gap-in-a-log',
     what: 'A reader whose entry has ended goes on with the oldest: it skips entries in silence.',
     file: 'entries.ts',
