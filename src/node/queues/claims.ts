@@ -24,6 +24,7 @@ import {
 } from '../../wire/queue/job_notes.ts';
 import type { Groups, SeatedJob } from './groups.ts';
 import type { Head } from './head.ts';
+import type { ComingJob } from './lone_job.ts';
 import { MAX_CALL_BYTES, type PendingCall } from './pending_call.ts';
 import { type Entry, MAX_BATCH_MOVES, type OnCommitted, type QueueStore } from './queue_store.ts';
 import { Rates, WHOLE_QUEUE } from './rates.ts';
@@ -98,12 +99,13 @@ export class Claims<T extends PendingCall> {
     move.success.push(...this.#store.moves.wait(place, attempts, place.atMs));
   }
 
-  async add(takers: readonly T[]): Promise<void> {
+  async add(takers: readonly T[], coming: ComingJob | undefined): Promise<void> {
     if (takers.length === 0) return;
     const [store, step, seated] = [this.#store, this.#step, this.#seated];
     const wanted = takers.reduce((sum, { request }) => sum + request.limit + (request.ahead ?? 0), 0);
     const pageSize = Math.min(wanted, MAX_BATCH_MOVES);
-    let { entries, more } = await this.#ready.first(pageSize);
+    let { entries, more }: { entries: Entry[]; more: boolean } = await this.#ready.first(pageSize);
+    if (coming !== undefined && entries.length === 0 && !more) entries.push(coming);
     if (entries.length + seated.length === 0) return;
     let suspects: Entry[] = [];
     // Suspects sort first.
@@ -161,14 +163,14 @@ export class Claims<T extends PendingCall> {
     return untilMs > 0;
   }
 
-  async #offerOf(source: Entry | SeatedJob): Promise<Offer> {
+  async #offerOf(source: Entry | ComingJob | SeatedJob): Promise<Offer> {
     const store = this.#store;
     const isSeated = 'place' in source;
     const place = isSeated ? source.place : placeOfParts(source.parts);
     const attempts = isSeated ? source.attempts : attemptsOf(source.value);
     const implied = !isSeated && isImplied(source.parts);
     const rules = implied ? undefined : notesOf((await store.get(['notes', place.id]))?.value).rules;
-    const payload = await store.bytes(['value', place.id]);
+    const payload = 'payload' in source ? source.payload : await store.bytes(['value', place.id]);
     return { source, place, attempts, isImplied: implied, rules, payload };
   }
 
