@@ -1,8 +1,8 @@
 /**
  * The entry point of `npm run bench`. See USAGE for the options.
  *
- * Prints a table, or JSON lines with `--json`, then the verdicts on the performance targets (bars.ts). Exits
- * with 1 if a measurement fails. A missed target does not fail the run.
+ * Prints a table, or JSON lines with `--json`, then whether each row is ahead of its peers or behind them
+ * (bars.ts). Exits with 1 if a measurement fails. A slow row does not fail the run.
  */
 
 import { cpus } from 'node:os';
@@ -20,6 +20,7 @@ import { designTable } from './cases/design_table.ts';
 import { run as engine, SECTION_NAMES } from './cases/engine/run.ts';
 import { run as failover } from './cases/failover.ts';
 import { run as grpc } from './cases/grpc.ts';
+import { LAYER_SYSTEMS } from './cases/layers/beside_redis/run.ts';
 import { LAYER_SECTIONS, run as layers } from './cases/layers/run.ts';
 import { run as leaderKills } from './cases/leader_kills.ts';
 import { run as memory } from './cases/memory.ts';
@@ -33,7 +34,7 @@ import { run as small } from './cases/small.ts';
 import { run as overwrites } from './cases/soak/overwrites.ts';
 import { run as soak } from './cases/soak/run.ts';
 import { STEADY_SECTIONS, STEADY_SYSTEMS, run as steady } from './cases/steady/run.ts';
-import { BARS, evaluateBar } from './harness/bars.ts';
+import { BARS, evaluateBar, standings } from './harness/bars.ts';
 import { compareWith } from './harness/compare.ts';
 import { cleanUpAtExit, makeDirectory, removeDirectory } from './harness/processes.ts';
 import type { BenchOptions, BenchResult, BenchRun } from './harness/result.ts';
@@ -74,7 +75,7 @@ const SECTIONS = [
   ...MICRO_SECTIONS,
   ...BREADTH_SECTIONS,
 ];
-const SYSTEMS = [...new Set([...STEADY_SYSTEMS, ...AGED_SYSTEMS])];
+const SYSTEMS = [...new Set([...STEADY_SYSTEMS, ...AGED_SYSTEMS, ...LAYER_SYSTEMS])];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
@@ -87,17 +88,17 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --etcd                   cluster, grpc, applications, failover: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
   --only SECTION           engine, applications, layers, steady, aged, micro, breadth: single sections (may be repeated): SECTIONS
-  --row TEXT               breadth: the rows whose title contains this (may be repeated)
+  --row TEXT               breadth, layers: the rows whose title contains this (may be repeated)
   --scale N                breadth: multiplies the sizes of the inputs (1)
   --keys N                 engine: keys of the small cases; applications, processes: records; console: records and jobs (100000)
   --large-keys N           engine, micro: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; console: keys (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine, steady: draw the results into build/bench_GROUP.svg
-  --progress               engine, breadth: print every step on standard error
+  --progress               engine, breadth, layers: print every step on standard error
   --hold N                 steady: seconds for which a load is held, five times that in overwrite-large (60)
-  --system NAME            steady, aged: single systems (may be repeated): ${SYSTEMS.join(', ')}; breadth: kvorum leaves out the peers
+  --system NAME            steady, aged, layers: single systems (may be repeated): ${SYSTEMS.join(', ')}; breadth: kvorum leaves out the peers
   --loaded-keys N          steady: keys of overwrite-large (2000000); aged: keys (1500000)
-  --checkout DIR           steady, aged, breadth: measure the build of another checkout as kvorum
+  --checkout DIR           steady, aged, breadth, embedded, layers beside Redis: measure the build of another checkout as kvorum
   --rate N                 steady: calls a second of fixed-rate (2000)
   --kills N                failover: how often the leader is killed (50; at most 9 beside etcd)
 
@@ -325,12 +326,8 @@ async function main(): Promise<void> {
       removeDirectory(directory);
     }
   }
-  for (const bar of BARS) {
-    const verdict = evaluateBar(bar, results);
-    if (verdict === undefined) continue;
-    if (json) console.log(JSON.stringify({ bar: verdict.text, value: verdict.value, met: verdict.met }));
-    else console.log(`${verdict.met ? 'met    ' : 'NOT met'} ${verdict.text}`);
-  }
+  if (printsRows && printDesign === undefined) for (const line of standings(results)) log(line);
+  for (const line of BARS.flatMap((bar) => evaluateBar(bar, results) ?? [])) log(line);
 }
 
 await main();

@@ -16,6 +16,7 @@ import { runSection } from './engine/run.ts';
 type Claim = Pick<BenchResult, 'opsPerSecond' | 'p50Us' | 'p95Us' | 'p99Us'>;
 
 const MIXED = 'embedded mixed 8 threads';
+const GETS: Claim = { opsPerSecond: 500e3, p50Us: 1.1, p95Us: 3, p99Us: 5.5 };
 /** Each row's name, its case in the group `engine`, and the claim. */
 const ROWS: readonly (readonly [name: string, engineCase: string, claim: Claim])[] = [
   [
@@ -23,14 +24,16 @@ const ROWS: readonly (readonly [name: string, engineCase: string, claim: Claim])
     'embedded put os',
     { opsPerSecond: 200e3, p50Us: 5.3, p95Us: 15.2, p99Us: 23.4 },
   ],
-  ['gets, one after another', 'embedded get 100k', { opsPerSecond: 500e3, p50Us: 1.1, p95Us: 3, p99Us: 5.5 }],
+  ['first gets', 'embedded first get 100k', GETS],
+  ['repeated gets', 'embedded repeated get 100k', GETS],
   ['eight threads, 80 % gets', MIXED, { opsPerSecond: 300e3, p95Us: 5 }],
   ['puts in batches of ten', 'embedded batch10', { opsPerSecond: 120e3 }],
 ];
 /** The cases beside LMDB, by their names in the group `engine`. */
 const LMDB_ROWS = {
   'embedded put os': 'embedded, puts without fsync',
-  'embedded get 100k': 'embedded, gets',
+  'embedded first get 100k': 'embedded, first gets',
+  'embedded repeated get 100k': 'embedded, repeated gets',
 };
 const LONG_CASES =
   "\nThe README's other rows take minutes each: npm run bench -- aged, steady or failover --etcd.";

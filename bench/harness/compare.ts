@@ -28,7 +28,7 @@ const COMMIT_LENGTH = 40;
 /** Smaller differences get no verdict, however certain they are. */
 const MIN_CHANGE = 1.05;
 /** This version's benchmark measures both builds in these groups, so the revision need not have the case. */
-const PORTABLE_GROUPS = ['steady', 'aged', 'breadth'];
+const PORTABLE_GROUPS = ['steady', 'aged', 'breadth', 'embedded'];
 
 type Medians = readonly [before: number, now: number];
 
@@ -107,7 +107,7 @@ async function measureRound(root: string, args: readonly string[]): Promise<Benc
     '--rounds',
     '1',
   );
-  // Skip the lines that hold verdicts on performance targets.
+  // Older revisions also print their verdicts as JSON.
   return printed
     .split('\n')
     .filter((line) => line !== '')

@@ -23,6 +23,9 @@ export async function warmPageCache(directory: string): Promise<void> {
   }
 }
 
+/** The bytes that this process has read from a disk, not from the page cache. Page faults count, too. */
+export const diskReadBytes = (): number => process.resourceUsage().fsRead * STAT_BLOCK_BYTES;
+
 /** Node has no `posix_fadvise`, so GNU's `dd` makes that call. */
 export const CAN_DROP_PAGE_CACHE = process.platform === 'linux';
 

@@ -79,7 +79,7 @@ export interface BenchOptions {
   readonly largeKeys: number;
   /** Engine benchmark sections to run. Empty means all. */
   readonly sections: readonly string[];
-  /** The breadth benchmark runs the rows whose title has one of these. Empty means all. */
+  /** The breadth and layers benchmarks run the rows whose title has one of these. Empty means all. */
   readonly rowWords: readonly string[];
   /** The factor on the sizes of its inputs. */
   readonly scale: number;
@@ -89,9 +89,9 @@ export interface BenchOptions {
   readonly rate: number;
   /** Number of keys that the steady and aged benchmarks load. Undefined means the usual number of each. */
   readonly loadedKeys: number | undefined;
-  /** The built checkout that those two and breadth measure as 'kvorum'. Undefined means this one. */
+  /** The built checkout measured as Kvorum, in the groups that can measure another. Default: this one. */
   readonly checkout: string | undefined;
-  /** The systems of those three. Empty means the usual ones. */
+  /** The systems of steady, aged, breadth and layers. Empty means the usual ones. */
   readonly systems: readonly string[];
   /** A fresh directory for data, on the disk that every peer uses; removed at the end. */
   readonly directory: string;

@@ -3,11 +3,11 @@ import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import type * as Kvorum from 'kvorum';
 import type { UnpackedProgram } from '../../test/releases/kept_program.ts';
-import { EARLIER_RELEASE } from './bars.ts';
 import { buildRevision } from './compare.ts';
 
-/** The commit of `EARLIER_RELEASE`. */
-const EARLIER_COMMIT = '63a148ee';
+/** The last release, and its commit. */
+export const EARLIER_RELEASE = '0.9.0';
+const EARLIER_COMMIT = '4f242eb8';
 
 /** @param root A built checkout. Default: this one. */
 function builtProgram(root = fileURLToPath(new URL('../../..', import.meta.url))): UnpackedProgram {

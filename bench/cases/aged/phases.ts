@@ -3,11 +3,17 @@
  *
  * Invariants:
  * - Each phase does a fixed amount of seeded work, so every system and machine reaches the same data.
- * - Nothing waits for flushes and merges: a phase pays for those that the phases before it have left.
+ * - The files are read into the page cache before each phase, because some machines drop idle pages.
+ * - Nothing else waits for flushes and merges: a phase pays for those that are still running.
  */
 import { z } from 'zod';
 import { seeded } from '../../../test/support/seeded.ts';
-import { CAN_DROP_PAGE_CACHE, dropPageCache, warmPageCache } from '../../harness/page_cache.ts';
+import {
+  CAN_DROP_PAGE_CACHE,
+  diskReadBytes,
+  dropPageCache,
+  warmPageCache,
+} from '../../harness/page_cache.ts';
 import { anonymousMb, directoryBytes } from '../../harness/processes.ts';
 import type { BenchResult } from '../../harness/result.ts';
 import type { Section } from '../engine/section.ts';
@@ -33,8 +39,10 @@ export const taskSchema = z.object({
 export type Task = z.infer<typeof taskSchema>;
 
 interface Phase {
-  /** The state of the page cache with which the store is opened again, before the phase is timed. */
-  readonly reopens?: 'cold' | 'warm';
+  /** The store is opened again before the phase is timed. */
+  readonly reopens?: boolean;
+  /** The files are not read into the page cache first. With `reopens`, they are evicted from it. */
+  readonly isCold?: boolean;
   readonly calls: number;
   /** If given, the rate and the processor time are those of a key. */
   readonly keysPerCall?: number;
@@ -90,7 +98,7 @@ function phasesOf({ keys, valueBytes }: Task, store: () => AgedStore): Record<st
     let expected = 0;
     for (let n = 0; n < keys; n++) if (positionOf(n) < end) expected++;
     const run = async () => check((await store().countBefore(keyAt(end))) === expected);
-    return { reopens: 'warm', calls: 1, keysPerCall: expected, run };
+    return { reopens: true, calls: 1, keysPerCall: expected, run };
   };
   return {
     insert: batches(1, (n) => n * BATCH_KEYS),
@@ -104,10 +112,10 @@ function phasesOf({ keys, valueBytes }: Task, store: () => AgedStore): Record<st
     scan: scan('scan'),
     'gets and puts': { calls: scaled(500_000), run: (n) => (n % 5 === 0 ? put() : get(keys)) },
     ...(CAN_DROP_PAGE_CACHE && {
-      'gets from disk': { ...gets(2_000), reopens: 'cold' },
-      'ranges from disk': ranges(100, 100),
+      'gets from disk': { ...gets(2_000), reopens: true, isCold: true },
+      'ranges from disk': { ...ranges(100, 100), isCold: true },
     }),
-    'gets after opening': { ...gets(100_000), reopens: 'warm' },
+    'gets after opening': { ...gets(100_000), reopens: true },
     count: count(1),
     'count of a list': count(LIST_KEYS / keys),
     'keys only': scan('scanKeys'),
@@ -127,18 +135,21 @@ export async function openPhases(task: Task): Promise<Section> {
   return {
     plan: Object.keys(phases),
     async step(name) {
-      const { reopens, calls, keysPerCall = 1, run } = phases[name]!;
-      if (reopens !== undefined) {
+      const { reopens, isCold, calls, keysPerCall = 1, run } = phases[name]!;
+      if (reopens) {
         await store.close();
-        await (reopens === 'cold' ? dropPageCache : warmPageCache)(directory);
+        if (isCold) await dropPageCache(directory);
         store = await open();
       }
+      if (!isCold) await warmPageCache(directory);
+      const readBefore = diskReadBytes();
       const before = process.cpuUsage();
       const limit = { operations: calls, seconds: Number.POSITIVE_INFINITY };
       const timedRun = scaleRate(await timeOperations({ kind: 'promise', run }, 0, limit), keysPerCall);
       const { user, system } = process.cpuUsage(before);
+      const readMb = ((diskReadBytes() - readBefore) / 1024 ** 2).toFixed(1);
       const diskMb = Math.round(directoryBytes(directory) / 1024 ** 2);
-      const note = `${keys.toLocaleString('en-US')} keys in ${diskMb} MiB of disk`;
+      const note = `${keys.toLocaleString('en-US')} keys in ${diskMb} MiB of disk; ${readMb} MiB read from disk`;
       results.push({
         ...toResult(peer, `aged ${name}, ${valueBytes} B`, [timedRun], { note, rssMb: anonymousMb() }),
         cpuMs: (user + system) / 1_000 / (calls * keysPerCall),

@@ -12,11 +12,10 @@
 import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { EARLIER_RELEASE } from '../../harness/bars.ts';
 import { median } from '../../harness/latency.ts';
 import { removeDirectory } from '../../harness/processes.ts';
 import type { BenchOptions, BenchResult, Emit } from '../../harness/result.ts';
-import { programOf } from '../../harness/versions.ts';
+import { EARLIER_RELEASE, programOf } from '../../harness/versions.ts';
 import { runInTurns } from '../engine/in_turns.ts';
 import { type Task, USUAL_KEYS } from './phases.ts';
 

@@ -1,4 +1,4 @@
-/** Rows with clients that cost almost nothing, for the targets on a server's own overhead (bars.ts). */
+/** Rows with clients that cost almost nothing, for the figures on a server's own overhead (bars.ts). */
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';

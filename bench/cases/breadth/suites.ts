@@ -14,7 +14,7 @@ interface Side {
   open(place: Place): Rows | Promise<Rows>;
   /** A program that the rows run. */
   readonly needs?: string;
-  /** A baseline serves a target of bars.ts, and is not ranked. */
+  /** A baseline serves a comparison of bars.ts, and is not ranked. */
   readonly isBaseline?: boolean;
 }
 

@@ -14,7 +14,8 @@ import type { BenchResult } from '../../harness/result.ts';
 const CASES: readonly (readonly [name: string, label: string])[] = [
   ['embedded put os', 'put'],
   ['embedded batch10', 'put, batches of 10'],
-  ['embedded get 100k', 'get, 100 k keys'],
+  ['embedded first get 100k', 'first get, 100 k keys'],
+  ['embedded repeated get 100k', 'repeated get, 100 k keys'],
   ['embedded get 1m', 'get, 1 M keys'],
   ['embedded get absent', 'get, absent key'],
   ['embedded scan', 'full scan'],

@@ -15,7 +15,8 @@ import { ThreadsSection } from './threads.ts';
 
 /** Peers are imported lazily, because one peer's native code could disturb or crash another's process. */
 const PEER_LOADERS: Readonly<Record<PeerName, () => Promise<OpenPeer>>> = {
-  kvorum: async () => (await import('../../peers/engines/kvorum.ts')).openKvorum,
+  kvorum: async () =>
+    (await import('../../peers/engines/kvorum.ts')).openKvorum.bind(undefined, task.library),
   lmdb: async () => (await import('../../peers/engines/lmdb.ts')).openLmdb,
   'classic-level': async () => (await import('../../peers/engines/classic_level.ts')).openClassicLevel,
   'level-rocksdb': async () => (await import('../../peers/engines/level_rocksdb.ts')).openLevelRocksDb,

@@ -15,6 +15,8 @@ export type SectionName = (typeof SECTIONS)[number];
 export const taskSchema = z.object({
   section: z.enum(SECTIONS),
   peer: z.enum(PEER_NAMES),
+  /** The entry point of the version of Kvorum, except in `threads`. */
+  library: z.string(),
   directory: z.string(),
   keys: z.int().min(1),
   /** Base duration of every time-limited round. */

@@ -15,6 +15,7 @@ import { cpus } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { BenchOptions, BenchResult, Emit } from '../../harness/result.ts';
+import { programOf } from '../../harness/versions.ts';
 import { PEER_NAMES, type PeerName } from '../../peers/engines/peer.ts';
 import { hasRocksDb } from '../../peers/peer_programs.ts';
 import { measureBadger } from './badger.ts';
@@ -48,8 +49,9 @@ export async function runSection(
   const { seconds, rounds } = options;
   const keys = section === 'large' ? options.largeKeys : options.keys;
   const directoryOf = (peer: PeerName): string => join(options.directory, `${section}-${peer}`);
+  const library = (await programOf('kvorum', options.checkout)).index;
   const entrants = peers.map((peer): Entrant => {
-    const task: Task = { section, peer, directory: directoryOf(peer), keys, seconds, rounds, cases };
+    const task: Task = { section, peer, library, directory: directoryOf(peer), keys, seconds, rounds, cases };
     mkdirSync(task.directory, { recursive: true });
     return { peer, program: PROGRAM, task };
   });

@@ -1,7 +1,8 @@
 /**
  * The benchmark sections with a small data set (100 k keys by default).
  *
- * - `small`: single puts of new keys, gets, and batches of ten, with a new store each round.
+ * - `small`: single puts of new keys, gets, and batches of ten, with a new store each round. The first gets
+ *   read each key once, right after the puts. The repeated gets then read the same keys again.
  * - `fsync`: durable puts from many concurrent callers.
  *
  * The first round is an unreported warm-up, which also finds the peer's fastest put mode.
@@ -133,8 +134,16 @@ export class SmallSection implements Section {
       const limit = { operations: this.#keysWritten, seconds: WARM_UP_SECONDS };
       await warmUp('embedded', () => timeOperations(store.get, 0, limit));
     } else {
-      const limit = { operations: Number.POSITIVE_INFINITY, seconds: this.#task.seconds / 3 };
-      await this.#cases.add('embedded get 100k', await timeOperations(store.get, 0, limit), store.getNote);
+      const limits = {
+        first: { operations: this.#task.keys, seconds: Number.POSITIVE_INFINITY },
+        repeated: { operations: Number.POSITIVE_INFINITY, seconds: this.#task.seconds / 3 },
+      };
+      for (const [name, limit] of Object.entries(limits))
+        await this.#cases.add(
+          `embedded ${name} get 100k`,
+          await timeOperations(store.get, 0, limit),
+          store.getNote,
+        );
     }
     await this.#stores.drop(store);
   }

@@ -8,10 +8,10 @@ import type { BenchOptions, BenchRun, Emit } from '../../harness/result.ts';
 import { warmUpTurns } from '../../harness/warm_up.ts';
 import { kvorumConfig } from '../../peers/engines/kvorum.ts';
 import { takeTurns } from '../applications/turns.ts';
+import { REDIS_SECTIONS } from './beside_redis/rows.ts';
+import { measureBesideRedis } from './beside_redis/run.ts';
 import { measureBlockedGroups } from './blocked_groups.ts';
 import { measureCache } from './cache.ts';
-import { measureJobs } from './jobs.ts';
-import { measureLog } from './log.ts';
 import { measureSchedules } from './schedules.ts';
 
 const KEYS = Array.from({ length: 1_000 }, (_, n) => `key/${String(n).padStart(8, '0')}`);
@@ -19,15 +19,15 @@ const KEYS = Array.from({ length: 1_000 }, (_, n) => `key/${String(n).padStart(8
 const SECTIONS: Readonly<Record<string, BenchRun>> = {
   transaction: measureTransaction,
   mirror: measureMirror,
-  jobs: measureJobs,
   groups: measureBlockedGroups,
-  log: measureLog,
   cache: measureCache,
   schedules: measureSchedules,
 };
-export const LAYER_SECTIONS = Object.keys(SECTIONS);
+export const LAYER_SECTIONS = [...REDIS_SECTIONS, ...Object.keys(SECTIONS)];
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
+  await measureBesideRedis(emit, options);
+  if (options.rowWords.length > 0) return;
   for (const [name, measure] of Object.entries(SECTIONS))
     if (options.sections.length === 0 || options.sections.includes(name)) await measure(emit, options);
 }

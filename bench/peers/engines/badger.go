@@ -84,7 +84,7 @@ func main() {
 	}
 	rates := map[string]float64{}
 	rates["embedded put os"] = w.rate(1, w.put)
-	rates["embedded get 100k"] = w.rate(1, w.get)
+	rates["embedded repeated get 100k"] = w.rate(1, w.get)
 	rates["embedded mixed 8 threads"] = w.rate(8, w.mixed)
 	exitOn(w.db.Close())
 	exitOn(json.NewEncoder(os.Stdout).Encode(rates))

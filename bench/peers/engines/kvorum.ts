@@ -3,7 +3,8 @@
  * and the --tree option.
  */
 
-import { type ConfigInput, open } from 'kvorum';
+import { pathToFileURL } from 'node:url';
+import type * as Kvorum from 'kvorum';
 import { z } from 'zod';
 import type { Dataset } from '../../cases/engine/data.ts';
 import {
@@ -22,16 +23,18 @@ export const TREE_VARIABLE = 'KVORUM_BENCH_TREE';
 
 const treeSchema = z.enum(['tables', 'rocksdb']).optional();
 
-export function kvorumConfig(durability: Durability): ConfigInput {
+export function kvorumConfig(durability: Durability): Kvorum.ConfigInput {
   const tree = treeSchema.parse(process.env[TREE_VARIABLE]);
   return { storage: { durability, ...(tree === undefined ? {} : { tree }) } };
 }
 
 export async function openKvorum(
+  library: string,
   directory: string,
   durability: Durability,
   data: Dataset,
 ): Promise<EngineStore> {
+  const { open }: typeof Kvorum = await import(pathToFileURL(library).href);
   const store = await open({ path: directory, config: kvorumConfig(durability) });
   const { keys } = data;
   const writeBatch = (from: Dataset, start: number, end: number): Promise<unknown> => {

@@ -6,10 +6,9 @@ import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { openPhases } from '../../../bench/cases/aged/phases.ts';
 import { medianRounds } from '../../../bench/cases/aged/run.ts';
-import { BARS } from '../../../bench/harness/bars.ts';
 import { test } from '../../support/suite.ts';
 
-test('measures every aged case that has a target, with its processor time and memory', async () => {
+test('measures every aged phase, with its processor time, memory and reads from disk', async () => {
   const library = fileURLToPath(new URL('../../../src/index.js', import.meta.url));
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-aged-'));
   const section = await openPhases({ peer: 'kvorum', library, directory, keys: 250, valueBytes: 1024 });
@@ -19,10 +18,10 @@ test('measures every aged case that has a target, with its processor time and me
     await section.close();
     rmSync(directory, { recursive: true });
   }
-  const names = BARS.map((bar) => bar.of.case).filter((name) => /^aged .*1024 B$/.test(name));
-  assert.ok(names.length > 0);
-  for (const name of names) {
-    const row = section.results().find((one) => one.case === name);
+  assert.ok(section.plan.includes('first gets'));
+  for (const name of section.plan) {
+    const row = section.results().find((one) => one.case === `aged ${name}, 1024 B`);
+    assert.match(row?.note ?? '', /; \d+\.\d MiB read from disk$/);
     assert.ok([row?.opsPerSecond, row?.cpuMs, row?.rssMb].every(Number.isFinite), name);
   }
 });

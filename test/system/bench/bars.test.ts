@@ -1,58 +1,45 @@
-/**
- * Tests that a performance target is evaluated from a single run, and only if that run measured both sides.
- */
+/** Tests the verdicts on a benchmark's results, which need both sides from the same run. */
 
 import * as assert from 'uvu/assert';
-import { BARS, type Bar, evaluateBar } from '../../../bench/harness/bars.ts';
+import { BARS, type Bar, evaluateBar, standings } from '../../../bench/harness/bars.ts';
 import { test } from '../../support/suite.ts';
 
 const put = (peer: string, opsPerSecond: number) => ({ peer, case: 'put', opsPerSecond });
-const ratio: Bar = {
-  of: { peer: 'kvorum', case: 'put' },
-  over: { peer: 'etcd', case: 'put' },
-  metric: 'opsPerSecond',
-  is: 'at least',
-  required: 3,
-};
+const memory = (peer: string, rssMb: number, name = 'put') => ({ peer, case: name, rssMb });
+const of = { peer: 'kvorum', case: 'put' };
+const besideEtcd: Bar = { of, over: { peer: 'etcd', case: 'put' }, metric: 'rssMb' };
 
-test('a benchmark ratio passes at or above its target, and fails below it', () => {
-  const met = evaluateBar(ratio, [put('kvorum', 3_000), put('etcd', 1_000)]);
-  assert.is(met?.met, true);
-  assert.is(met?.text, 'put: kvorum / etcd, throughput: 3.00x (wanted: at least 3.00x)');
-  assert.is(evaluateBar(ratio, [put('kvorum', 2_999), put('etcd', 1_000)])?.met, false);
+test('calls a rate ahead of a peer only when it is higher', () => {
+  const rows = [put('kvorum', 990), put('etcd', 495), put('redis', 1_000), memory('lmdb', 1)];
+  assert.equal(standings([...rows, { ...put('kvorum', 1), case: 'alone' }]), [
+    'put: ahead of etcd (2.00x), behind redis (0.99x)',
+  ]);
 });
 
-test('a fixed benchmark target can be an upper limit', () => {
-  const bar: Bar = { of: { peer: 'kvorum', case: 'm' }, metric: 'rssMb', is: 'at most', required: 1_024 };
-  assert.is(evaluateBar(bar, [{ peer: 'kvorum', case: 'm', rssMb: 1_025 }])?.met, false);
-  const met = evaluateBar(bar, [{ peer: 'kvorum', case: 'm', rssMb: 512 }]);
-  assert.is(met?.met, true);
-  assert.is(met?.text, 'm: kvorum, memory: 512 MiB (wanted: at most 1,024 MiB)');
+test('calls a cost ahead of a peer only when it is lower', () => {
+  const beside = (rssMb: number) => evaluateBar(besideEtcd, [memory('kvorum', rssMb), memory('etcd', 100)]);
+  assert.is(beside(99), 'put, memory of kvorum: ahead of etcd (0.99x)');
+  assert.is(beside(101), 'put, memory of kvorum: behind etcd (1.01x)');
 });
 
-test('compares a benchmark with the best competitor, and ignores unmeasured ones', () => {
-  const best: Bar = { ...ratio, over: ['etcd', 'lmdb', 'js-map'].map((peer) => ({ peer, case: 'put' })) };
-  const rows = [put('kvorum', 3_000), put('etcd', 500), put('lmdb', 1_500)];
-  const verdict = evaluateBar(best, rows);
-  assert.is(verdict?.value, 2);
-  assert.is(verdict?.met, false);
-  assert.match(verdict!.text, 'put: kvorum / lmdb (best of etcd, lmdb), throughput: 2.00x');
-  assert.is(evaluateBar(best, [put('kvorum', 3_000)]), undefined);
+test('meets a fixed target at its value, and misses it beyond', () => {
+  const limit: Bar = { of, over: 1_024, metric: 'rssMb' };
+  assert.match(evaluateBar(limit, [memory('kvorum', 1_024)])!, '1,024 MiB, meets the target of 1,024');
+  assert.match(evaluateBar(limit, [memory('kvorum', 1_025)])!, 'misses');
+  const rate: Bar = { of, over: 1_000, metric: 'opsPerSecond' };
+  assert.match(evaluateBar(rate, [put('kvorum', 1_000)])!, 'meets');
+  assert.match(evaluateBar(rate, [put('kvorum', 999)])!, 'misses');
 });
 
-test('describes every benchmark target with its case name and no undefined field', () => {
-  for (const bar of BARS) {
-    const over = bar.over === undefined ? [] : 'peer' in bar.over ? [bar.over] : bar.over;
-    const rows = [bar.of, ...over].map((which) => ({ ...which, [bar.metric]: bar.required }));
-    const text = evaluateBar(bar, rows)?.text ?? '';
-    assert.match(text, bar.of.case);
-    assert.not.match(text, 'undefined');
-  }
+test('gives only the ratio between two cases of one system', () => {
+  const bar: Bar = { ...besideEtcd, over: { peer: 'kvorum', case: 'get' } };
+  const rows = [memory('kvorum', 30), memory('kvorum', 20, 'get')];
+  assert.is(evaluateBar(bar, rows), 'put, memory of kvorum: 1.50x that of "get"');
 });
 
 test('gives no benchmark verdict when either side is unmeasured', () => {
-  assert.is(evaluateBar(ratio, [put('kvorum', 3_000)]), undefined);
-  assert.is(evaluateBar(ratio, [put('etcd', 3_000)]), undefined);
+  assert.is(evaluateBar(besideEtcd, [memory('kvorum', 1)]), undefined);
+  assert.is(evaluateBar(besideEtcd, [memory('etcd', 1)]), undefined);
   for (const bar of BARS) assert.is(evaluateBar(bar, []), undefined);
 });
 

@@ -37,7 +37,7 @@ if (requireBinaries(['etcd', 'etcdctl', 'nats-server', 'redis-server', 'sqlite3'
 
   test('has measured both sides of its targets', () => {
     const sides = BARS.filter(({ of }) => /^(rest|tls|command|program)\b/.test(of.case)).flatMap(
-      ({ of, over }) => [of, over ?? []].flat(),
+      ({ of, over }) => (typeof over === 'number' ? [of] : [of, over]),
     );
     assert.ok(sides.length > 0);
     for (const { peer, case: name } of sides)

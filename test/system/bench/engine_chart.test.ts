@@ -17,8 +17,8 @@ const widths = (svg: string): number[] =>
 test('draws one log-scale bar per engine and case in the benchmark chart', () => {
   const svg = drawChart(
     [
-      row('kvorum', 'embedded get 100k', 100_000),
-      row('lmdb', 'embedded get 100k', 10_000),
+      row('kvorum', 'embedded first get 100k', 100_000),
+      row('lmdb', 'embedded first get 100k', 10_000),
       row('kvorum', 'embedded put os', 1_000_000),
       row('kvorum', 'cluster put 1', 5),
     ],

@@ -2,14 +2,13 @@
 // needs: nats-server
 import * as assert from 'uvu/assert';
 import { run } from '../../../bench/cases/micro/run.ts';
-import { BARS } from '../../../bench/harness/bars.ts';
 import type { BenchOptions, BenchResult } from '../../../bench/harness/result.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 
 if (requireBinaries(['nats-server']) !== undefined)
-  test('measures both sides of every target, at equal false positives, and every transport', async () => {
+  test('measures both sides of every structure, at equal false positives, and every transport', async () => {
     const results = new Map<string, BenchResult>();
     const options = {
       sections: [],
@@ -23,9 +22,11 @@ if (requireBinaries(['nats-server']) !== undefined)
       (result) => results.set(`${result.peer} ${result.case}`, result),
       options as unknown as BenchOptions,
     );
-    const targets = BARS.map(({ of }) => of.case).filter((name) => name.endsWith(' 1000000'));
-    assert.is(targets.length, 9);
-    const compared = [...targets.map((name) => name.slice(0, -2)), 'crc32 bytes 10000'];
+    const compared = [
+      ...['memtable put', 'memtable hit', 'memtable miss'],
+      ...['skiplist insert', 'skiplist seek', 'skiplist scan'],
+      ...['bloom build', 'bloom hit', 'bloom miss', 'crc32 bytes'],
+    ].map((name) => `${name} 10000`);
     for (const name of [
       ...compared.flatMap((one) => [`kvorum ${one}`, `javascript ${one}`]),
       ...['memory', 'tcp', 'nats', 'websocket'].map((kind) => `kvorum frame ${kind} 256`),
