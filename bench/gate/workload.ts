@@ -2,22 +2,29 @@
  * The program that callgrind runs: `workload.js LIBRARY DIRECTORY GROUP`. It uses only the public API, so
  * that it can load other versions.
  */
+import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type * as Kvorum from 'kvorum';
+import type * as Log from 'kvorum/log';
+import type * as Queue from 'kvorum/queue';
 import { freePorts } from '../harness/processes.ts';
 import { PLANTED } from './protocol.ts';
 import { installSteppedTime } from './stepped_time.ts';
-import { type Case, count, type Step } from './windows.ts';
+import { type Case, count, PASSES, type Step } from './windows.ts';
 
 const KEYS = 20_000;
 const CALLERS = 32;
 const START_TIMEOUT_MS = 30_000;
 const SETTLE_MS = 2_000;
 const VALUE = new Uint8Array(100).map((_, at) => (at * at) >>> 3);
+/** A value of this size lies in a value table, apart from its key. */
+const LARGE_VALUE = randomBytes(1024);
+const UNCACHED_GETS = 200;
 
 const [library = '', directory = '', group = ''] = process.argv.slice(2);
 installSteppedTime();
+const load = (name: string) => import(new URL(name, pathToFileURL(library)).href);
 const { open, connect, silentLogger, startServer }: typeof Kvorum = await import(pathToFileURL(library).href);
 
 /** Scatters the numbers over the key space. The keys are built ahead, so that no window pays for that. */
@@ -32,13 +39,21 @@ function check(holds: boolean): void {
 const openStore = (name: string) =>
   open({ path: join(directory, name), keys: 'utf8', config: { storage: { durability: 'os' } } });
 
-/** Spreads the keys over three sorted runs and the log. Runs without callgrind. */
+/** A snapshot flushes the memtable. */
+async function flush(store: Pick<Kvorum.EmbeddedStore, 'snapshot'>): Promise<void> {
+  for await (const _ of (await store.snapshot()).chunks);
+}
+
+/** Flushes the large values, and spreads the others over three sorted runs and the log. Not counted. */
 async function prepare(): Promise<void> {
+  const large = await openStore('large');
+  for (const key of keysOf(PASSES * UNCACHED_GETS)) await large.put(key, LARGE_VALUE);
+  await flush(large);
+  await large.close();
   const store = await openStore('reads');
   const keys = keysOf(KEYS);
   for (let quarter = 0; quarter < 4; quarter++) {
-    // A snapshot flushes the memtable.
-    if (quarter > 0) for await (const _ of (await store.snapshot()).chunks);
+    if (quarter > 0) await flush(store);
     await store.batch(keys.slice((quarter * KEYS) / 4, ((quarter + 1) * KEYS) / 4).map(putOf));
   }
   // The store stays open, because `close` would flush the last quarter too in some versions.
@@ -49,6 +64,11 @@ async function countEmbedded(): Promise<void> {
   const keyAt = (n: number): string => keys[(n * 7_919) % KEYS]!;
   const [reads, writes] = [await openStore('reads'), await openStore('writes')];
   const get: Step = async (n) => check((await reads.get(keyAt(n)))?.length === VALUE.length);
+  const large = await openStore('large');
+  let largeRead = 0;
+  // Each value is read once, so no cache can hold it.
+  const getUncached: Step = async () =>
+    check((await large.get(keys[largeRead++]!))?.length === LARGE_VALUE.length);
   const range =
     (limit: number): Step =>
     async (n) => {
@@ -71,8 +91,27 @@ async function countEmbedded(): Promise<void> {
     { name: 'batch of 10', step: batch, steps: 150, stepMs: 0.04, finish },
     { name: 'get of a recent put', step: getRecent, steps: 1_000, stepMs: 0.001 },
     { name: 'get', step: get, steps: 1_000, stepMs: 0.002 },
+    { name: 'uncached get of 1 KiB', step: getUncached, steps: UNCACHED_GETS, stepMs: 0.005 },
     { name: 'seek', step: range(1), steps: 300, stepMs: 0.02 },
     { name: 'range of 10', step: range(10), steps: 150, stepMs: 0.03 },
+  ]);
+}
+
+/** These have a process of their own, so that their commands do not change the code of the plain calls. */
+async function countLayers(): Promise<void> {
+  const { queue }: typeof Queue = await load('queue.js');
+  const { log }: typeof Log = await load('log.js');
+  const jobs = queue<number>(await openStore('jobs'), 'jobs');
+  const events = log<number>(await openStore('log'), 'events', { keepMs: 3_600_000 });
+  const job: Step = async (n) => {
+    await jobs.enqueue(n);
+    const claimed = await jobs.claim({ waitMs: START_TIMEOUT_MS });
+    check(claimed?.payload === n);
+    await claimed!.ack();
+  };
+  await count(directory, [
+    { name: 'job', step: job, steps: 50, stepMs: 0.2 },
+    { name: 'append', step: (n) => events.append(n), steps: 150, stepMs: 0.05 },
   ]);
 }
 
@@ -118,7 +157,7 @@ async function countCluster(): Promise<void> {
   ]);
 }
 
-const main = { prepare, embedded: countEmbedded, cluster: countCluster }[group];
+const main = { prepare, embedded: countEmbedded, layers: countLayers, cluster: countCluster }[group];
 if (main === undefined) throw new Error(`no group ${group}`);
 await main();
 process.exit();
