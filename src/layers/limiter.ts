@@ -4,6 +4,8 @@
  *     ['limiter', ...key, windowMs]  ->  FULL minus the cost allowed so far; expires with the window
  *
  * The store compares values as bytes, so the counter runs down from FULL and always has 16 digits.
+ * At feature level 7, a call is one increment with bounds (bounded_increments.ts). Below it, a call is a
+ * transaction. Both keep the same counter, so processes of either kind share a limit.
  *
  * Invariants:
  * - A window never allows more than the limit, and a refused call uses up nothing.
@@ -24,10 +26,12 @@ import { nameOf } from '../client/transactions/write_buffer.ts';
 import type { AnyKey, CallOptions, Store } from '../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import type { StoredRecord } from '../foundation/record.ts';
-import type { Compare, Operation, TxnCommand } from '../kv/model/command.ts';
+import type { Compare, IncrementOp, Operation, TxnCommand } from '../kv/model/command.ts';
+import { countAfter } from '../kv/model/counters.ts';
 import { plainPut } from '../kv/model/steps.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { PLAIN_SELECTION } from '../wire/commands/selection_codec.ts';
+import { BoundedIncrements } from './bounded_increments.ts';
 import { spentCountersOf } from './spent_counters.ts';
 
 /** The options of `rateLimit`. */
@@ -63,6 +67,7 @@ const OPTIONS = new KnownOptions<RateLimitOptions>('rateLimit', {
   ...CALL,
 });
 const FULL = 9e15;
+const MIN_OF_16_DIGITS = 1e15;
 /** A higher limit acts as this one, which leaves the counter its 16 digits. */
 const MAX_LIMIT = 8e15;
 /** A further attempt is needed only if a whole window has passed since the previous one. */
@@ -109,9 +114,30 @@ export async function rateLimit<In, Out, K>(
   const known = spent.find(counter);
   if (known !== undefined && known.used > maxUsed && !signal?.aborted)
     return resultOf(false, known.used, known.resetAtMs);
-  const command = spendCommand(counter, cost, maxUsed, windowMs);
   const { deletes } = spent;
+  const decided = (allowed: boolean, used: number, resetAtMs: number): RateLimitResult => {
+    if (deletes === spent.deletes && (used > maxUsed || known !== undefined))
+      spent.note(counter, used, resetAtMs, windowMs);
+    return resultOf(allowed, used, resetAtMs);
+  };
 
+  const bounds = { start: FULL, min: FULL - Math.min(limit, MAX_LIMIT) };
+  const spend: IncrementOp = {
+    type: 'increment',
+    key: counter,
+    by: -cost,
+    ttlMs: windowMs,
+    keepTtl: true,
+    bounds,
+  };
+  const sent = BoundedIncrements.of(core).send(spend, checked);
+  const sum = sent && (await sent);
+  if (sum !== undefined) {
+    const left = countAfter(spend, sum.value);
+    if (left > 0) return decided(left === sum.value, usedFrom(left, sum.expiresAtMs!), sum.expiresAtMs!);
+  }
+
+  const command = spendCommand(counter, cost, maxUsed, windowMs);
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const { succeeded, results } = core.accept('txn', await core.write(command, checked));
     const [write, read] = results;
@@ -119,9 +145,7 @@ export async function rateLimit<In, Out, K>(
     const used = record && usedOf(record);
     if (record === undefined || used === undefined) continue;
     const isNew = write?.type === 'txn' && !write.succeeded;
-    if (deletes === spent.deletes && (used > maxUsed || known !== undefined))
-      spent.note(counter, used, record.expiresAtMs, windowMs);
-    return resultOf(maxUsed >= 0 && (succeeded || isNew), used, record.expiresAtMs);
+    return decided(maxUsed >= 0 && (succeeded || isNew), used, record.expiresAtMs);
   }
   throw new KvError('CONFLICT', `a window of ${windowMs} ms ends faster than a write: raise windowMs`);
 }
@@ -132,8 +156,12 @@ export async function rateLimit<In, Out, K>(
  */
 function usedOf({ value, expiresAtMs }: StoredRecord): number | undefined {
   const left = Number(nameOf(value));
-  if (left <= 0) return undefined;
-  if (!expiresAtMs || value.length !== String(FULL).length)
+  return left <= 0 ? undefined : usedFrom(left, expiresAtMs);
+}
+
+/** @throws KvError INVALID_ARGUMENT if that is no counter of a limit */
+function usedFrom(left: number, expiresAtMs: number): number {
+  if (!expiresAtMs || !(left >= MIN_OF_16_DIGITS && left < 10 * MIN_OF_16_DIGITS))
     throw invalidArgument("the key of this rate limit holds other data: keep keys below ['limiter'] free");
   return FULL - left;
 }

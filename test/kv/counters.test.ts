@@ -16,6 +16,7 @@ test('parses a counter as decimal text with an optional sign and surrounding whi
       return sumOf(store.run(write(increment('n', 1))));
     });
   assert.equal(sums(['41', '+41', ' 041\r\n', '-1', '-0']), [42, 42, 42, 0, 1]);
+  assert.equal(sums(['8999999999999999', '9007199254740990']), [9e15, Number.MAX_SAFE_INTEGER]);
   const others = [
     '',
     '1.0',

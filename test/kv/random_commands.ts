@@ -31,9 +31,13 @@ const putOp = fc
   });
 const deleteOp = fc.tuple(name, end, fc.boolean()).map(([n, e, prevKv]) => remove(n, e, prevKv));
 const touchOp = fc.tuple(name, ttlMs).map(([n, ttl]) => touch(n, ttl));
+const bounds = fc.oneof(
+  fc.constant({}),
+  fc.record({ bounds: fc.record({ start: fc.nat(4), min: fc.nat(3) }) }),
+);
 const incrementOp = fc
   .tuple(name, fc.constantFrom(1, 1, 0, -2), ttlMs, fc.boolean())
-  .map((fields) => increment(...fields));
+  .chain((fields) => bounds.map((bounded) => ({ ...increment(...fields), ...bounded })));
 const revisionBound = fc.oneof(
   { weight: 4, arbitrary: fc.constant(0) },
   { weight: 1, arbitrary: fc.nat(12) },

@@ -175,7 +175,7 @@ class Model {
     return item?.expiresAtMs === 0 || (item?.expiresAtMs ?? 0) > this.timeMs ? item : undefined;
   }
 
-  /** Returns the new value. */
+  /** Returns the result of an increment. */
   private write(
     operation: PutOp | TouchOp | IncrementOp,
     state: CommandState,
@@ -184,8 +184,10 @@ class Model {
     state.wrote = true;
     const put = operation.type === 'put' ? operation : undefined;
     const current = this.unexpired(old);
+    const { by = 0, bounds } = operation.type === 'increment' ? operation : {};
+    const count = Number(current?.value ?? bounds?.start ?? 0);
     const counter = operation.type === 'increment' && {
-      value: String(Number(current?.value ?? 0) + operation.by),
+      value: String(count + by < (bounds?.min ?? -Infinity) ? count : count + by),
       lease: current?.lease ?? 0n,
     };
     const { value, lease } = counter || {
@@ -204,7 +206,7 @@ class Model {
     };
     state.items = state.items.filter((other) => other.name !== item.name).concat(item);
     state.items.sort((a, b) => (a.name < b.name ? -1 : 1));
-    return value;
+    return `${count + by} until ${bounds && item.expiresAtMs}`;
   }
 
   private holds(one: Compare): boolean {
@@ -350,7 +352,7 @@ function formatResult(result: CommandResult, revision: number): string {
 function formatOpResult(result: CommandResult): string {
   const at = `at ${result.revision}`;
   if (result.type === 'put') return `put ${result.previous ? [formatRecord(result.previous)] : ''} ${at}`;
-  if (result.type === 'increment') return `sum ${result.value} ${at}`;
+  if (result.type === 'increment') return `sum ${result.value} until ${result.expiresAtMs} ${at}`;
   if (result.type === 'touch') return `touch ${result.found ? 1 : 0} ${at}`;
   if (result.type === 'delete') return `delete ${result.deleted} ${result.previous.map(formatRecord)} ${at}`;
   if (result.type === 'range')

@@ -80,13 +80,17 @@ const touchOp = fc.record({ type: fc.constant('touch' as const), key: someBytes,
 const signedInteger = fc
   .tuple(safeInteger, fc.boolean())
   .map(([size, isNegative]) => (isNegative ? 0 - size : size));
-const incrementOp = fc.record({
-  type: fc.constant('increment' as const),
-  key: someBytes,
-  by: signedInteger,
-  ttlMs: safeInteger,
-  keepTtl: fc.boolean(),
-});
+const incrementOp = fc.record(
+  {
+    type: fc.constant('increment' as const),
+    key: someBytes,
+    by: signedInteger,
+    ttlMs: safeInteger,
+    keepTtl: fc.boolean(),
+    bounds: fc.record({ start: safeInteger, min: safeInteger }),
+  },
+  { requiredKeys: ['type', 'key', 'by', 'ttlMs', 'keepTtl'] },
+);
 const selectionFields = {
   limit: safeInteger,
   sortTarget: fc.constantFrom<SortTarget>('key', 'key', 'version', 'createRevision', 'modRevision', 'value'),
@@ -324,7 +328,15 @@ const simpleResult: fc.Arbitrary<OperationResult> = fc.oneof(
     previous: records,
   }),
   fc.record({ type: fc.constant('touch' as const), revision: safeInteger, found: fc.boolean() }),
-  fc.record({ type: fc.constant('increment' as const), revision: safeInteger, value: signedInteger }),
+  fc.record(
+    {
+      type: fc.constant('increment' as const),
+      revision: safeInteger,
+      value: signedInteger,
+      expiresAtMs: safeInteger,
+    },
+    { requiredKeys: ['type', 'revision', 'value'] },
+  ),
   fc.record({
     type: fc.constant('range' as const),
     revision: safeInteger,

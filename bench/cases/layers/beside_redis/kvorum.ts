@@ -81,10 +81,14 @@ export async function openKvorum(
       return { call: appendTo('consumed'), [Symbol.asyncDispose]: () => consumer.close() };
     },
     increment: async () => ({ call: (n) => store.increment(`counter ${n % COUNTERS}`) }),
-    rateLimit: async () => ({
-      async call(n) {
-        if (!(await rateLimit(store, `user ${n % COUNTERS}`, rule)).allowed) throw new Error('refused');
-      },
-    }),
+    async rateLimit() {
+      // An append raises the feature level, which the limiter uses but does not raise.
+      await appendTo('appended')(0);
+      return {
+        async call(n) {
+          if (!(await rateLimit(store, `user ${n % COUNTERS}`, rule)).allowed) throw new Error('refused');
+        },
+      };
+    },
   };
 }
