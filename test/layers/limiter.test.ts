@@ -59,11 +59,12 @@ for (const limit of [2, 3]) {
     async (lab) => {
       const call = () => rateLimit(lab.node(1).store, 'ann', { limit, windowMs: 100 });
       const startMs = testPorts.clock.wallMs();
+      // The store's clock may be a fraction of a millisecond behind, here and at the window's end.
+      blockFor(1);
       const { resetAtMs } = await call();
       assert.ok(resetAtMs >= startMs + 100 && resetAtMs <= testPorts.clock.wallMs() + 100);
       blockFor(50);
       assert.equal(await call(), { allowed: true, count: 2, remaining: limit - 2, resetAtMs });
-      // The store's clock may be a fraction of a millisecond behind.
       blockFor(resetAtMs + 2 - testPorts.clock.wallMs());
       const results = await Promise.all(Array.from({ length: 5 }, call));
       assert.is(results.filter(({ allowed }) => allowed).length, limit);
