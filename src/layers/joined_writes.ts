@@ -14,7 +14,7 @@ import { NO_OPTIONS, type StoreCore, type WaitingWrites } from '../client/store_
 import { nameOf } from '../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../client/types/store_types.ts';
 import { failureForCaller } from '../foundation/caller_stack.ts';
-import { isRefusal } from '../foundation/errors.ts';
+import { hasCode, isRefusal } from '../foundation/errors.ts';
 import type { TimerHandle } from '../foundation/ports.ts';
 import type {
   CommandResult,
@@ -188,7 +188,8 @@ export class JoinedWrites implements WaitingWrites {
     };
     const fail = (error: unknown): void => {
       for (const call of calls)
-        if (flight && isRefusal(error) && !(flight.isOvertaken && call.write.isOrdered)) this.#send([call]);
+        if (flight && mayConcernOneCall(error) && !(flight.isOvertaken && call.write.isOrdered))
+          this.#send([call]);
         else call.resolve(failureForCaller(error));
     };
     this.#wasShared = flight !== undefined;
@@ -230,6 +231,10 @@ export class JoinedWrites implements WaitingWrites {
     if (this.#waiting.length > 0) this.#schedule();
   }
 }
+
+/** A quota's rate, too, may cover only one of the queues and logs. */
+const mayConcernOneCall = (error: unknown): boolean =>
+  isRefusal(error) || (hasCode(error, 'RATE_LIMITED') && !error.maybeApplied);
 
 /** @param starts Gets the position of each call's first operation. */
 function operationsOf(calls: readonly Call[], starts: number[]): Operation[] {

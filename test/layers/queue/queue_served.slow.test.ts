@@ -45,6 +45,26 @@ served('takes at most one call for each job when 8 workers share a backlog', asy
   assert.ok(calls <= 1_000 + 3 * 8, `${calls} calls`);
 });
 
+served(
+  'adds the jobs of one queue while the rate of a quota refuses those of another',
+  async ({ tcp }, store) => {
+    await store.maintenance.setQuota(['queue', 'slow'], { maxRequestsPerSecond: 1 });
+    await using client = await connect({ endpoints: [tcp], timeoutMs: 500 });
+    const [slow, other] = [queue(client, 'slow'), queue(client, 'other')];
+    await slow.enqueue(0);
+    const ends = await Promise.allSettled([
+      other.enqueue(1),
+      other.enqueue(2),
+      other.enqueue(3),
+      slow.enqueue(4),
+    ]);
+    assert.equal(
+      ends.map((end) => (end.status === 'fulfilled' ? 'added' : end.reason.code)),
+      ['added', 'added', 'added', 'RATE_LIMITED'],
+    );
+  },
+);
+
 served('runs each job once when the only worker blocks for longer than its claims last', async (_, store) => {
   const jobs = queue(store, 'jobs', { visibilityMs: 300 });
   for (const n of [1, 2, 3, 4]) await jobs.enqueue(n);
