@@ -5,6 +5,7 @@
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
+import { gzipSync } from 'node:zlib';
 import { filesBelow, type Step } from './step.ts';
 
 const ENTRY = 'assembly/index.ts';
@@ -42,7 +43,10 @@ export const wasm: Step = {
   async run() {
     await compile(ENTRY, RELEASE, ...OPTIMIZED);
     mkdirSync(dirname(EMBEDDED), { recursive: true });
-    writeFileSync(EMBEDDED, `export const code = '${readFileSync(RELEASE, 'base64')}';\n`);
+    writeFileSync(
+      EMBEDDED,
+      `export const code = '${gzipSync(readFileSync(RELEASE), { level: 9 }).toString('base64')}';\n`,
+    );
     return [];
   },
 };

@@ -91,6 +91,22 @@ test('the previous release reads separated values', async () => {
   }
 });
 
+for (const finish of ['automatic', 'manual'] as const)
+  test(`the previous release ${finish === 'manual' ? 'opens' : 'refuses'} a store that has filled memtables with upgrade.finish: ${finish}`, async () => {
+    const path = temporaryDirectory();
+    const keys = Array.from({ length: 2_000 }, (_, i) => `large/${i}`);
+    const putAll = async (library: Pick<Library, 'open'>, some: string[]): Promise<void> => {
+      const config = { upgrade: { finish }, storage: { memtableSizeBytes: 1024 * 1024 } };
+      await using store = await library.open({ path, config });
+      await Promise.all(some.map((key) => store.put(key, key + LARGE)));
+    };
+    await putAll(previous, keys.slice(0, 1_000));
+    await putAll(current, keys.slice(1_000));
+    if (finish === 'automatic') assert.is(await codeOf(previous.open({ path })), 'UNSUPPORTED_VERSION');
+    await using store = await (finish === 'manual' ? previous : current).open({ path });
+    for (const key of keys) assert.is(new TextDecoder().decode(await store.get(key)), key + LARGE);
+  });
+
 for (const [what, use] of Object.entries(USES))
   for (const [name, library] of Object.entries({ previous, current }))
     test(`the previous release reopens its store when the ${name} one has ${what}`, async () => {

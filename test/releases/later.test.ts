@@ -48,7 +48,7 @@ const LATER_FORMAT_EDITS: Record<string, (disk: MemoryDisk, path: string) => Pro
   table: async (disk, path) =>
     editFile(disk, await firstFileIn(disk, `${path}/tree/tables`), (view) => {
       const footer = view.byteLength - 64;
-      view.setUint16(footer + 36, 3, true);
+      view.setUint16(footer + 36, 4, true);
       view.setUint8(footer + 52, view.getUint8(footer + 52) ^ 1);
     }),
 };

@@ -77,4 +77,46 @@ test('grows for ranges that are hot or read often, but not for uniform ones, and
   await tree.close();
 });
 
+test('loads no index and caches no value for uniform ranges over long handles, but does for hot ones', async () => {
+  const settings = { blockCacheBytes: 1024 * MIB, cacheMayGrow: () => true, tableSizeBytes: 16 * MIB };
+  const tree = await openTestTree({
+    disk: new MemoryDisk(),
+    settings: {
+      ...settings,
+      levelBaseBytes: 256 * MIB,
+      minSeparatedBytes: 64,
+      mayWriteLongHandles: () => true,
+    },
+  });
+  for (let from = 0; from < KEYS; from += KEYS_OF_A_FLUSH) {
+    const to = from + KEYS_OF_A_FLUSH;
+    await tree.flush(runOf(records(from, to, from + 1, VALUE_BYTES)), stateAt(to));
+  }
+  await tree.settled();
+  const random = seeded(1);
+  /** Returns the number of reads. */
+  const seek = async (times: number, among: number): Promise<number> => {
+    const before = tree.cacheStats().cacheMisses;
+    for (let done = 0; done < times; done++) {
+      const start = keyOf(Math.floor(random() * among) * Math.floor(KEYS / among));
+      const request = { start, end: undefined, revision: NEWEST, reverse: false, keysOnly: false };
+      assert.is(
+        (await tree.scan({ ...request, limit: 1, maxBytes: MIB })).records[0]!.value.length,
+        VALUE_BYTES,
+      );
+    }
+    return tree.cacheStats().cacheMisses - before;
+  };
+  await seek(KEYS / 2, KEYS);
+  await tree.settled();
+  const { cacheBytes, metaBytes } = tree.cacheStats();
+  assert.ok(
+    cacheBytes < BASE_CACHE_BYTES * 0.75 && metaBytes < 40 * KEYS,
+    `${cacheBytes} and ${metaBytes} bytes`,
+  );
+  await seek(20 * HOT_KEYS, HOT_KEYS);
+  assert.is(await seek(5 * HOT_KEYS, HOT_KEYS), 0);
+  await tree.close();
+});
+
 test.run();

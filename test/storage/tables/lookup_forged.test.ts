@@ -6,54 +6,17 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { compareRecords } from '../../../src/foundation/record.ts';
-import { crc32 } from '../../../src/storage/crc32.ts';
-import {
-  decodeFooter,
-  encodeFooter,
-  FOOTER_BYTES,
-  sealSection,
-  sectionCrc,
-  sectionsCrc,
-  type TableFooter,
-  tablePath,
-} from '../../../src/storage/tables/format/format.ts';
+import { tablePath } from '../../../src/storage/tables/format/format.ts';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
+import {
+  type ForgedTable,
+  fixChecksums,
+  forgedTable,
+  INDEX_ENTRY_BYTES,
+  INDEX_HEADER_BYTES,
+} from './forged_table.ts';
 import { keyName, makeDisk, makeSet, recordOf, writeTable } from './set_lab.ts';
-import { unwrap } from './table_kit.ts';
-
-const INDEX_HEADER_BYTES = 8;
-const INDEX_ENTRY_BYTES = 40;
-
-interface ForgedTable {
-  readonly file: Uint8Array;
-  readonly footer: TableFooter;
-  /** A writable view of the index section. */
-  readonly index: DataView;
-  readonly count: number;
-}
-
-/** Recomputes the checksums after a change. */
-function fixChecksums({ file, footer, index, count }: ForgedTable, blocks: boolean): Uint8Array {
-  const section = (at: number, length: number): Uint8Array => file.subarray(at, at + length);
-  if (blocks) {
-    for (let block = 0; block < count; block++) {
-      const at = INDEX_HEADER_BYTES + block * INDEX_ENTRY_BYTES;
-      const offset = index.getUint32(at + 8, true);
-      const end = offset + index.getUint32(at + 12, true) - 4;
-      const crc = crc32(file.subarray(offset, end));
-      new DataView(file.buffer, file.byteOffset).setUint32(end, crc, true);
-      index.setUint32(at + 24, crc, true);
-    }
-  }
-  const crcs = [
-    sectionCrc(sealSection(section(footer.filterOffset, footer.filterLength))),
-    sectionCrc(sealSection(section(footer.indexOffset, footer.indexLength))),
-    sectionCrc(sealSection(section(footer.propertiesOffset, footer.propertiesLength))),
-  ] as const;
-  file.set(encodeFooter({ ...footer, sectionsCrc: sectionsCrc(...crcs) }), file.length - FOOTER_BYTES);
-  return file;
-}
 
 async function makeTable(compression: 'none' | 'lz4') {
   const disk = await makeDisk();
@@ -64,10 +27,7 @@ async function makeTable(compression: 'none' | 'lz4') {
   const original = await disk.readFile(tablePath('tables', 1));
   /** Applies `change` to the file, reads every record and returns the problems found. */
   const problemsOf = async (change: (forged: ForgedTable) => void, blocks = false, cacheBytes = 0) => {
-    const file = new Uint8Array(original);
-    const footer = unwrap(decodeFooter(file.subarray(file.length - FOOTER_BYTES), file.length));
-    const index = new DataView(file.buffer, footer.indexOffset, footer.indexLength);
-    const forged = { file, footer, index, count: info.blockCount };
+    const forged = forgedTable(new Uint8Array(original));
     change(forged);
     const target = await disk.open(tablePath('tables', 1), 'open');
     target.writeSync([fixChecksums(forged, blocks)], 0);

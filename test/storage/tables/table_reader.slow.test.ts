@@ -15,6 +15,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
+import type { StoredRecord } from '../../../src/foundation/record.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import { LookupScratch } from '../../../src/storage/tables/lookup/lookup_scratch.ts';
@@ -28,7 +29,7 @@ import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables
 import { seeded } from '../../support/seeded.ts';
 import { skipUnlessLinux } from '../../support/skip.ts';
 import { test } from '../../support/suite.ts';
-import { sleep } from '../../support/waiting.ts';
+import { sleep, until } from '../../support/waiting.ts';
 
 const SMALL_SETTINGS: Partial<TablesTreeSettings> = {
   blockSizeBytes: 512,
@@ -99,6 +100,7 @@ for (const settings of [
   { blockCacheBytes: 0 },
   { compression: 'lz4', blockCacheBytes: 0 },
   { minSeparatedBytes: 100 },
+  { minSeparatedBytes: 20, mayWriteLongHandles: () => true, growth: 4 },
   { minSeparatedBytes: 1, compression: 'lz4', blockCacheBytes: 0 },
 ] as const) {
   test(`a reader thread matches the LSM tree across flushes and compactions (${JSON.stringify(settings)})`, () =>
@@ -139,6 +141,73 @@ test('caches a block soon after a reader thread had to read it from a file', () 
     }
     assert.ok(reader.cacheHits > 0);
     tree.forReaders.removeReader(place);
+  }));
+
+const LONG_HANDLES = {
+  minSeparatedBytes: 1,
+  mayWriteLongHandles: () => true,
+  tableSizeBytes: 1 << 24,
+  levelBaseBytes: 1 << 26,
+};
+
+/** Flushes 400 keys with large values into one table. */
+async function flushLarge(tree: TablesTree): Promise<void> {
+  const memtable = new Memtable({ sizeBytes: 1 << 20 });
+  for (let i = 0; i < 400; i++)
+    memtable.put(key(i), Buffer.alloc(300, `${i};`), i + 1, i + 1, 1, 0, 0, 0n, 0);
+  await tree.flush(memtable, { index: 400, term: 1, state: new Uint8Array(0) });
+}
+
+/** Checks the keys of `flushLarge`. Returns how often it has read a file and has found a cached block. */
+function costOfReads(reader: TableReader, order = (i: number) => i): { reads: number; hits: number } {
+  const { blocksRead, cacheHits } = reader;
+  for (let i = 0; i < 400; i++)
+    assert.equal((reader.get(key(order(i)), 400) as StoredRecord).value, Buffer.alloc(300, `${order(i)};`));
+  return { reads: reader.blocksRead - blocksRead, hits: reader.cacheHits - cacheHits };
+}
+
+test('makes hints for the gets of a reader thread', () =>
+  withTree(LONG_HANDLES, async ({ tree }) => {
+    await flushLarge(tree);
+    const reader = new TableReader(tree.forReaders.addReader());
+    assert.equal(costOfReads(reader), { reads: 800, hits: 0 });
+    const random = seeded(1);
+    await until(() => {
+      // The ring keeps only the last requests, so each round ends elsewhere.
+      const first = Math.floor(random() * 400);
+      const { reads, hits } = costOfReads(reader, (i) => (i + first) % 400);
+      return reads + hits < 450;
+    });
+  }));
+
+test('caches the values that a reader thread reads by their hints', () =>
+  withTree({ ...LONG_HANDLES, blockCacheBytes: 4 << 20 }, async ({ tree }) => {
+    await flushLarge(tree);
+    // Gets add no hints while slow reads make the files count as cold.
+    await until(async () => {
+      const { cacheHits } = tree.cacheStats();
+      for (let i = 0; i < 400; i++) await tree.get(key(i), 400);
+      return tree.cacheStats().cacheHits === cacheHits;
+    });
+    const reader = new TableReader(tree.forReaders.addReader());
+    assert.equal(costOfReads(reader), { reads: 400, hits: 0 });
+    await until(() => costOfReads(reader).reads === 0);
+    assert.equal(costOfReads(reader), { reads: 0, hits: 400 });
+  }));
+
+test("reads a record alone on a reader thread, and leaves a damaged one to the tree's thread", () =>
+  withTree({ ...LONG_HANDLES, blockCacheBytes: 0, blockSizeBytes: 4096 }, async ({ tree, directory }) => {
+    await flushLarge(tree);
+    const reader = new TableReader(tree.forReaders.addReader());
+    for (const name of readdirSync(directory)) {
+      const bytes = readFileSync(join(directory, name));
+      const at = bytes.indexOf('0;0;0;');
+      if (at >= 0) writeFileSync(join(directory, name), bytes.fill(0, at, at + 1));
+    }
+    assert.is(reader.get(key(0), 400), DEFER_TO_MAIN);
+    // It lies in the same block.
+    assert.equal((reader.get(key(34), 400) as StoredRecord).value, Buffer.alloc(300, '34;'));
+    assert.throws(() => tree.getNow(key(34), 400), /checksum mismatch/);
   }));
 
 test('falls back to the main thread when a reader thread traps on a stale memory size', () =>

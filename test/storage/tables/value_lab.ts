@@ -8,6 +8,7 @@ import { readManifest } from '../../../src/storage/tables/format/manifest.ts';
 import type { TablesTree, TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
 import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
 import { seeded } from '../../support/seeded.ts';
+import { testPorts } from '../../support/virtual_time.ts';
 import { formatRecords, plainRecord } from '../record_model.ts';
 import { flushMemtable, keyOf, NEWEST, openTestTree, PATH, stateAt } from './tree_lab.ts';
 
@@ -47,7 +48,8 @@ export class Lab {
     const minSeparatedBytes = separates ? 64 : undefined;
     this.tree = await openTestTree({
       disk: this.disk,
-      settings: { ...SETTINGS, minSeparatedBytes, ...settings },
+      ports: testPorts,
+      settings: { ...SETTINGS, minSeparatedBytes, mayWriteLongHandles: () => true, ...settings },
     });
   }
 

@@ -41,7 +41,8 @@ export const TABLES_TREE: TreeSubject = {
   smallOptions: SMALL_SETTINGS as TreeOptions,
   randomOptions: randomSettings,
   async open(disk, path, ports, options) {
-    const tree = await TablesTree.open({ disk, path, ports, settings: options });
+    const settings = { ...options, mayWriteLongHandles: () => options['hasShortHandles'] !== true };
+    const tree = await TablesTree.open({ disk, path, ports, settings });
     return { tree, settled: () => tree.settled() };
   },
   check: async (disk, path) => [...(await verifyTree(disk, path)).damages],
@@ -69,6 +70,7 @@ export const SEPARATING_TREE: TreeSubject = {
   smallOptions: { ...TABLES_TREE.smallOptions, minSeparatedBytes: 12 },
   randomOptions: (random) => ({
     ...randomSettings(random),
+    hasShortHandles: pick(random, [false, false, true]),
     minSeparatedBytes: pick(random, [1, 4, 30, 512]),
   }),
 };

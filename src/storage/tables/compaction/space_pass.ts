@@ -9,7 +9,7 @@
  */
 import { type SpaceNeed, VERSION_OVERHEAD_BYTES } from '../../tree.ts';
 import type { TableInfo } from '../format/format.ts';
-import { HANDLE_BYTES } from '../format/handle.ts';
+import { LONG_HANDLE_BYTES } from '../format/handle.ts';
 import {
   bytesOfTables,
   fileBytesOfValues,
@@ -58,7 +58,7 @@ export function droppedBytes(
     ) / minSeparatedBytes;
   const records = lost((info) => info.recordCount);
   const handles = Math.min(records, maxHandles);
-  const bytes = versionBytesOf(inputs) - versionBytesOf(outputs) - handles * HANDLE_BYTES;
+  const bytes = versionBytesOf(inputs) - versionBytesOf(outputs) - handles * LONG_HANDLE_BYTES;
   // The account has no tombstones. None of them is larger than the version that it has deleted.
   const tombstoneShare = lost((info) => info.tombstoneCount) / Math.max(1, records);
   const listedBytes = lost((info) => info.dataBytes) + records * VERSION_OVERHEAD_BYTES;

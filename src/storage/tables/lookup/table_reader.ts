@@ -3,7 +3,8 @@
  * (docs/internals/formats/table_memory.md) with its own scratch area and epoch word.
  *
  * On a cache miss, the reader loads the block into its scratch area, verifies it and searches it there. Only
- * the tree's thread fills the cache, so the reader posts a fill request.
+ * the tree's thread fills the cache and the hints, so the reader posts a fill request. With a hint or a long
+ * handle, it loads only the record.
  *
  * The reader defers to the tree's thread if a block exceeds the scratch area, if a table file has been
  * deleted, if a value table's index is not loaded, if the memory grows during the lookup, or if it finds
@@ -25,7 +26,15 @@ import { isTrap } from '../../wasm_module.ts';
 import { TRAILER_BYTES } from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN, tablePath } from '../format/format.ts';
 import { INDEX_ENTRY } from '../format/index_section.ts';
-import { FOUND, LookupScratch, MISSING, NEED_BLOCK } from './lookup_scratch.ts';
+import {
+  FOUND,
+  LookupScratch,
+  MISSING,
+  NEED_BLOCK,
+  NEED_RECORD,
+  TO_BLOCK,
+  TO_RECORD,
+} from './lookup_scratch.ts';
 import { withDescriptor } from './shared_descriptor.ts';
 import {
   FILL_RING_SLOTS,
@@ -48,7 +57,7 @@ const RAW_LENGTH_BYTES = 4;
 const MAX_GROWTH_POLLS = 100_000;
 
 export class TableReader {
-  /** Number of blocks read from files. */
+  /** Number of blocks and single records read from files. */
   blocksRead = 0;
   readonly #views: TableViews;
   readonly #slot: ReaderTreeSlot;
@@ -82,11 +91,13 @@ export class TableReader {
       const version = views.publishedVersion();
       if (!this.#ensureViewsCover(version + UNIT_BYTES)) return DEFER_TO_MAIN;
       scratch.stage(key);
-      let status = scratch.lookup(version, key.length, revision);
-      while (status === NEED_BLOCK) {
-        const frame = this.#readBlock(scratch.table, scratch.entry);
-        if (frame === 0) return DEFER_TO_MAIN;
-        status = scratch.resume(frame);
+      const readBefore = this.blocksRead;
+      let status = this.#readBlocks(scratch.lookup(version, key.length, revision, TO_RECORD), TO_RECORD);
+      if (status === NEED_RECORD) {
+        // A block of keys that was just read has its request already.
+        if (scratch.keyTable !== 0 && this.blocksRead === readBefore)
+          this.#requestCacheFill(scratch.keyEntry);
+        status = this.#readRecord() ? FOUND : this.#readBlocks(scratch.repeat(), TO_BLOCK);
       }
       if (status === MISSING) return undefined;
       return status === FOUND && this.#ensureViewsCover(scratch.recordEnd)
@@ -98,6 +109,33 @@ export class TableReader {
     } finally {
       this.#epoch.leave();
     }
+  }
+
+  /** Resumes a lookup for as long as it needs a block that this thread can read. */
+  #readBlocks(first: number, reach: number): number {
+    const scratch = this.#scratch;
+    let status = first;
+    while (status === NEED_BLOCK) {
+      const frame = this.#readBlock(scratch.table, scratch.entry);
+      if (frame === 0) break;
+      status = scratch.resume(frame, reach);
+    }
+    return status;
+  }
+
+  #readRecord(): boolean {
+    const scratch = this.#scratch;
+    const { table, entry } = scratch;
+    if (!this.#ensureViewsCover(table + UNIT_BYTES)) return false;
+    if (entry !== 0) this.#requestCacheFill(entry);
+    return this.#fill(scratch.recordBuffer, table, scratch.recordPosition) && scratch.resumeWithRecord();
+  }
+
+  /** Returns false if the file is short or cannot be read. */
+  #fill(target: Uint8Array, table: number, offset: number): boolean {
+    this.blocksRead++;
+    const read = (file: number): number => readFully(file, target, offset);
+    return (withDescriptor(this.#views.i32, table, read) ?? this.#withOwnFile(table, read)) === target.length;
   }
 
   /**
@@ -122,10 +160,7 @@ export class TableReader {
     if (length > SCRATCH_BLOCK_BYTES || rawLength > SCRATCH_BLOCK_BYTES) return 0;
     const place = this.#slot.scratch + SCRATCH_STORED;
     const stored = views.u8.subarray(place, place + length);
-    this.blocksRead++;
-    const offset = views.u32[(entry + INDEX_ENTRY.offset) >>> 2]!;
-    const read = (file: number): number => readFully(file, stored, offset);
-    if ((withDescriptor(views.i32, table, read) ?? this.#withOwnFile(table, read)) !== length) return 0;
+    if (!this.#fill(stored, table, views.u32[(entry + INDEX_ENTRY.offset) >>> 2]!)) return 0;
     const named = u32At(stored, length - 4);
     if (
       named !== views.u32[(entry + INDEX_ENTRY.blockCrc) >>> 2] ||

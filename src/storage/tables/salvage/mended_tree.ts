@@ -2,7 +2,8 @@
  * Builds a tree without damage beside a damaged one. Files that need no change are hard links.
  *
  * - A damaged value table is written again under its number. Fillers take the place of lost blocks, so that
- *   the handles of the other values stay valid, and only tables with lost values need a copy.
+ *   the handles of the other values stay valid, and only tables with lost values need a copy. Its values may
+ *   move within the file, so long handles into it become short.
  * - A record whose value is lost gets `FLAG_LOST`, and keeps its handle as its value.
  * - The lost blocks of a table of keys become `KeyGap`s, unless its value tables have all their records.
  *
@@ -17,6 +18,7 @@ import { ADDED, MAX_PAYLOAD_BYTES, TRAILER_BYTES } from '../format/block_layout.
 import { FILTER_BLOCK_BYTES, type TableInfo, type TableOptions, tablePath } from '../format/format.ts';
 import {
   FLAG_SEPARATED,
+  HANDLE_BYTES,
   HANDLE_HEAD_BYTES,
   handleBlock,
   handleFile,
@@ -115,7 +117,7 @@ class Mender {
   readonly #keyBuilder: BlockBuilder;
   /** It never ends a block before the original did, so every value keeps its offset. */
   readonly #valueBuilder = newBuilder(MAX_VALUE_BLOCK_BYTES).separateValues(1);
-  /** What is left of the value tables that have lost blocks, by file number. */
+  /** What is left of the value tables that were written again, by file number. */
   readonly #keptBlocks = new Map<number, KeptBlock[]>();
   readonly #gaps: KeyGap[][] = [];
   #hasLostValues = false;
@@ -185,7 +187,7 @@ class Mender {
       }
     }
     const info = await this.#write(old, this.#valueBuilder, VALUE_FILTER_BITS, blocks());
-    if (kept.length !== old.blockCount) this.#keptBlocks.set(old.fileNumber, kept);
+    this.#keptBlocks.set(old.fileNumber, kept);
     return info && { ...info, valueBytes };
   }
 
@@ -244,9 +246,9 @@ class Mender {
       this.#hasLostValues = true;
       return { ...record, flags: (record.flags & ~FLAG_SEPARATED) | FLAG_LOST };
     }
-    if (block.number === handleBlock(record.value)) return record;
-    // A hole before it has fewer fillers than it had blocks.
-    const value = Buffer.from(record.value);
+    if (block.number === handleBlock(record.value) && record.value.length === HANDLE_BYTES) return record;
+    // A hole before it may have fewer fillers than it had blocks.
+    const value = Buffer.from(record.value.subarray(0, HANDLE_BYTES));
     value.writeUInt32LE(block.number, HANDLE_HEAD_BYTES);
     return { ...record, value };
   }

@@ -18,6 +18,7 @@ import {
   encodeProperties,
   FOOTER_BYTES,
   filterBlocks,
+  LONG_HANDLES_VERSION,
   MAX_TABLE_BYTES,
   referenceFields,
   STORED_LZ4,
@@ -346,7 +347,8 @@ export class TableWriter {
       fileNumber: this.fileNumber,
       sectionsCrc: sectionsCrc(sectionCrc(filter[2]), sectionCrc(index), sectionCrc(properties)),
     };
-    return [...filter, index, properties, encodeFooter(footer, this.#references.size > 0)];
+    const version = builder.hasLongHandles ? LONG_HANDLES_VERSION : this.#references.size > 0 ? 2 : 1;
+    return [...filter, index, properties, encodeFooter(footer, version)];
   }
 
   /**
