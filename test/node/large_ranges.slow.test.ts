@@ -52,6 +52,8 @@ test('rejects an oversized range request with the same error on every node, also
   const lab = await ClusterLab.start(3, {
     limits: { maxDeleteRangeKeys: 200, maxCommandBytes: 64 * KIB, maxValueBytes: 16 * KIB, maxKeyBytes: KIB },
     storage: { memtableSizeBytes: 1024 * KIB },
+    // Otherwise the first flush takes a revision.
+    upgrade: { finish: 'manual' },
   });
   try {
     const first = await lab.leader();

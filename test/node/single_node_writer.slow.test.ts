@@ -60,6 +60,8 @@ test('assigns revisions in call order when writes mix the fast path and the queu
   const disk = new MemoryDisk();
   const { node, store } = await startSingleNode(disk);
   const large = Buffer.alloc(300 * 1024, 7);
+  // Otherwise the first flush raises the feature level, which takes a revision.
+  await node.features.finish();
   const first = node.service.status().revision;
   const calls: Promise<{ revision: number }>[] = [];
   for (let i = 0; i < 500; i++) {

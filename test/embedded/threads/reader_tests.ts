@@ -380,7 +380,11 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
 
   test('shows reader threads all existing data right after the store is reopened', async () => {
     const path = mkdtempSync(join(tmpdir(), 'kvorum-readers-'));
-    const config = { storage: { durability: 'os', tree, memtableSizeBytes: 1024 * 1024 } } as const;
+    // A raise of the feature level for the first flush might take a revision after the last put.
+    const config = {
+      storage: { durability: 'os', tree, memtableSizeBytes: 1024 * 1024 },
+      upgrade: { finish: 'manual' },
+    } as const;
     let store = await open({ path, config });
     assert.equal(store.readers, []);
     for (let i = 0; i < 30; i++) await store.put(`k${i}`, new Uint8Array(100_000).fill(i));

@@ -9,6 +9,7 @@ import { type EmbeddedStore, open } from '../../../src/embedded/open.ts';
 import type { ReaderThread } from '../../../src/embedded/threads/reader_thread.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
+import { richCodec } from '../../../src/index.ts';
 import type { StressArgs } from './stress_reader.ts';
 import { keyOf, pairOf, stressValue, WORD, WORD_COUNT } from './stress_schedule.ts';
 
@@ -59,6 +60,8 @@ export async function stress(options: StressOptions): Promise<StressReport> {
 
 async function run(store: EmbeddedStore, options: StressOptions): Promise<StressReport> {
   const words = new Int32Array(new SharedArrayBuffer(4 * WORD_COUNT));
+  // The schedule predicts every revision, so a URL raises the feature level before a flush would.
+  await store.withCodec(richCodec()).put('first', new URL('https://example.com/'));
   const { revision } = await store.put('first', '');
   const report: StressReport = {
     gets: 0,
