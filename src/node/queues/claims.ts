@@ -181,7 +181,7 @@ export class Claims<T extends PendingCall> {
     const { source, place, attempts, payload } = offer;
     const { id } = place;
     if (!('place' in source) && step.batch.has(id)) return false;
-    const active = await store.get(['active', id]);
+    const active = store.hasFailedClaim ? await store.get(['active', id]) : undefined;
     if ('place' in source) {
       if (
         active !== undefined ||
@@ -261,7 +261,7 @@ export class Claims<T extends PendingCall> {
     attempts.expectClaim(id, { record, recordBytes, readyMs: place.atMs });
     const onCommitted: OnCommitted = (succeeded, fence) => {
       if (succeeded) call.jobs.push({ id, fence, record, recordBytes, payload });
-      else this.#step.isIncomplete = true;
+      else [this.#step.isIncomplete, this.#store.hasFailedClaim] = [true, true];
     };
     return [moves.claim(id, !isImplied, record, recordBytes), onCommitted];
   }
