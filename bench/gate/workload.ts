@@ -47,6 +47,9 @@ async function flush(store: Pick<Kvorum.EmbeddedStore, 'snapshot'>): Promise<voi
 /** Flushes the large values, and spreads the others over three sorted runs and the log. Not counted. */
 async function prepare(): Promise<void> {
   const large = await openStore('large');
+  // These values are too few to raise the feature level, which decides the version of tables. An append does.
+  const { log }: typeof Log = await load('log.js');
+  await log(large, 'level', { keepMs: Number.POSITIVE_INFINITY }).append(0);
   for (const key of keysOf(PASSES * UNCACHED_GETS)) await large.put(key, LARGE_VALUE);
   await flush(large);
   await large.close();

@@ -258,7 +258,7 @@ export class Claims<T extends PendingCall> {
     };
     const recordBytes = shared?.bytes ?? Buffer.from(JSON.stringify(record));
     if (isPlain && shared === undefined) this.#plain = { call, slot, isAhead, record, bytes: recordBytes };
-    attempts.expectClaim(id, { record, recordBytes, readyMs: place.atMs });
+    attempts.expectClaim(id, { record, recordBytes, readyMs: place.atMs, atMs: nowMs });
     const onCommitted: OnCommitted = (succeeded, fence) => {
       if (succeeded) call.jobs.push({ id, fence, record, recordBytes, payload });
       else [this.#step.isIncomplete, this.#store.hasFailedClaim] = [true, true];
