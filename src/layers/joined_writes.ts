@@ -10,13 +10,15 @@
  *   long, order comes first: the refusal then also fails the calls whose order matters.
  */
 import { AsyncResource } from 'node:async_hooks';
-import { NO_OPTIONS, type StoreCore, type WaitingWrites } from '../client/store_core.ts';
+import { NO_OPTIONS, type Outlet, type StoreCore } from '../client/store_core.ts';
 import { nameOf } from '../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../client/types/store_types.ts';
 import { failureForCaller } from '../foundation/caller_stack.ts';
 import { hasCode, isRefusal } from '../foundation/errors.ts';
 import type { TimerHandle } from '../foundation/ports.ts';
+import type { MaybePromise } from '../foundation/record.ts';
 import type {
+  Command,
   CommandResult,
   IncrementOp,
   Operation,
@@ -75,7 +77,7 @@ interface Flight {
   isOvertaken: boolean;
 }
 
-export class JoinedWrites implements WaitingWrites {
+export class JoinedWrites implements Outlet {
   readonly #core: StoreCore;
   readonly #maxCalls: number;
   #waiting: Call[] = [];
@@ -90,8 +92,9 @@ export class JoinedWrites implements WaitingWrites {
   #timer: TimerHandle | undefined;
 
   static of(core: StoreCore): JoinedWrites {
-    core.joined ??= new JoinedWrites(core);
-    return core.joined as JoinedWrites;
+    // No `instanceof`, because each CommonJS entry point holds its own copy of this class.
+    if (core.outlet === core.channel) core.outlet = new JoinedWrites(core);
+    return core.outlet as JoinedWrites;
   }
 
   private constructor(core: StoreCore) {
@@ -100,7 +103,7 @@ export class JoinedWrites implements WaitingWrites {
   }
 
   /** REQUIRES: the call has its turn in the order of writes, and neither a signal nor its own timeout. */
-  write(write: JoinableWrite): Promise<Written> {
+  join(write: JoinableWrite): Promise<Written> {
     this.#core.checkOpen();
     const { promise, resolve } = Promise.withResolvers<Written>();
     const call = { write, resolve };
@@ -112,9 +115,13 @@ export class JoinedWrites implements WaitingWrites {
     return promise;
   }
 
-  sendBefore(bytes: Uint8Array, options: CallOptions): Promise<CommandResult> | undefined {
+  /** Sends any other write of the store, behind the calls that wait. */
+  write(bytes: Uint8Array, options: CallOptions, decoded?: Command): MaybePromise<CommandResult> {
     const last = this.#waiting.at(-1);
-    if (last === undefined || this.#flight === undefined) return void this.flush();
+    if (last === undefined || this.#flight === undefined) {
+      this.flush();
+      return this.#core.channel.write(bytes, options, decoded);
+    }
     const { promise, resolve } = Promise.withResolvers<CommandResult>();
     last.followers ??= [];
     last.followers.push(
@@ -198,7 +205,7 @@ export class JoinedWrites implements WaitingWrites {
       const sent = core.send(
         { type: 'txn', id: NO_WRITE_ID, compares: [], success, failure: [] },
         NO_OPTIONS,
-        undefined,
+        core.channel,
       );
       if (!(sent instanceof Promise)) return succeed(core.accept('txn', sent));
       this.#unanswered++;

@@ -82,7 +82,7 @@ export class Appends {
     const asking = this.#trims === undefined ? this.#askFirst() : undefined;
     const send = (): Promise<Written> => {
       const setsAlarm = this.#setsAlarm();
-      return JoinedWrites.of(core).write({
+      return JoinedWrites.of(core).join({
         payloadBytes: bytes.length,
         name: undefined,
         isOrdered: true,

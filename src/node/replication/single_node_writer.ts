@@ -14,7 +14,7 @@
  *   writes in a loop would otherwise starve timers.
  */
 import type { MaybePromise } from '../../foundation/record.ts';
-import type { Command, CommandResult } from '../../kv/model/command.ts';
+import type { ApplyContext, Command, CommandResult } from '../../kv/model/command.ts';
 import type { RaftCore } from '../../raft/types.ts';
 import type { CallOptions } from '../../service/service.ts';
 import type { WriteTicket } from '../../service/session_order.ts';
@@ -45,6 +45,13 @@ interface SingleNodeWriterOptions {
 export class SingleNodeWriter {
   readonly #options: SingleNodeWriterOptions;
   readonly #entry = new ReusedEntry(MAX_ENTRY_BYTES);
+  /** Reused, because nothing keeps it, and V8 avoids its allocation only if it inlines the whole apply. */
+  readonly #context: { -readonly [Name in keyof ApplyContext]: ApplyContext[Name] } = {
+    index: 0,
+    term: 0,
+    timeMs: 0,
+    limits: undefined,
+  };
   /** Guards against reentry: applying a write notifies watchers, which may issue another write. */
   #isWriting = false;
 
@@ -100,13 +107,12 @@ export class SingleNodeWriter {
     try {
       if (!log.tryAppendSync(entry)) return undefined;
       raft.commitSingleNode(entry);
-      const limits = hasLimits ? proposals.decodedLimits : undefined;
-      const result = applier.applySync(entry, decoded, {
-        index: entry.index,
-        term: entry.term,
-        timeMs,
-        limits,
-      });
+      const context = this.#context;
+      context.index = entry.index;
+      context.term = entry.term;
+      context.timeMs = timeMs;
+      context.limits = hasLimits ? proposals.decodedLimits : undefined;
+      const result = applier.applySync(entry, decoded, context);
       if (result === undefined) return proposals.resultOf(entry, deadlineMs ?? this.#options.deadline(call));
       waiters.check();
       return readyLoop.endCycle(result, entry.data.length);
