@@ -7,6 +7,7 @@ import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
+import { parseLevelMarkName } from '../../src/storage/log/segments/format.ts';
 import { timeBudgetMs } from '../support/budget.ts';
 import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
@@ -39,7 +40,9 @@ const CONFIG = {
  */
 async function writeUntilTruncated(lab: ClusterLab, leader: LabNode, round: number): Promise<void> {
   const segments = async (): Promise<number[]> =>
-    (await lab.disks.get(leader.id)!.list(`node-${leader.id}/log`)).map((name) => Number.parseInt(name, 16));
+    (await lab.disks.get(leader.id)!.list(`node-${leader.id}/log`))
+      .filter((name) => parseLevelMarkName(name) === undefined)
+      .map((name) => Number.parseInt(name, 16));
   const newest = Math.max(...(await segments()));
   await leader.store.put(`round/${round % 5}`, `${round}`, { ttlMs: 3_600_000 });
   await until(

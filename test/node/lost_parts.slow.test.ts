@@ -6,6 +6,7 @@
 import * as assert from 'uvu/assert';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { parseLevelMarkName } from '../../src/storage/log/segments/format.ts';
 import { text } from '../support/bytes.ts';
 import { failureOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
@@ -47,7 +48,8 @@ for (const how of ['the directory', 'the files'] as const) {
 
 /** Returns the path of the newest non-empty log segment. */
 async function newestSegment(disk: MemoryDisk, path: string): Promise<string> {
-  const files = (await disk.list(`${path}/log`)).map((name) => `${path}/log/${name}`).reverse();
+  const names = (await disk.list(`${path}/log`)).filter((name) => parseLevelMarkName(name) === undefined);
+  const files = names.map((name) => `${path}/log/${name}`).reverse();
   for (const file of files) if ((await disk.readFile(file)).some((byte) => byte !== 0)) return file;
   throw new Error('the log is empty');
 }

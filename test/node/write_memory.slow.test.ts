@@ -214,6 +214,8 @@ test('gives a costly write an entry of its own when the memory admits many', asy
   const config = { node: { maxPendingBytes: 1024 * 1024 * KIB }, storage: { durability: 'fsync' } } as const;
   const { store, node } = await startSingleNode(new MemoryDisk(), config, 'io', { ports: testPorts });
   try {
+    // Otherwise the flush of this value raises the level, with a command of its own.
+    await node.features.finish();
     await store.put('large', new Uint8Array(5 * KIB * KIB));
     const touches = () => Promise.all(times(3, () => send(node, write(touch('large', 60_000)))));
     assert.equal(await commandsPerEntry(node, touches), [1, 1, 1]);
