@@ -5,6 +5,7 @@
 import { readdirSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/index.ts';
+import { parseLevelMarkName } from '../../../src/storage/log/segments/format.ts';
 import type { NodeStatus } from '../../../src/wire/messages/messages.ts';
 import { freePorts } from '../../support/free_ports.ts';
 import {
@@ -147,7 +148,10 @@ test('a new node and a node behind the compacted log both catch up by snapshot',
 
   const store = await connect({ endpoints: [endpointOf(0)], timeoutMs: 20_000 });
   const value = 'x'.repeat(20_000);
-  const segments = (): string[] => readdirSync(`${data}/node-1/log`).filter((name) => name.endsWith('.log'));
+  const segments = (): string[] =>
+    readdirSync(`${data}/node-1/log`).filter(
+      (name) => name.endsWith('.log') && parseLevelMarkName(name) === undefined,
+    );
   // Write until the leader has deleted every segment that could hold the third node's next entry.
   const old = segments();
   let round = 0;
