@@ -7,6 +7,7 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import type { World } from '../../src/sim/world.ts';
+import { parseSegmentName } from '../../src/storage/log/segments/format.ts';
 import { test } from '../support/suite.ts';
 import { scene } from './fault_scene.ts';
 
@@ -16,7 +17,7 @@ async function write(store: Store, count: number): Promise<void> {
 
 async function logFiles(world: World, id: number): Promise<{ name: string; bytes: number }[]> {
   const { memory } = world.disk(id);
-  const names = await memory.list(`node-${id}/log`);
+  const names = (await memory.list(`node-${id}/log`)).filter(parseSegmentName);
   return Promise.all(
     names.map(async (name) => {
       const bytes = await memory.readFile(`node-${id}/log/${name}`);
