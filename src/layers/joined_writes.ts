@@ -67,13 +67,13 @@ export interface Written {
 interface Call {
   readonly write: JoinableWrite;
   readonly resolve: (written: Written | Promise<never>) => void;
-  /** Send the store's other writes that were called after it. */
+  /** Each function sends one other write of the store, which waits behind this call. */
   followers?: (() => void)[];
 }
 
-/** A shared transaction without an answer. */
+/** A transaction of several calls that is in flight. */
 interface Flight {
-  /** Later calls could not wait for it. */
+  /** True if later calls were sent before its result arrived. */
   isOvertaken: boolean;
 }
 

@@ -23,7 +23,7 @@ const KEYS_PER_PAGE = 192;
 const PAGES_PER_STEP = 32;
 /** A table gets hints after this many gets of separated values, and one more for every eighth block. */
 const MIN_GETS = 256;
-/** Hints make way for those of another table if they were not used during this many gets without a hint. */
+/** A table's hints can be evicted for another table's if no get has used them during this many misses. */
 const IDLE_GETS = 8192;
 /** Below this ratio of separated to other bytes, most values may lie with their keys and get no hints. */
 const MIN_SEPARATED_RATIO = 4;
