@@ -1,7 +1,5 @@
 /** Parses stored values that should be JSON, although any user may have written other bytes there. */
-
-/** Decodes part of any byte array. The two views that `toString` needs would cost more than the decoding. */
-export const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
+import { utf8Slice } from './byte_views.ts';
 
 const parsePlain = (json: string): unknown => JSON.parse(json);
 

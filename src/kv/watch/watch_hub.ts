@@ -14,6 +14,7 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
+import type { Interest } from '../key_writer.ts';
 import type { KvEvent } from '../model/command.ts';
 import { equalKeys } from '../model/keyspace.ts';
 import { type EventBatch, EventQueue, type QueueTotal, SharedBatches } from './event_queue.ts';
@@ -32,6 +33,8 @@ export interface WatcherOptions {
   readonly filters?: WatchFilters | undefined;
   /** Maximum bytes queued while the sink is full. Beyond that, the watcher becomes lagging. */
   readonly maxQueueBytes: number;
+  /** The sink never pauses, and neither keeps nor changes the bytes of an event. */
+  readonly borrowsBytes?: boolean | undefined;
   readonly sink: WatcherSink;
 }
 export interface WatchFilters {
@@ -83,6 +86,7 @@ interface Watcher extends WatchedRange {
   readonly excludedType: KvEvent['type'] | 'both' | undefined;
   readonly maxQueueBytes: number;
   readonly sink: WatcherSink;
+  readonly index: WatcherIndex<Watcher>;
   /** All events in the range below this revision are delivered or queued. */
   nextRevision: number;
   synced: boolean;
@@ -100,6 +104,7 @@ export class WatchHub {
   private readonly local = new WatcherIndex<Watcher>();
   /** The watchers whose sinks have `admit`. */
   private readonly remote = new WatcherIndex<Watcher>();
+  private readonly borrowing = new WatcherIndex<Watcher>();
   private readonly watchers = new Map<number, Watcher>();
   /** Lagging watchers that are not paused. They wait for `catchUp`. */
   private readonly waiting = new Set<Watcher>();
@@ -165,6 +170,12 @@ export class WatchHub {
           : undefined,
       maxQueueBytes,
       sink,
+      index:
+        sink.admit !== undefined
+          ? this.remote
+          : options.borrowsBytes && !prevKv
+            ? this.borrowing
+            : this.local,
       nextRevision: fromRevision === 0 ? revision + 1 : fromRevision,
       synced: fromRevision === 0 || fromRevision > revision,
       paused: false,
@@ -173,7 +184,7 @@ export class WatchHub {
       matched: undefined,
     };
     this.watchers.set(watcher.id, watcher);
-    this.indexOf(watcher).add(watcher);
+    watcher.index.add(watcher);
     if (prevKv) this.previousWanted++;
     this.notifyInterest(this.watchers.size === 1 || (prevKv && this.previousWanted === 1));
     if (!watcher.synced) this.requestCatchUp(watcher);
@@ -193,8 +204,8 @@ export class WatchHub {
   }
 
   /** Whether any watcher covers `key`. Backs `KeyWriter.watches`. */
-  watches(key: Uint8Array): boolean {
-    return this.local.has(key) || this.remote.has(key);
+  watches(key: Uint8Array): Interest {
+    return this.local.has(key) || this.remote.has(key) || (this.borrowing.has(key) && 'borrows');
   }
 
   /**
@@ -204,6 +215,7 @@ export class WatchHub {
    */
   publish(revision: number, events: readonly KvEvent[], lacksPrevious = false): void {
     this.publishingRevision = revision;
+    this.match(this.borrowing, events, Number.POSITIVE_INFINITY);
     this.match(this.local, events, Number.POSITIVE_INFINITY);
     const localCount = this.matchedWatchers.length;
     if (!this.match(this.remote, events, MAX_MATCHES)) {
@@ -359,10 +371,6 @@ export class WatchHub {
     return Math.max(watcher.nextRevision, this.options.store.revision + 1);
   }
 
-  private indexOf(watcher: Watcher): WatcherIndex<Watcher> {
-    return watcher.sink.admit === undefined ? this.local : this.remote;
-  }
-
   /** Collects the events of each watcher. Gives up, and returns false, after `maxMatches`. */
   private match(index: WatcherIndex<Watcher>, events: readonly KvEvent[], maxMatches: number): boolean {
     if (index.size === 0) return true;
@@ -446,7 +454,7 @@ export class WatchHub {
     watcher.ended = true;
     this.watchers.delete(watcher.id);
     this.waiting.delete(watcher);
-    this.indexOf(watcher).remove(watcher);
+    watcher.index.remove(watcher);
     watcher.queue?.clear();
     watcher.queue = undefined;
     if (watcher.prevKv) this.previousWanted--;

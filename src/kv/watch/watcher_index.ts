@@ -92,18 +92,22 @@ export class WatcherIndex<T extends WatchedRange> {
   }
 }
 
+/** REQUIRES: the key is below the node's greatest end. */
+const endsAfter = <T>({ end, greatestEnd }: TreapNode<T>, key: Uint8Array): boolean =>
+  end === greatestEnd || compareKeys(key, end) < 0;
+
 function anyContains<T>(node: TreapNode<T>, key: Uint8Array): boolean {
   if (compareKeys(key, node.greatestEnd) >= 0) return false;
   if (node.left !== undefined && anyContains(node.left, key)) return true;
   if (compareKeys(node.start, key) > 0) return false;
-  return compareKeys(key, node.end) < 0 || (node.right !== undefined && anyContains(node.right, key));
+  return endsAfter(node, key) || (node.right !== undefined && anyContains(node.right, key));
 }
 
 function visitContaining<T>(node: TreapNode<T>, key: Uint8Array, visit: (watched: T) => void): void {
   if (compareKeys(key, node.greatestEnd) >= 0) return;
   if (node.left !== undefined) visitContaining(node.left, key, visit);
   if (compareKeys(node.start, key) > 0) return;
-  if (compareKeys(key, node.end) < 0) visit(node.watched);
+  if (endsAfter(node, key)) visit(node.watched);
   if (node.right !== undefined) visitContaining(node.right, key, visit);
 }
 

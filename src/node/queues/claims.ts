@@ -5,7 +5,6 @@
  * Invariant: a call gets jobs beyond its `limit` only if each of its jobs can spare an attempt. If its worker
  * dies, those that have not begun lose one, and so do those whose results it has not yet sent.
  */
-import type { Operation } from '../../kv/model/command.ts';
 import {
   type ActiveRecord,
   attemptsOf,
@@ -46,10 +45,17 @@ interface Offer {
   readonly isImplied: boolean;
   readonly rules: JobRules | undefined;
   readonly payload: Uint8Array | undefined;
+  readonly group: string | undefined;
+  /** The job's claim, if it is running although it waits, as in imported data. */
+  readonly active: Entry | undefined;
+  /** Until when its group's rate holds it back, or 0. */
+  readonly heldUntilMs: number;
+  /** False for a dead letter of a group that release 0.9.0 has revived, and that has lost its seat. */
+  readonly hasSeat: boolean;
 }
 
-interface Terms {
-  readonly call: PendingCall;
+interface Terms<T> {
+  readonly call: T;
   readonly slot: string | undefined;
   readonly isAhead: boolean;
 }
@@ -68,7 +74,7 @@ export class Claims<T extends PendingCall> {
   /** The jobs that the step gives a seat, and that no worker has got yet. */
   #seated: SeatedJob[] = [];
   /** The record of the last claim of a plain job, which the next ones on the same terms share. */
-  #plain: (Terms & { readonly record: ActiveRecord; readonly bytes: Uint8Array }) | undefined;
+  #plain: (Terms<T> & { readonly record: ActiveRecord; readonly bytes: Uint8Array }) | undefined;
 
   constructor(step: Step<T>, store: QueueStore, ready: Head, groups: Groups, stored: StoredRules) {
     this.#step = step;
@@ -140,8 +146,10 @@ export class Claims<T extends PendingCall> {
         if (!canSpareAttempt(offer)) maxJobs = limit;
         if (count >= maxJobs || (count > 0 && bytes + sizeBytes > maxBytes)) break;
         from.shift();
-        if (await this.#hand(call, offer, { call, slot, isAhead: count >= limit })) {
-          [count, bytes, stepBytes] = [count + 1, bytes + sizeBytes, stepBytes + sizeBytes];
+        if (this.#hand(offer, { call, slot, isAhead: count >= limit })) {
+          count++;
+          bytes += sizeBytes;
+          stepBytes += sizeBytes;
           if (slot !== undefined) slots.add(slot);
         } else step.isIncomplete = true;
       }
@@ -170,36 +178,50 @@ export class Claims<T extends PendingCall> {
     const attempts = isSeated ? source.attempts : attemptsOf(source.value);
     const implied = !isSeated && isImplied(source.parts);
     const rules = implied ? undefined : notesOf((await store.get(['notes', place.id]))?.value).rules;
-    const payload = 'payload' in source ? source.payload : await store.bytes(['value', place.id]);
-    return { source, place, attempts, isImplied: implied, rules, payload };
+    const read = 'payload' in source ? source.payload : store.bytes(['value', place.id]);
+    const payload = read instanceof Promise ? await read : read;
+    const active = store.hasFailedClaim ? await store.get(['active', place.id]) : undefined;
+    const group = isSeated ? source.group : rules?.group;
+    const hasSeat =
+      isSeated ||
+      group === undefined ||
+      seatsOf((await store.get(['group', group]))?.value).includes(place.id);
+    const heldUntilMs = group === undefined ? 0 : await this.#rates.spentUntilMs(group);
+    return {
+      source,
+      place,
+      attempts,
+      isImplied: implied,
+      rules,
+      payload,
+      group,
+      active,
+      heldUntilMs,
+      hasSeat,
+    };
   }
 
   /** Assigns a job to the call's worker. Returns false if this step cannot hand it out. */
-  async #hand(call: T, offer: Offer, terms: Terms): Promise<boolean> {
+  #hand(offer: Offer, terms: Terms<T>): boolean {
     const [store, step] = [this.#store, this.#step];
     const { moves } = store;
-    const { source, place, attempts, payload } = offer;
+    const { source, place, attempts, payload, group, active, heldUntilMs } = offer;
+    const { call } = terms;
     const { id } = place;
-    if (!('place' in source) && step.batch.has(id)) return false;
-    const active = store.hasFailedClaim ? await store.get(['active', id]) : undefined;
     if ('place' in source) {
-      if (
-        active !== undefined ||
-        payload === undefined ||
-        (await this.#rates.spentUntilMs(source.group)) > 0
-      ) {
+      if (active !== undefined || payload === undefined || heldUntilMs > 0) {
         this.#makeReady(source);
         return false;
       }
-      const [claim, onCommitted] = this.#claim(offer, payload, source.group, terms);
+      const [claim, onCommitted] = this.#claim(offer, payload, terms);
       source.move.compares.push(...claim.compares);
       source.move.success.push(...claim.success);
       source.listeners.push(onCommitted);
       this.#rates.count(source.move, source.group);
       return true;
     }
+    if (step.batch.has(id)) return false;
     const { parts, modRevision } = source;
-    const group = offer.rules?.group;
     if (active !== undefined || payload === undefined) {
       // The job has a `ready` key but cannot be handed out, as in the data of an interrupted import.
       // If the job is already running, remove the stray `ready` key. If its payload is missing, delay the
@@ -216,12 +238,14 @@ export class Claims<T extends PendingCall> {
       step.add(call, id, when([moves.unchanged(parts, modRevision), cause], writes), freeSeat);
       return false;
     }
-    const detour = group && (await this.#detour(group, place, attempts));
-    if (detour) {
+    if (!offer.hasSeat || heldUntilMs > 0) {
+      const detour = offer.hasSeat
+        ? moves.wait({ ...place, section: 'delayed', atMs: heldUntilMs }, attempts, store.nowMs())
+        : moves.line(group!, place, attempts);
       step.add(call, id, when([moves.unchanged(parts, modRevision)], [moves.remove(parts), ...detour]));
       return false;
     }
-    const [claim, onCommitted] = this.#claim(offer, payload, group, terms);
+    const [claim, onCommitted] = this.#claim(offer, payload, terms);
     moves.takeOut(claim, parts, modRevision);
     this.#rates.count(claim, group);
     step.add(call, id, claim, onCommitted);
@@ -229,14 +253,10 @@ export class Claims<T extends PendingCall> {
   }
 
   /** Returns what a claim needs beside leaving the job's waiting key. */
-  #claim(
-    offer: Offer,
-    payload: Uint8Array,
-    group: string | undefined,
-    terms: Terms,
-  ): [OpenMove, OnCommitted] {
+  #claim(offer: Offer, payload: Uint8Array, terms: Terms<T>): [OpenMove, OnCommitted] {
     const { moves, attempts } = this.#store;
-    const [{ place, isImplied }, { call, slot, isAhead }] = [offer, terms];
+    const { place, isImplied, group } = offer;
+    const { call, slot, isAhead } = terms;
     const { id } = place;
     const nowMs = this.#step.now.storeMs;
     const isPlain = isImplied && offer.attempts === 0 && slot === undefined;
@@ -264,17 +284,6 @@ export class Claims<T extends PendingCall> {
       else [this.#step.isIncomplete, this.#store.hasFailedClaim] = [true, true];
     };
     return [moves.claim(id, !isImplied, record, recordBytes), onCommitted];
-  }
-
-  /** Returns where a ready job of a group goes instead of to a worker, if it may not start now. */
-  async #detour(group: string, place: Place, attempts: number): Promise<Operation[] | undefined> {
-    const store = this.#store;
-    // A dead letter that release 0.9.0 has revived may have lost its seat.
-    if (!seatsOf((await store.get(['group', group]))?.value).includes(place.id))
-      return store.moves.line(group, place, attempts);
-    const atMs = await this.#rates.spentUntilMs(group);
-    if (atMs === 0) return undefined;
-    return store.moves.wait({ ...place, section: 'delayed', atMs }, attempts, store.nowMs());
   }
 }
 

@@ -764,7 +764,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     file: 'job_moves.ts',
     by: ['queue'],
     settings: { kinds: ['crash'], parts: ['applications'] },
-    edits: [{ find: "this.#keys.key(['active', id]), fence)", replace: "this.#keys.key(['none']), 0)" }],
+    edits: [{ find: 'this.#activeKey(id), fence)', replace: "this.#keys.key(['none']), 0)" }],
   },
   {
     name: 'transaction-ends-a-lost-job',

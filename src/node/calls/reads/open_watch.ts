@@ -115,7 +115,17 @@ export class OpenWatch implements WatcherSink, WatchHandle {
   register({ fromRevision, prevKv, filters }: WatchRequest, heapBytes: number): void {
     const { hub, open, maxQueueBytes } = this.host;
     const { start, rangeEnd: end } = this;
-    this.#id = hub.register({ start, end, fromRevision, prevKv, filters, maxQueueBytes, sink: this });
+    const { borrowsBytes } = this.#consumer;
+    this.#id = hub.register({
+      start,
+      end,
+      fromRevision,
+      prevKv,
+      filters,
+      maxQueueBytes,
+      borrowsBytes,
+      sink: this,
+    });
     this.fromRevision = hub.nextRevision(this.#id) ?? fromRevision;
     open.set(this.#id, this);
     this.#heapBytes = heapBytes;
