@@ -1,14 +1,14 @@
 /**
  * Sends the limiter's increments with bounds, once the store is known to have feature level 7.
  *
- * Invariant: no call waits to find that out, so the calls keep their order. The question is a transaction
- * that writes nothing, which a node below the level refuses for its unused branch. It never raises the level.
+ * Invariant: no call waits to find that out, so the calls keep their order.
  */
-import { NO_OPTIONS, type StoreCore } from '../client/store_core.ts';
+import type { StoreCore } from '../client/store_core.ts';
 import type { CallOptions } from '../client/types/store_types.ts';
 import { hasCode } from '../foundation/errors.ts';
 import type { IncrementOp, IncrementResult } from '../kv/model/command.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
+import { isSupported } from './level_question.ts';
 
 /** A program with fewer calls gains less than the question costs. */
 export const CALLS_BEFORE_ASKING = 10;
@@ -32,21 +32,13 @@ export class BoundedIncrements {
   send(operation: IncrementOp, options: CallOptions): Promise<IncrementResult | undefined> | undefined {
     if (this.#isSupported) return this.#write(operation, options);
     if (this.#calls++ % CALLS_BETWEEN_QUESTIONS !== CALLS_BEFORE_ASKING) return undefined;
-    // A refusal is the answer. The caller's transaction meets any other failure too, and reports it.
+    // The caller's transaction meets the same failure, and reports it.
     this.#ask(operation).catch(() => undefined);
     return undefined;
   }
 
   async #ask(operation: IncrementOp): Promise<void> {
-    const command = {
-      type: 'txn',
-      id: NO_WRITE_ID,
-      compares: [],
-      success: [],
-      failure: [operation],
-    } as const;
-    this.#core.accept('txn', await this.#core.write(command, NO_OPTIONS));
-    this.#isSupported = true;
+    if (await isSupported(this.#core, operation)) this.#isSupported = true;
   }
 
   async #write(operation: IncrementOp, options: CallOptions): Promise<IncrementResult | undefined> {

@@ -8,7 +8,7 @@ import { type WatcherOptions, type WatcherSink, WatchHub } from '../../src/kv/wa
 import { type WatchedRange, WatcherIndex } from '../../src/kv/watch/watcher_index.ts';
 import { bytes } from '../support/bytes.ts';
 import { test } from '../support/suite.ts';
-import { key, keyName } from './commands.ts';
+import { key, keyName, put, remove, Store, write } from './commands.ts';
 
 function event(name: string, revision: number, value = '', previous?: string): KvEvent {
   const record = {
@@ -390,6 +390,45 @@ test('does not slow a put down when 10,000 watchers watch other keys', () => {
   index.match(Uint8Array.of(1, 20, 20, 3), () => found++);
   assert.is(found, 1);
   assert.ok(compared < 120, `${compared} of 10,000 looked at`);
+});
+
+test('lends the bytes of a write only if no other watcher of the key keeps them or wants the old version', () => {
+  const store = new Store();
+  const { writer } = store.machine;
+  const hub = new WatchHub({ store: store.machine, maxTotalQueueBytes: 10_000 });
+  writer.eventsWithPrevious = true;
+  writer.watches = (name) => hub.watches(name);
+  writer.onEvents = (revision, events) => hub.publish(revision, events);
+  const watch = (start: string, end: string | undefined, more: Partial<WatcherOptions>) => {
+    const got: KvEvent[] = [];
+    const sink = { deliver: (_: number, events: readonly KvEvent[]) => got.push(...events) > 0, end() {} };
+    const range = { start: key(start), end: end === undefined ? undefined : key(end) };
+    hub.register({ ...range, fromRevision: 0, prevKv: false, maxQueueBytes: 1_000, sink, ...more });
+    return got;
+  };
+  const all = watch('a', 'z', { borrowsBytes: true });
+  const [kept, olds] = [
+    watch('kept', undefined, {}),
+    watch('old', undefined, { borrowsBytes: true, prevKv: true }),
+  ];
+  const puts = ['lent', 'kept', 'old'].map((name) => put(name, 'one'));
+  for (const one of puts) store.run(write(one));
+  assert.equal(
+    all.map(({ record }, at) => [record.key === puts[at]!.key, record.value === puts[at]!.value]),
+    [
+      [true, true],
+      [false, false],
+      [false, false],
+    ],
+  );
+  for (const one of puts) one.value.fill(0);
+  for (const name of ['lent', 'old']) store.run(write(remove(name)));
+  assert.equal(Buffer.from(kept[0]!.record.value).toString(), 'one');
+  assert.equal(Buffer.from(olds[1]!.previous!.value).toString(), 'one');
+  assert.equal(
+    all.slice(3).map(({ type, record }) => `${type} ${keyName(record.key)}`),
+    ['delete lent', 'delete old'],
+  );
 });
 
 test.run();

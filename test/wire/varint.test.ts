@@ -116,4 +116,14 @@ test('keeps a byte writer usable after a reset or after it hands over its buffer
   assert.is(new ByteReader(writer.view()).string(), 'second');
 });
 
+test('writes a string as UTF-8 at every length and place of its first wide character', () => {
+  for (const wide of ['', '\x7f', '\x80', '\u0100', '\ufffd', '😀'])
+    for (const length of [0, 1, 62, 63, 64, 65, 127, 128])
+      for (const text of [wide + 'x'.repeat(length), 'x'.repeat(length) + wide]) {
+        const bytes = new ByteWriter().string(text).u8(9).finish();
+        assert.equal([...bytes], [...new ByteWriter().byteString(Buffer.from(text)).u8(9).finish()]);
+        assert.is(new ByteReader(bytes).string(), text);
+      }
+});
+
 test.run();

@@ -9,10 +9,14 @@ import { incrementOperation, valueBytes } from '../../client/requests/operations
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { deletion } from '../../client/transactions/write_buffer.ts';
 import { PLAIN, type Scope } from '../../client/transactions/write_scope.ts';
-import { STRING_BREAK } from '../../foundation/tuple_layout.ts';
 import type { PutOp } from '../../kv/model/command.ts';
 import { EMPTY_BYTES } from '../../kv/model/limits.ts';
-import { revisionPut, revisionSuffix, withRevisionPart } from '../../kv/model/revision_keys.ts';
+import {
+  afterRevisionPart,
+  revisionPut,
+  revisionSuffix,
+  withRevisionPart,
+} from '../../kv/model/revision_keys.ts';
 import { plainPut } from '../../kv/model/steps.ts';
 import { alarmMs, type Retention, UNLIMITED } from '../../wire/log/log_head.ts';
 import { alarm } from '../../wire/log/log_keys.ts';
@@ -64,7 +68,7 @@ export class Appends {
   }
 
   #entryAt(index: number, value: Uint8Array, ttlMs: number): PutOp {
-    return revisionPut(this.#entryStart, Buffer.from(`${STRING_BREAK}${indexText(index)}\0`), value, ttlMs);
+    return revisionPut(this.#entryStart, afterRevisionPart([indexText(index)]), value, ttlMs);
   }
 
   /** Whether an append sets the alarm, or else gives its entry a TTL. It does while the level is unknown. */
