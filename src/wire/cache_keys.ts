@@ -9,6 +9,7 @@ export const BOUND: string = stringParts(['bound']);
 /** At this alarm (log/log_keys.ts), the leader sets the quota that counts the cache. */
 export const BOUND_ALARM: string = stringParts(['bound', 'new']);
 export const ENTRIES: string = stringParts(['evictable']);
+export const KEYV_MARKS: string = stringParts(['marks', 'keyv']);
 /** Matches the end of a cache's prefix, after that of its view, and captures the name. */
 export const CACHE_NAME: RegExp = new RegExp(`${STRING_TAG}cache${STRING_BREAK}([^\\0]+)\\0$`);
 

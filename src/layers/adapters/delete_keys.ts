@@ -24,33 +24,31 @@ interface Listed {
  */
 export async function deleteKeys(
   view: View,
-  allBounds: readonly KeyBounds[] = [{}],
+  bounds: KeyBounds = {},
   filterOf = async () => (_key: Tuple) => true,
 ): Promise<void> {
-  await internalsOf(view).core.order.clear(rangesOf(view, allBounds), NO_OPTIONS, async () => {
+  await internalsOf(view).core.order.clear(rangesOf(view, bounds), NO_OPTIONS, async () => {
     const selects = await filterOf();
     let upTo = Number.POSITIVE_INFINITY;
-    for (const bounds of allBounds)
-      await walkKeys(view, bounds, {}, (entries, revision) => {
-        upTo = Math.min(upTo, revision);
-        const old = entries.filter(({ key, createRevision }) => createRevision <= upTo && selects(key));
-        return deleteEach(view, old);
-      });
+    await walkKeys(view, bounds, {}, (entries, revision) => {
+      upTo = Math.min(upTo, revision);
+      const old = entries.filter(({ key, createRevision }) => createRevision <= upTo && selects(key));
+      return deleteEach(view, old);
+    });
   });
 }
 
 /** Deletes the first `limit` keys. Which those are depends on all keys, so later writes wait for the end. */
 export async function deleteFirstKeys(view: View, bounds: KeyBounds, walk: Walk): Promise<void> {
   const { order } = internalsOf(view).core;
-  await order.run({ ranges: rangesOf(view, [bounds]) }, NO_OPTIONS, async () => {
+  await order.run({ ranges: rangesOf(view, bounds) }, NO_OPTIONS, async () => {
     await order.afterPlainWrites();
     await walkKeys(view, bounds, walk, (entries) => deleteEach(view, entries));
   });
 }
 
-function rangesOf(view: View, allBounds: readonly KeyBounds[]): NameRange[] {
-  return allBounds.flatMap((bounds) => rangeOf(bounds, internalsOf(view).limits) ?? []).map(namesOf);
-}
+const rangesOf = (view: View, bounds: KeyBounds): NameRange[] =>
+  [rangeOf(bounds, internalsOf(view).limits) ?? []].flat().map(namesOf);
 
 const stepKeysOf = (view: View): number => Math.min(STEP_KEYS, internalsOf(view).limits.maxTxnOperations);
 

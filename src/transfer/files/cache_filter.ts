@@ -1,12 +1,12 @@
 /**
- * Recognizes the keys of caches in a scan: a valid bound, its alarm, and the entries that it governs. Other
+ * Recognizes the keys of caches in a scan: a valid bound, its alarm, its entries and Keyv's marks. Other
  * keys, however alike, are never evicted, so an export must keep them.
  */
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { KeyEntry } from '../../client/types/store_types.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { below } from '../../foundation/tuple_layout.ts';
-import { BOUND, BOUND_ALARM, boundOf, cacheBefore, ENTRIES } from '../../wire/cache_keys.ts';
+import { BOUND, BOUND_ALARM, boundOf, cacheBefore, ENTRIES, KEYV_MARKS } from '../../wire/cache_keys.ts';
 
 export class CacheFilter {
   /** The caches that the scan is in. One may lie in a view below another's prefix. */
@@ -20,9 +20,9 @@ export class CacheFilter {
     while (caches.length > 0 && !name.startsWith(caches.at(-1)!)) caches.pop();
     const cache = cacheBefore(name, BOUND);
     if (cache !== undefined && boundOf(tryParseJson(value))) return caches.push(cache) > 0;
-    return caches.some((prefix) => {
-      const { start, end } = below(prefix + ENTRIES);
-      return name === prefix + BOUND_ALARM || (start <= name && name < end);
-    });
+    const holds = ({ start, end }: ReturnType<typeof below>): boolean => start <= name && name < end;
+    return caches.some(
+      (at) => holds(below(at + ENTRIES)) || holds(below(at + KEYV_MARKS)) || name === at + BOUND_ALARM,
+    );
   }
 }

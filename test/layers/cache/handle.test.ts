@@ -152,6 +152,38 @@ test('evicts the entries of Keyv and unstorage within one bound', () =>
     await until(async () => (await store.count()) === 1, 'the bound alone');
   }));
 
+for (const emptied of ['evicted', 'cleared']) {
+  test(`keeps a namespace of Keyv 6 from another's clear when its first entries were ${emptied}`, () =>
+    withLab(1, async (lab) => {
+      const { store } = lab.node(1);
+      const shared = cache(store, 'c', { maxKeys: 10 });
+      const [named, plain] = [new KvorumKeyv(shared).on(), new KvorumKeyv(shared).on()];
+      for (let i = 0; i < 30; i++) await named.set(`prices::${i}`, 'v');
+      if (emptied === 'cleared') await shared.clear();
+      await untilKeys(store, 'c', emptied === 'cleared' ? 0 : 10);
+      await named.set('prices::tea', '4');
+      await plain.set('user::1', 'Ada');
+      await plain.clear();
+      assert.equal(await plain.getMany(['prices::tea', 'user::1']), ['4', undefined]);
+      assert.is(await store.count(['cache', 'c', 'marks']), 1);
+    }));
+}
+
+test('marks a namespace of Keyv 6 later when a quota has dropped its first set', () =>
+  withLab(1, async (lab) => {
+    const { store } = lab.node(1);
+    const shared = cache(store, 'c', BOUND);
+    const named = new KvorumKeyv(shared).on();
+    await store.maintenance.setQuota(['cache'], { maxBytes: 1 });
+    await untilCounted(store);
+    await named.set('prices::tea', '3');
+    assert.is(await store.count(), 0);
+    await store.maintenance.setQuota(['cache'], { maxBytes: 1_000 });
+    await named.set('prices::tea', '4');
+    await new KvorumKeyv(shared).on().clear();
+    assert.is(await named.get('prices::tea'), '4');
+  }));
+
 test('refuses a cache in the adapters whose data must stay', () =>
   withLab(1, async (lab) => {
     const given = cache(lab.node(1).store, 'c', BOUND) as never;

@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connect, open, type Tuple } from '../../../src/index.ts';
+import { KvorumKeyv } from '../../../src/layers/adapters/keyv.ts';
 import { cache } from '../../../src/layers/cache.ts';
 import { participant } from '../../embedded/processes/participants.ts';
 import { freePorts } from '../../support/free_ports.ts';
@@ -15,7 +16,7 @@ test.after(killAll);
 /** Keys that look like those of a cache, which none governs. */
 const FOREIGN: readonly Tuple[] = [
   ['cache', 'pages', 'evictable\0', 'k'],
-  ['cache', 'pages', 'notes'],
+  ['cache', 'pages', 'marks', 'mine'],
   ['cache', 'plain', 'bound'],
   ['cache', 'plain', 'evictable', 'own', 'k'],
   ['orders', 1],
@@ -71,11 +72,12 @@ test('exports caches only when asked, and evicts only their entries after an imp
   await using target = to.store;
   for (const key of FOREIGN) await source.put(key, '"mine"');
   await fill(cache(source, 'pages', { maxKeys: 100 }), 0, 20);
+  await new KvorumKeyv(cache(source, 'pages', { maxKeys: 100 })).set('prices::tea', '4');
   await untilCounted(source);
   const file = join(temporaryDirectory(), 'all.jsonl');
-  assert.match(await from.run('export', file), /exported 5 records.*\nleft out 21 keys of caches/);
+  assert.match(await from.run('export', file), /exported 5 records.*\nleft out 23 keys of caches/);
   assert.not.match(readFileSync(file, 'utf8'), /k19|maxKeys/);
-  assert.match(await from.run('export', file, '--caches'), 'exported 26 records');
+  assert.match(await from.run('export', file, '--caches'), 'exported 28 records');
   await to.run('import', file);
   const { revision } = await target.put('imported', '');
   const assertEvicted = async (): Promise<void> => {
@@ -99,7 +101,7 @@ test('exports caches only when asked, and evicts only their entries after an imp
     `${revision}`,
     '--yes',
   );
-  assert.is(await target.count(entriesOf('pages')), 20);
+  assert.is(await target.count(entriesOf('pages')), 21);
   await assertEvicted();
 });
 
