@@ -98,6 +98,27 @@ test('does not store a result when the handle has changed its key meanwhile', ()
     }
   }));
 
+test('keeps the value that another handle has set while a result was computed', () =>
+  withLab(1, async (lab) => {
+    const open = () => cache(lab.node(1).store, 'c', BOUND);
+    const [sums, other] = [open(), open()];
+    // Only the first result is stored together with the bound.
+    for (const key of ['first', 'later']) {
+      assert.is(await sums.getOrSet(key, () => other.set(key, 'new').then(() => 'stale')), 'stale');
+      assert.is(await sums.get(key), 'new');
+    }
+  }));
+
+test("returns an acknowledged value when an earlier caller's function still runs", () =>
+  withLab(1, async (lab) => {
+    const open = () => cache(lab.node(1).store, 'c', BOUND);
+    const sums = open();
+    const first = sums.getOrSet('k', () => sleep(1_000).then(() => 'stale'));
+    await open().set('k', 'new');
+    assert.is(await sums.getOrSet('k', () => 'unused'), 'new');
+    assert.is(await first, 'stale');
+  }));
+
 for (const isNewHandle of [false, true]) {
   test(`leaves no old value when a quota drops the set of ${isNewHandle ? 'a new' : 'a used'} handle`, () =>
     withLab(1, async (lab) => {
