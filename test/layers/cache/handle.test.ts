@@ -119,6 +119,17 @@ test("returns an acknowledged value when an earlier caller's function still runs
     assert.is(await first, 'stale');
   }));
 
+test('reads the right entries when gets overlap while their keys expire', () =>
+  withLab(1, async (lab) => {
+    const pages = cache(lab.node(1).store, 'c', BOUND);
+    await pages.set('b', 'stays');
+    for (let round = 0; round < 5; round++) {
+      await pages.set('a', 'ends', { ttlMs: 10 });
+      await sleep(20);
+      assert.equal(await Promise.all([pages.get('a'), pages.get('b')]), [undefined, 'stays']);
+    }
+  }));
+
 for (const isNewHandle of [false, true]) {
   test(`leaves no old value when a quota drops the set of ${isNewHandle ? 'a new' : 'a used'} handle`, () =>
     withLab(1, async (lab) => {
