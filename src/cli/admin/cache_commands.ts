@@ -18,10 +18,7 @@ async function list(store: Store, { json }: GlobalOptions): Promise<void> {
     const bound = stored && boundOf(tryParseJson(stored));
     if (!cache || !bound) continue;
     const [name, view] = [shown(CACHE_NAME.exec(cache)![1]!), shown(cache.replace(CACHE_NAME, ''))];
-    const cells = (used: number, max: number): string[] => [
-      counted ? `${used}` : 'counting',
-      `${max || '-'}`,
-    ];
+    const cells = (n: number, max: number): string[] => [counted ? `${n}` : 'counting', `${max || '-'}`];
     caches.push({ name, view, counted, bytes, keys, ...bound });
     rows.push([name, view || '-', ...cells(bytes, bound.maxBytes), ...cells(keys, bound.maxKeys)]);
   }

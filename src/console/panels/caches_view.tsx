@@ -13,12 +13,11 @@ async function loadCaches(signal: AbortSignal): Promise<Cache[]> {
   const cacheOf = async (quota: Quota): Promise<Cache[]> => {
     const id = cacheBefore(keyOf({ key: quota.prefix, keyEncoding: quota.prefixEncoding }), ENTRIES);
     if (id === undefined) return [];
-    const stored = await rest('GET', 'kv', { query: { keyBase64: btoa(id + BOUND) }, signal }).catch(
-      (error) => {
-        // A quota alone makes no cache.
-        if (!(error instanceof SyntaxError || hasCode(error, 'NOT_FOUND'))) throw error;
-      },
-    );
+    const query = { keyBase64: btoa(id + BOUND) };
+    const stored = await rest('GET', 'kv', { query, signal }).catch((error) => {
+      // A quota alone makes no cache.
+      if (!(error instanceof SyntaxError || hasCode(error, 'NOT_FOUND'))) throw error;
+    });
     const bound = boundOf(stored);
     return bound ? [{ ...quota, ...bound, id }] : [];
   };
