@@ -98,6 +98,38 @@ test('does not store a result when the handle has changed its key meanwhile', ()
     }
   }));
 
+test('keeps the value that another handle has set while a result was computed', () =>
+  withLab(1, async (lab) => {
+    const open = () => cache(lab.node(1).store, 'c', BOUND);
+    const [sums, other] = [open(), open()];
+    // Only the first result is stored together with the bound.
+    for (const key of ['first', 'later']) {
+      assert.is(await sums.getOrSet(key, () => other.set(key, 'new').then(() => 'stale')), 'stale');
+      assert.is(await sums.get(key), 'new');
+    }
+  }));
+
+test("returns an acknowledged value when an earlier caller's function still runs", () =>
+  withLab(1, async (lab) => {
+    const open = () => cache(lab.node(1).store, 'c', BOUND);
+    const sums = open();
+    const first = sums.getOrSet('k', () => sleep(1_000).then(() => 'stale'));
+    await open().set('k', 'new');
+    assert.is(await sums.getOrSet('k', () => 'unused'), 'new');
+    assert.is(await first, 'stale');
+  }));
+
+test('reads the right entries when gets overlap while their keys expire', () =>
+  withLab(1, async (lab) => {
+    const pages = cache(lab.node(1).store, 'c', BOUND);
+    await pages.set('b', 'stays');
+    for (let round = 0; round < 5; round++) {
+      await pages.set('a', 'ends', { ttlMs: 10 });
+      await sleep(20);
+      assert.equal(await Promise.all([pages.get('a'), pages.get('b')]), [undefined, 'stays']);
+    }
+  }));
+
 for (const isNewHandle of [false, true]) {
   test(`leaves no old value when a quota drops the set of ${isNewHandle ? 'a new' : 'a used'} handle`, () =>
     withLab(1, async (lab) => {
@@ -150,6 +182,38 @@ test('evicts the entries of Keyv and unstorage within one bound', () =>
     assert.is(await storage.getItem('k29'), -29);
     await shared.clear();
     await until(async () => (await store.count()) === 1, 'the bound alone');
+  }));
+
+for (const emptied of ['evicted', 'cleared']) {
+  test(`keeps a namespace of Keyv 6 from another's clear when its first entries were ${emptied}`, () =>
+    withLab(1, async (lab) => {
+      const { store } = lab.node(1);
+      const shared = cache(store, 'c', { maxKeys: 10 });
+      const [named, plain] = [new KvorumKeyv(shared).on(), new KvorumKeyv(shared).on()];
+      for (let i = 0; i < 30; i++) await named.set(`prices::${i}`, 'v');
+      if (emptied === 'cleared') await shared.clear();
+      await untilKeys(store, 'c', emptied === 'cleared' ? 0 : 10);
+      await named.set('prices::tea', '4');
+      await plain.set('user::1', 'Ada');
+      await plain.clear();
+      assert.equal(await plain.getMany(['prices::tea', 'user::1']), ['4', undefined]);
+      assert.is(await store.count(['cache', 'c', 'marks']), 1);
+    }));
+}
+
+test('marks a namespace of Keyv 6 later when a quota has dropped its first set', () =>
+  withLab(1, async (lab) => {
+    const { store } = lab.node(1);
+    const shared = cache(store, 'c', BOUND);
+    const named = new KvorumKeyv(shared).on();
+    await store.maintenance.setQuota(['cache'], { maxBytes: 1 });
+    await untilCounted(store);
+    await named.set('prices::tea', '3');
+    assert.is(await store.count(), 0);
+    await store.maintenance.setQuota(['cache'], { maxBytes: 1_000 });
+    await named.set('prices::tea', '4');
+    await new KvorumKeyv(shared).on().clear();
+    assert.is(await named.get('prices::tea'), '4');
   }));
 
 test('refuses a cache in the adapters whose data must stay', () =>
