@@ -3,11 +3,9 @@
  * A cache shows by its alarm, and from then on by its quota.
  */
 import type { QuotaState } from '../../kv/quotas.ts';
-import { BOUND_ALARM, cacheBefore, ENTRIES } from '../../wire/cache_keys.ts';
+import { BOUND_ALARM, ENTRIES } from '../../wire/cache_keys.ts';
+import { cacheOf } from '../calls/cache_admission.ts';
 import type { CacheEvictor, EvictorHost } from './cache_evictor.ts';
-
-const cacheOf = (key: Uint8Array, ending: string): string | undefined =>
-  key.at(-1) === 0 ? cacheBefore(Buffer.prototype.latin1Slice.call(key, 0, key.length), ending) : undefined;
 
 /** @param Given Passed by the simulator, whose time cannot wait for an import. */
 export function cacheDuty(host: EvictorHost, Given: typeof CacheEvictor | undefined) {

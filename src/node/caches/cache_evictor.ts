@@ -12,7 +12,7 @@ import { copyWithLength, type ScanPage } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { nextTurn } from '../../foundation/turns.ts';
 import type { CommandResult, Compare, PlainCommand } from '../../kv/model/command.ts';
-import { formatPrefix, MAX_QUOTAS, type QuotaState } from '../../kv/quotas.ts';
+import { formatPrefix, type QuotaState } from '../../kv/quotas.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';
 import { BOUND, BOUND_ALARM, boundOf, type CacheBound, ENTRIES } from '../../wire/cache_keys.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
@@ -81,7 +81,7 @@ export class CacheEvictor {
 
   /** Returns whether the cache needs another visit at once. */
   async #visit(cache: string, quota: QuotaState | undefined, isAlarmed: boolean): Promise<boolean> {
-    const { engine, stateMachine, logger, checkOpen } = this.#host;
+    const { engine, checkOpen } = this.#host;
     checkOpen();
     const [key, prefix] = [keyIn(cache, BOUND), keyIn(cache, ENTRIES)];
     const record = await readLatest(this.#host, (revision) => engine.get(key, revision, true));
@@ -89,15 +89,7 @@ export class CacheEvictor {
     const bound = boundOf(tryParseJson(value));
     // Handles write their bound again and again, so its revision would not do.
     const same: Compare = { target: 'value', result: '=', key, end: undefined, value, lease: 0n, number: 0 };
-    if (bound && !quota && stateMachine.quotas.list.length >= MAX_QUOTAS) {
-      // Nothing counts this cache, so only this keeps it from filling the disk.
-      logger.warn(`emptying a cache: the store has ${MAX_QUOTAS} quotas`, { cache: formatPrefix(prefix) });
-      const usage = { prefix, bytes: 0, keys: Number.MAX_SAFE_INTEGER };
-      const victims = new Victims(usage, stateMachine.revision);
-      let batch: Batch;
-      do batch = new Batch(usage, { maxBytes: 0, maxKeys: 1 });
-      while ((await this.#evict(victims, batch, same)) && !batch.wantsMore);
-    } else if (!quota || !isOperators(quota)) await this.#fitQuota(prefix, quota, bound);
+    if (!quota || !isOperators(quota)) await this.#fitQuota(prefix, quota, bound);
     if (isAlarmed) await this.#propose({ type: 'expire', keys: [keyIn(cache, BOUND_ALARM)] });
     if (!quota || !bound) return false;
     const victims = this.#victims.getOrInsertComputed(quota, () => new Victims(quota));

@@ -24,7 +24,6 @@ const OLD_SHARE = 1 / 4;
 const LISTED_BYTES = 128;
 
 export type Scan = (request: Pick<ScanRequest, 'start' | 'end' | 'limit' | 'maxBytes'>) => Promise<ScanPage>;
-type Usage = Pick<QuotaState, 'prefix' | 'bytes' | 'keys'>;
 
 /** The victims of one command, and what they leave of the cache. */
 export class Batch {
@@ -34,7 +33,7 @@ export class Batch {
   #keys: number;
   #keyBytes = 0;
 
-  constructor({ bytes, keys }: Usage, bound: CacheBound) {
+  constructor({ bytes, keys }: QuotaState, bound: CacheBound) {
     [this.#bytes, this.#keys, this.#bound] = [bytes, keys, bound];
   }
 
@@ -57,21 +56,20 @@ export class Batch {
 }
 
 export class Victims {
-  readonly #usage: Usage;
+  readonly #usage: QuotaState;
   readonly #range: ReturnType<typeof bytesBelow>;
   /** The sizes of entries, by the rest of their keys after the prefix, in the order of their writes. */
   readonly #written = new LinkedMap<string, number>();
   #hand: Uint8Array;
   /** The hand takes the entries that were written up to this revision. */
-  #oldUpTo: number;
+  #oldUpTo = 0;
   /** The revisions of some entries that have stayed in this round, and how many have. */
   #sample: number[] = [];
   #stayed = 0;
 
   /** @param usage The cache's quota, which is updated in place. */
-  constructor(usage: Usage, oldUpTo = 0) {
+  constructor(usage: QuotaState) {
     this.#usage = usage;
-    this.#oldUpTo = oldUpTo;
     this.#range = bytesBelow(usage.prefix);
     this.#hand = this.#range.start;
   }

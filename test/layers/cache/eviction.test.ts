@@ -5,6 +5,7 @@ import type { Store, Tuple } from '../../../src/client/types/store_types.ts';
 import { MAX_QUOTAS } from '../../../src/kv/quotas.ts';
 import { cache } from '../../../src/layers/cache.ts';
 import { ClusterLab, withLab } from '../../node/cluster_lab.ts';
+import { rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';
 import { useVirtualTime } from '../../support/virtual_time.ts';
 import { sleep, until } from '../../support/waiting.ts';
@@ -160,17 +161,42 @@ for (const afterMs of [0, 100, 200, 300, 500]) {
     }));
 }
 
-test('empties a cache when the store has no quota left to count it', () =>
+async function setQuotas(store: Store, count: number): Promise<void> {
+  const prefixes = Array.from({ length: count }, (_, i) => encodeTuple(['team', i]));
+  await Promise.all(prefixes.map((prefix) => store.maintenance.setQuota(prefix, { maxKeys: 1 })));
+}
+
+for (const nodes of [1, 3]) {
+  test(`refuses only a new cache when no quota is left on ${nodes} nodes`, () =>
+    withLab(nodes, async (lab) => {
+      const leader = await lab.leader();
+      const { store } = nodes === 1 ? leader : lab.follower(leader);
+      await fill(cache(store, 'old', { maxKeys: 5 }), 0, 1);
+      await untilCounted(store);
+      await setQuotas(store, MAX_QUOTAS - 1);
+      const pages = cache(store, 'c', { maxKeys: 5 });
+      for (const call of [() => pages.set('k', 1), () => pages.getOrSet('k', () => 1)])
+        assert.match((await rejects(call(), 'UNSUPPORTED')).message, 'a new cache needs a quota');
+      assert.is(await store.count(['cache', 'c']), 0);
+      await fill(cache(store, 'old', { maxKeys: 3 }), 0, 9);
+      await untilKeys(store, 'old', 3);
+      await store.maintenance.removeQuota(['team', 0]);
+      await fill(pages, 0, 9);
+      await untilKeys(store, 'c', 5);
+    }));
+}
+
+test('refuses one of two caches at its next bound when both were admitted to the last quota', () =>
   withLab(1, async (lab) => {
     const { store } = lab.node(1);
-    const prefixes = Array.from({ length: MAX_QUOTAS }, (_, i) => encodeTuple(['team', i]));
-    await Promise.all(prefixes.map((prefix) => store.maintenance.setQuota(prefix, { maxKeys: 1 })));
-    await sleep(5_000);
-    const pages = cache(store, 'c', { maxKeys: 5 });
-    await fill(pages, 0, 1_500);
+    await setQuotas(store, MAX_QUOTAS - 1);
+    const [a, b] = [cache(store, 'a', { maxKeys: 5 }), cache(store, 'b', { maxKeys: 5 })];
+    await Promise.all([fill(a, 0, 9), fill(b, 0, 9)]);
     await sleep(10_000);
-    await fill(pages, 0, 1);
-    await untilKeys(store, 'c', 0);
+    await rejects(b.set('k', 1), 'UNSUPPORTED');
+    await store.maintenance.removeQuota(['team', 0]);
+    await sleep(5_000);
+    for (const name of ['a', 'b']) await untilKeys(store, name, 5);
   }));
 
 test('compacts evicted values within the limit of history', async () => {
