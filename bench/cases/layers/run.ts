@@ -27,7 +27,8 @@ export const LAYER_SECTIONS = [...REDIS_SECTIONS, ...Object.keys(SECTIONS)];
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   await measureBesideRedis(emit, options);
-  if (options.rowWords.length > 0) return;
+  // The other sections have no rows to choose, so with `--row` they run only if they are named.
+  if (options.rowWords.length > 0 && options.sections.length === 0) return;
   for (const [name, measure] of Object.entries(SECTIONS))
     if (options.sections.length === 0 || options.sections.includes(name)) await measure(emit, options);
 }
