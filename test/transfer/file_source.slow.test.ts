@@ -27,6 +27,8 @@ const PEOPLE = [
 const SAVED: Readonly<Record<string, Content>> = {
   'no change': CLEAN,
   'a byte order mark': `\ufeff${CLEAN}`,
+  'two byte order marks': `\ufeff\ufeff${CLEAN}`,
+  'two byte order marks before a quote': `\ufeff\ufeff${CLEAN.replace('id', '"id"')}`,
   'UTF-16': utf16(`\ufeff${CLEAN}`),
   'big-endian UTF-16': utf16(`\ufeff${CLEAN}`).swap16(),
   'gzip around UTF-16': gzipSync(utf16(`\ufeff${CLEAN}`)),
@@ -39,6 +41,11 @@ const SAVED: Readonly<Record<string, Content>> = {
   'a sep= line': `sep=:\n${CLEAN.replaceAll(',', ':')}`,
   'quotes around all cells': '"id","full name"\n"007","Zoë €"\n"8","Bob ""B"" Jr."\n',
   'spaces after the commas': CLEAN.replaceAll(',', ', '),
+  'spaces before the commas': 'id ,full name ,city\n007 ,Zoë € ,Oslo\n8 ,Bob "B" Jr. ,Köln\n',
+  'spaces between quotes and commas': '"id" ,"full name" ,city\n"007" ,"Zoë €" ,\n"8" ,"Bob ""B"" Jr." ,\n',
+  'aligned columns': 'id ,full name      ,city\n007,Zoë €          ,Oslo\n8  ,"Bob ""B"" Jr.",Köln\n',
+  'aligned columns, each as wide as its name':
+    '"full   name","id",city\nZoë €        ,007 ,Oslo\nBob "B" Jr.  ,8   ,Köln\n',
   'a title': `Staff, by "id\n\nid,,\n${CLEAN}`,
   'empty rows': CLEAN.replaceAll('\n', '\n\n,,\n \n'),
   'empty columns': CLEAN.replaceAll('\n', ',,\n').replace(/^(?=.)/gm, ','),
@@ -66,6 +73,15 @@ test('counts the lines that it leaves out when a table has a title and a repeate
     ['1', '{"id":"1","a":"x"}'],
   ]);
   assert.equal(source.leftOut(), { 'lines above the header': 1, 'repeated headers': 1 });
+});
+
+test('keeps the spaces before commas when the columns are not aligned, or the spaces are in quotes', async () => {
+  const KEPT = {
+    'key,value\na  ,x \nb,y\n': ['a  ', 'x '],
+    'key ,value\na, x \n': ['a', ' x '],
+    'key  ,value\n"a " ," x"\n': ['a ', ' x'],
+  };
+  for (const [file, first] of Object.entries(KEPT)) assert.equal((await pairsOf(sourceOf(file)))[0], first);
 });
 
 test('warns when a cell spans lines, as it does between two stray quotes', async () => {

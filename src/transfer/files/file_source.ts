@@ -34,6 +34,8 @@ export function fileSource(
   function* parse(text: string, isLast: boolean): Iterable<TransferRecord[]> {
     head += text;
     if (parser === undefined && head.length < HEAD_LENGTH && !isLast) return;
+    // The decoder removes one byte order mark. A program that adds one to a file that has one leaves two.
+    if (parser === undefined) head = head.replace(/^\ufeff+/, '');
     parser ??= parserFor(name, head, options);
     const records: TransferRecord[] = [];
     try {

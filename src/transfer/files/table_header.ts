@@ -13,6 +13,7 @@ const DELIMITERS = [',', ';', '\t', '|'];
 /** The name of a first column that has none, as pandas and R write it. */
 export const NAMELESS = '#1';
 const MAX_TITLE_LINES = 50;
+const ALIGNED_ROWS = 20;
 
 export interface Header {
   readonly cells: readonly string[];
@@ -61,6 +62,22 @@ export function findHeader(head: string, keyColumn: string | undefined, delimite
   throw invalidArgument(
     `no header with the column ${quoted(keyColumn ?? 'key')} in the first ${MAX_TITLE_LINES} lines (found ${listed(widest)}): ${remedy}`,
   );
+}
+
+/**
+ * Whether the spaces around the cells are padding. Those after the delimiters are, if the header has them all.
+ * Editors align columns with spaces before the delimiters, which the header lacks where a name is the widest
+ * cell. So two of three signs suffice: such spaces in the header, in the rows, and delimiters in line.
+ */
+export function isPadded(head: string, { cells, delimiter, title }: Header): boolean {
+  const named = cells.filter((cell) => !isBlank(cell)).slice(1);
+  if (named.length > 0 && named.every((cell) => cell.startsWith(' '))) return true;
+  const [header = '', ...lines] = head.slice(title.length).split(/\r\n?|\n/);
+  const rows = lines.filter((line) => !isBlank(line));
+  const hasSpace = (line: string): boolean => line.includes(` ${delimiter}`);
+  const offsets = header.split('').flatMap((char, at) => (char === delimiter ? [at] : []));
+  const isAligned = rows.slice(0, ALIGNED_ROWS).every((row) => offsets.every((at) => row[at] === delimiter));
+  return [hasSpace(header), rows.some(hasSpace), isAligned].filter(Boolean).length >= 2;
 }
 
 /**
