@@ -15,7 +15,7 @@ export class CacheFilter {
   /** REQUIRES: the keys come in ascending order, in which a bound precedes its entries. */
   isOfCache({ key, value }: Pick<KeyEntry, 'key' | 'value'>): boolean {
     const caches = this.#caches;
-    if (caches.length === 0 && key.at(-1) !== 0) return false;
+    if (caches.length === 0 && key[key.length - 1] !== 0) return false;
     const name = nameOf(key);
     while (caches.length > 0 && !name.startsWith(caches.at(-1)!)) caches.pop();
     const cache = cacheBefore(name, BOUND);
