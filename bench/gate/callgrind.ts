@@ -72,6 +72,7 @@ export async function countGroup(
   const program = [group === CACHE.group ? FULL_CACHE : WORKLOAD, library, directory];
   const run = promisify(execFile);
   if (group === 'embedded') await run(process.execPath, [...program, 'prepare']);
+  if (group === 'transfer') await run(process.execPath, [...program, 'prepareTransfer']);
   const args = [...CALLGRIND, `--callgrind-out-file=${dump}`, process.execPath, ...NODE_FLAGS];
   const child = spawn('valgrind', [...args, ...program, group]);
   track(child);

@@ -4,6 +4,7 @@
  *
  * - Each count is the lowest of nine windows of equal work, after a warm-up. The others include code that V8
  *   has deoptimized.
+ *   A snapshot and an export have three, which are far longer.
  * - V8 optimizes early and skips its middle tier, so that the windows run the code of a long-lived process.
  * - The three nodes and their client share one process, and are counted together.
  * - The gate fails if it does not find a planted loss: an embedded put with a tenth more work.

@@ -1,6 +1,6 @@
 /** What the counted programs and the process that runs them agree on. */
 
-export const GROUPS = ['embedded', 'layers', 'cluster'] as const;
+export const GROUPS = ['embedded', 'layers', 'transfer', 'cluster'] as const;
 export type Group = (typeof GROUPS)[number];
 
 /** `writes`, `reads` and `syncs` are system calls. A message between processes or threads is one write. */

@@ -41,13 +41,14 @@ async function run({ step, steps, stepMs, finish }: Case): Promise<void> {
   await finish?.();
 }
 
-export async function count(directory: string, cases: readonly Case[]): Promise<void> {
+/** @param share Of the usual passes, for cases in which one step is a long loop. */
+export async function count(directory: string, cases: readonly Case[], share = 1): Promise<void> {
   setPace('working');
-  for (let pass = 0; pass < WARM_UP_PASSES; pass++) for (const one of cases) await run(one);
+  for (let pass = 0; pass < WARM_UP_PASSES * share; pass++) for (const one of cases) await run(one);
   console.log('warm');
   // Valgrind hears the command to begin counting only while the program runs.
   while (!existsSync(join(directory, COUNTING_FILE)));
-  for (let pass = 0; pass < WINDOWS; pass++) for (const one of cases) await countWindow(one);
+  for (let pass = 0; pass < WINDOWS * share; pass++) for (const one of cases) await countWindow(one);
 }
 
 async function countWindow(one: Case): Promise<void> {

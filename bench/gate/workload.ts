@@ -3,6 +3,7 @@
  * that it can load other versions.
  */
 import { randomBytes } from 'node:crypto';
+import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type * as Kvorum from 'kvorum';
@@ -21,6 +22,7 @@ const VALUE = new Uint8Array(100).map((_, at) => (at * at) >>> 3);
 /** A value of this size lies in a value table, apart from its key. */
 const LARGE_VALUE = randomBytes(1024);
 const UNCACHED_GETS = 200;
+const MOVED_KEYS = 10_000;
 
 const [library = '', directory = '', group = ''] = process.argv.slice(2);
 installSteppedTime();
@@ -118,6 +120,54 @@ async function countLayers(): Promise<void> {
   ]);
 }
 
+/** Fills a store for each case with rows like those of a table. Not counted. */
+async function prepareTransfer(): Promise<void> {
+  const rows = keysOf(MOVED_KEYS).map((key) => ({
+    ...putOf(key),
+    value: JSON.stringify({ id: key, name: key.repeat(3), note: key.repeat(7) }),
+  }));
+  for (const name of ['snapshot', 'export']) {
+    await using store = await openStore(name);
+    await store.batch(rows);
+    await flush(store);
+  }
+}
+
+/** Runs a command in this process, and drops its output, which the gate would take for a window. */
+async function runCommand(n: number, ...words: string[]): Promise<void> {
+  const { write } = process.stdout;
+  process.argv = [process.execPath, 'kvorum', ...words];
+  process.stdout.write = () => true;
+  await load(`cli/main.js?run=${n}`).finally(() => Object.assign(process.stdout, { write }));
+  check(!process.exitCode);
+}
+
+/** An operation is one key. Only the command exports, so that case includes opening and closing the store. */
+async function countTransfer(): Promise<void> {
+  const store = await openStore('snapshot');
+  const snapshot: Step = async (n) => {
+    // Otherwise the last snapshot would still be valid.
+    await store.put('changed', `${n}`);
+    let bytes = 0;
+    for await (const chunk of (await store.snapshot()).chunks) bytes += chunk.length;
+    check(bytes > MOVED_KEYS * VALUE.length);
+  };
+  const exportAll: Step = async (n) => {
+    const file = join(directory, 'export.jsonl');
+    await runCommand(n, 'export', file, '--data', join(directory, 'export'));
+    check(statSync(file).size > MOVED_KEYS * VALUE.length);
+  };
+  const whole = { steps: 1, operations: MOVED_KEYS, stepMs: 20 };
+  await count(
+    directory,
+    [
+      { name: 'key of a snapshot', step: snapshot, ...whole },
+      { name: 'key of an export', step: exportAll, ...whole },
+    ],
+    1 / 4,
+  );
+}
+
 /** The three nodes and the client share this process, and talk over TCP. */
 async function countCluster(): Promise<void> {
   const addresses = (await freePorts(6)).map((port) => `127.0.0.1:${port}`);
@@ -160,7 +210,14 @@ async function countCluster(): Promise<void> {
   ]);
 }
 
-const main = { prepare, embedded: countEmbedded, layers: countLayers, cluster: countCluster }[group];
+const main = {
+  prepare,
+  prepareTransfer,
+  embedded: countEmbedded,
+  layers: countLayers,
+  transfer: countTransfer,
+  cluster: countCluster,
+}[group];
 if (main === undefined) throw new Error(`no group ${group}`);
 await main();
 process.exit();
