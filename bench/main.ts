@@ -38,6 +38,7 @@ import { BARS, evaluateBar, standings } from './harness/bars.ts';
 import { compareWith } from './harness/compare.ts';
 import { cleanUpAtExit, makeDirectory, removeDirectory } from './harness/processes.ts';
 import type { BenchOptions, BenchResult, BenchRun } from './harness/result.ts';
+import { EARLIER_RELEASE } from './harness/versions.ts';
 import { SERVER_WARM_UP_SECONDS, WARM_UP_VARIABLE } from './harness/warm_up.ts';
 import { TREE_VARIABLE } from './peers/engines/kvorum.ts';
 
@@ -96,7 +97,7 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --chart                  engine, steady: draw the results into build/bench_GROUP.svg
   --progress               engine, breadth, layers: print every step on standard error
   --hold N                 steady: seconds for which a load is held, five times that in overwrite-large (60)
-  --system NAME            steady, aged, layers: single systems (may be repeated): ${SYSTEMS.join(', ')}; breadth: kvorum leaves out the peers
+  --system NAME            steady, aged, layers: single systems (may be repeated): ${SYSTEMS.join(', ')}; breadth: kvorum leaves out the peers, and ${EARLIER_RELEASE} adds that release
   --loaded-keys N          steady: keys of overwrite-large (2000000); aged: keys (1500000)
   --checkout DIR           steady, aged, breadth, embedded, layers beside Redis: measure the build of another checkout as kvorum
   --rate N                 steady: calls a second of fixed-rate (2000)

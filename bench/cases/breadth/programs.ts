@@ -1,9 +1,18 @@
 /** The rows that time whole processes: commands, short programs, and the tools for files. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, openSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  closeSync,
+  createReadStream,
+  openSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
+import { lineEndsIn } from '../../../src/transfer/files/text_input.ts';
 import { findBinary } from '../../../test/support/binaries.ts';
 import { residentMb, track } from '../../harness/processes.ts';
 import { PAGE } from './key_rows.ts';
@@ -27,12 +36,13 @@ const SAMPLE_MS = 5;
 type Run = (...args: string[]) => Promise<string>;
 
 /** Returns a function that runs the program, and resolves to its output. */
-function runner(program: string, first: readonly string[], inputFile?: string): Run {
+function runner(program: string, first: readonly string[], inputFile?: string, home?: string): Run {
   const path = program === 'node' ? process.execPath : findBinary(program)!;
   return async (...args) => {
     const input = inputFile === undefined ? 'ignore' : openSync(inputFile, 'r');
-    // An empty environment: NODE_OPTIONS or NODE_EXTRA_CA_CERTS would add their own start-up time.
-    const child = track(spawn(path, [...first, ...args], { env: {}, stdio: [input, 'pipe', 'pipe'] }));
+    // NODE_OPTIONS or NODE_EXTRA_CA_CERTS would add their own start-up time. A home holds the compile cache.
+    const env = { HOME: home };
+    const child = track(spawn(path, [...first, ...args], { env, stdio: [input, 'pipe', 'pipe'] }));
     if (input !== 'ignore') closeSync(input);
     programs.peakMb ??= 0;
     const sampling = setInterval(() => {
@@ -48,7 +58,7 @@ function runner(program: string, first: readonly string[], inputFile?: string): 
 const script = runner('node', ['--input-type=module', '--eval']);
 const endpointOf = ({ ports }: Place): string => `${HOST}:${ports[0]}`;
 const kvorumOf = (place: Place, ...first: string[]): Run =>
-  runner('node', [join(place.bundles, 'cli', 'main.js'), ...first]);
+  runner('node', [join(place.bundles, 'cli', 'main.js'), ...first], undefined, place.directory);
 const redisCliOf = ({ ports }: Place, inputFile?: string): Run =>
   runner('redis-cli', ['-h', HOST, '-p', `${ports[0]}`], inputFile);
 const printing = (expected: string, run: () => Promise<string>): Work => ({
@@ -103,7 +113,11 @@ export const PROGRAM_ROWS = {
   floor: () => ({ import: printsDone(''), get: printsDone('') }),
 } satisfies Record<string, (place: Place) => Rows>;
 
-const sizesOf = (place: Place): number[] => [5_000, 500_000].map((count) => scaled(place, count));
+/** The small size takes little more than Node's start, so no peer gets it, and it has no ratio. */
+const sizesOf = (place: Place, isPeer: boolean): number[] =>
+  (isPeer ? [500_000] : [5_000, 500_000]).map((count) => scaled(place, count));
+/** The lines of one write, because a large file exceeds the longest string. */
+const WRITTEN_LINES = 100_000;
 const TEXT = randomText(1 << 20);
 /** The ids are distinct, and in no order. */
 const recordOf = (n: number) => ({
@@ -113,15 +127,24 @@ const recordOf = (n: number) => ({
 
 function writeRecords({ directory }: Place, count: number, format: 'csv' | 'jsonl' | 'redis'): string {
   const bulk = (word: string): string => `$${word.length}\r\n${word}\r\n`;
-  const lines = times(count, recordOf).map(({ key, value }) => {
+  const lineOf = (n: number): string => {
+    const { key, value } = recordOf(n);
     if (format === 'redis') return `*3\r\n${['SET', key, value].map(bulk).join('')}`;
     return format === 'csv'
       ? `${key},${value.slice(0, 40)},${value.slice(40)}\n`
       : `${JSON.stringify({ key, value })}\n`;
-  });
+  };
   const file = join(directory, `${count}.${format}`);
-  writeFileSync(file, (format === 'csv' ? 'id,name,note\n' : '') + lines.join(''));
+  writeFileSync(file, format === 'csv' ? 'id,name,note\n' : '');
+  for (let from = 0; from < count; from += WRITTEN_LINES)
+    appendFileSync(file, times(Math.min(WRITTEN_LINES, count - from), (n) => lineOf(from + n)).join(''));
   return file;
+}
+
+async function linesIn(file: string): Promise<number> {
+  let lines = 0;
+  for await (const piece of createReadStream(file, 'latin1')) lines += lineEndsIn(piece);
+  return lines;
 }
 
 /** Each tool reads a file or a store, and creates another. */
@@ -132,7 +155,7 @@ type Tools = Record<
   count(store: string): Promise<string>;
 };
 
-function toolRows(place: Place, tools: Tools): Rows {
+function toolRows(place: Place, isPeer: boolean, tools: Tools): Rows {
   type Step = Exclude<keyof Tools, 'count'>;
   /** Each step reads the output of the one in `after`. */
   const steps: Record<Step, { after?: Step; isCopy?: true }> = {
@@ -144,7 +167,7 @@ function toolRows(place: Place, tools: Tools): Rows {
     'restore of a backup': { after: 'backup' },
   };
   const rows: Rows = {};
-  for (const count of sizesOf(place)) {
+  for (const count of sizesOf(place, isPeer)) {
     const outputOf = (step: Step): string => join(place.directory, `${step.replaceAll(' ', '-')}-${count}`);
     const inputOf = async (step: Step): Promise<string> => {
       const { after } = steps[step];
@@ -157,7 +180,7 @@ function toolRows(place: Place, tools: Tools): Rows {
       rows[`${step} of ${count} rows`] = async () => {
         const [from, to] = [await inputOf(step), outputOf(step)];
         const check = async (): Promise<void> => {
-          if (step === 'export') must(readFileSync(to, 'latin1').trimEnd().split('\n').length >= count);
+          if (step === 'export') must((await linesIn(to)) >= count);
           // The row of the restore verifies a copy's content.
           else must(steps[step].isCopy ? statSync(to).size > 0 : Number(await tools.count(to)) === count);
         };
@@ -173,7 +196,7 @@ function toolRows(place: Place, tools: Tools): Rows {
 
 export function kvorumToolRows(place: Place): Rows {
   const run = kvorumOf(place);
-  return toolRows(place, {
+  return toolRows(place, false, {
     import: (from, to) => run('import', from, '--key-column', 'id', '--data', to),
     export: (from, to) => run('export', to, '--data', from),
     snapshot: (from, to) => run('snapshot', 'save', to, '--data', from),
@@ -191,7 +214,7 @@ export function kvorumToolRows(place: Place): Rows {
 export function sqliteToolRows(place: Place): Rows {
   const run = runner('sqlite3', ['-bail']);
   const restore = (from: string, to: string) => run(to, `.restore '${from}'`);
-  return toolRows(place, {
+  return toolRows(place, true, {
     import: (from, to) =>
       run(
         to,
@@ -209,7 +232,7 @@ export function sqliteToolRows(place: Place): Rows {
 
 /** Imports into a running server. The quarter shows whether the command's memory grows with the file. */
 export function loadRows(place: Place, by: 'command' | 'redis-cli' | 'batch'): Rows {
-  const [small = 0, large = 0] = sizesOf(place);
+  const [small = 0, large = 0] = sizesOf(place, false);
   const rows: Rows = {};
   for (const [count, format] of [
     [small, 'jsonl'],
@@ -218,6 +241,7 @@ export function loadRows(place: Place, by: 'command' | 'redis-cli' | 'batch'): R
     [large, 'csv'],
   ] as const) {
     if (by === 'batch' && (count !== large || format !== 'jsonl')) continue;
+    if (by === 'redis-cli' && count === small) continue;
     rows[`import of ${count} rows of ${format} into a server`] = async () => {
       if (by === 'redis-cli') {
         const pipe = redisCliOf(place, writeRecords(place, count, 'redis'));

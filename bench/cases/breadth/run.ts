@@ -8,6 +8,7 @@
  * - Every store syncs its writes, except NATS KV.
  * - SQLite is the `sqlite3` program, so each call of a collection's peer includes a round trip through a
  *   pipe.
+ * - `--system 0.9.0` adds the last release to every row.
  * - `--scale` multiplies the sizes, up to the product's limits, for sizes that nobody has tuned to.
  */
 import { once } from 'node:events';
@@ -17,7 +18,7 @@ import { fileURLToPath } from 'node:url';
 import { findBinary } from '../../../test/support/binaries.ts';
 import { forkChild, rejectOnExit, removeDirectory, stopChild } from '../../harness/processes.ts';
 import type { BenchOptions, BenchResult, Emit } from '../../harness/result.ts';
-import { programOf } from '../../harness/versions.ts';
+import { EARLIER_RELEASE, programOf } from '../../harness/versions.ts';
 import { serverWarmUpSeconds } from '../../harness/warm_up.ts';
 import type { Steps } from './child.ts';
 import { SERVERS, type Server } from './servers.ts';
@@ -69,18 +70,20 @@ async function measureRow(title: string, sides: readonly Running[], { rounds, se
 async function* measureSuite(suite: Suite, certs: string, given: BenchOptions) {
   const options = { ...given, directory: mkdtempSync(join(given.directory, 'suite-')) };
   const { directory, scale, systems, rowWords } = options;
-  const program = await programOf('kvorum', options.checkout);
   const cleanUps: (() => unknown)[] = [() => removeDirectory(directory)];
   const servers = new Map<string, Server | undefined>();
-  const open = async (index: number): Promise<Running | undefined> => {
-    const { peer, server, needs, isBaseline = false } = suite.sides[index]!;
+  const open = async (index: number, version = 'kvorum'): Promise<Running | undefined> => {
+    const earlier = version === EARLIER_RELEASE && { peer: version, isBaseline: true };
+    const { peer, server, needs, isBaseline = false } = { ...suite.sides[index]!, ...earlier };
     if (needs !== undefined && findBinary(needs) === undefined)
       return void options.log(`skipped: no ${needs}`);
-    if (server !== undefined && !servers.has(server)) {
+    const program = await programOf(version, options.checkout);
+    const serverName = `${version} ${server}`;
+    if (server !== undefined && !servers.has(serverName)) {
       const started = await SERVERS[server]({ options, command: program.main, certs, cleanUps });
-      servers.set(server, started);
+      servers.set(serverName, started);
     }
-    const addresses = server === undefined ? { ports: [], pids: [] } : servers.get(server);
+    const addresses = server === undefined ? { ports: [], pids: [] } : servers.get(serverName);
     if (addresses === undefined) return undefined;
     const ask = startSide(cleanUps);
     const own = mkdtempSync(join(directory, 'side-'));
@@ -102,7 +105,8 @@ async function* measureSuite(suite: Suite, certs: string, given: BenchOptions) {
     );
     if (ours === undefined || !titles?.length) return;
     const others: (Running | undefined)[] = [];
-    for (let i = 1; systems.join() !== 'kvorum' && i < suite.sides.length; i++) others.push(await open(i));
+    for (let i = 1; !systems.includes('kvorum') && i < suite.sides.length; i++) others.push(await open(i));
+    if (systems.includes(EARLIER_RELEASE)) others.push(await open(0, EARLIER_RELEASE));
     for (const title of titles) {
       const able = others.flatMap((side) => (side?.titles.includes(title) ? side : []));
       const peer = able.filter(({ isBaseline }) => !isBaseline).slice(0, 1);
@@ -152,16 +156,36 @@ export function weakestFirst(pairs: readonly Pair[]): string[] {
       ];
     });
   const figures = ['calls/s', 'processor us', 'MiB'];
-  const table = [['ratio', 'row', ...figures, 'beside', ...figures], ...rows];
+  return aligned([['ratio', 'row', ...figures, 'beside', ...figures], ...rows], [1, 5]);
+}
+
+/** Returns the lines of a table with the time of one call by each side. In each row, Kvorum comes first. */
+export function timesOfCalls(rows: readonly (readonly BenchResult[])[]): string[] {
+  const ms = (value = Number.NaN): string => value.toFixed(value < 10 ? 2 : 0);
+  const lines = rows.flatMap(([ours, ...others]) =>
+    [ours!, ...others].map((side) => [
+      side.case,
+      side.peer,
+      ms(1_000 / side.opsPerSecond!),
+      ms(side.cpuMs),
+      [side.rssMb, side.clientRssMb].map(figure).join('+'),
+      side === ours ? '' : (ours!.opsPerSecond! / side.opsPerSecond!).toFixed(2),
+    ]),
+  );
+  return aligned([['row', 'side', 'wall ms', 'processor ms', 'MiB', 'ratio'], ...lines], [0, 1]);
+}
+
+function aligned(table: readonly (readonly string[])[], textColumns: readonly number[]): string[] {
   const widths = table[0]!.map((_, at) => Math.max(...table.map((row) => row[at]!.length)));
   return table.map((row) =>
-    row.map((cell, at) => cell[at % 4 === 1 ? 'padEnd' : 'padStart'](widths[at]!)).join('  '),
+    row.map((cell, at) => cell[textColumns.includes(at) ? 'padEnd' : 'padStart'](widths[at]!)).join('  '),
   );
 }
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
   const { sections, log } = options;
   const pairs: Pair[] = [];
+  const timed: BenchResult[][] = [];
   const failures: string[] = [];
   try {
     for (const suite of SUITES.filter(({ section }) => sections.length === 0 || sections.includes(section)))
@@ -171,11 +195,13 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
         else {
           for (const result of row.results) emit(result);
           pairs.push([row.results[0]!, row.hasPeer ? row.results[1] : undefined]);
+          if (suite.section === 'files' || options.systems.includes(EARLIER_RELEASE)) timed.push(row.results);
         }
       }
   } finally {
     log('\nAbove 1, Kvorum is faster. The processor time of a call and the memory are servers+client.');
     for (const line of weakestFirst(pairs)) log(line);
+    if (timed.length > 0) log(`\n${timesOfCalls(timed).join('\n')}`);
   }
   if (failures.length > 0) throw new Error(`rows have failed:\n${failures.join('\n')}`);
   if (pairs.length === 0) throw new Error('no row is selected; check --only and --row');

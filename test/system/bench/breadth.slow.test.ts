@@ -1,7 +1,7 @@
 /** Runs every row of the breadth benchmark on tiny inputs. A row fails if an answer is wrong. */
 // needs: etcd, etcdctl, nats-server, redis-server, sqlite3
 import * as assert from 'uvu/assert';
-import { BREADTH_SECTIONS, run, weakestFirst } from '../../../bench/cases/breadth/run.ts';
+import { BREADTH_SECTIONS, run, timesOfCalls, weakestFirst } from '../../../bench/cases/breadth/run.ts';
 import { BARS } from '../../../bench/harness/bars.ts';
 import type { BenchOptions, BenchResult } from '../../../bench/harness/result.ts';
 import { requireBinaries } from '../../support/binaries.ts';
@@ -66,6 +66,22 @@ test('lists the weakest ratio first, and rows without a peer last', () => {
   assert.equal(
     lines.slice(1).map((line) => line.trim().split(/ +/, 2).join(' ')),
     ['0.25 behind', '2.00 ahead', '- alone'],
+  );
+});
+
+test("gives each side's wall time, processor time and memory, and Kvorum's ratio to the others", () => {
+  const of = (peer: string, opsPerSecond: number) => ({
+    peer,
+    case: 'export',
+    opsPerSecond,
+    cpuMs: 70,
+    clientRssMb: 90,
+  });
+  assert.equal(
+    timesOfCalls([[of('kvorum', 10), of('0.9.0', 4)]])
+      .slice(1)
+      .map((line) => line.trim().replace(/ +/g, ' ')),
+    ['export kvorum 100 70 -+90', 'export 0.9.0 250 70 -+90 2.50'],
   );
 });
 
