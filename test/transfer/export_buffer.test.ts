@@ -2,7 +2,6 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { tryDecodeUtf8 } from '../../src/foundation/byte_views.ts';
-import { escapeJson } from '../../src/foundation/observability/text_lines.ts';
 import { ExportBuffer } from '../../src/transfer/files/export_buffer.ts';
 import { test } from '../support/suite.ts';
 
@@ -12,12 +11,12 @@ function checkEach(values: readonly Uint8Array[]): void {
   for (const bytes of values) {
     const text = tryDecodeUtf8(bytes);
     assert.is(out.jsonString(',', bytes), text !== undefined);
-    if (text !== undefined) expected += `,${escapeJson(JSON.stringify(text))}`;
+    if (text !== undefined) expected += `,${JSON.stringify(text)}`;
   }
   assert.ok(out.take().equals(Buffer.from(expected)));
 }
 
-test('escapes every character as JSON.stringify and escapeJson do', () => {
+test('escapes every character as JSON.stringify does', () => {
   const chars = Array.from({ length: 0x10100 }, (_, code) => String.fromCodePoint(code));
   checkEach([Buffer.from(chars.join(''))]);
 });

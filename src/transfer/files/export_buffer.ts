@@ -1,70 +1,33 @@
 /**
  * Collects the bytes of an export. Keys and values become JSON without becoming strings, because decoding,
  * escaping and encoding them again costs more than reading them from the store.
- *
- * Invariant: `jsonString` writes what `escapeJson(JSON.stringify(text))` returns.
  */
 import { isUtf8 } from 'node:buffer';
 import { viewOf } from '../../foundation/byte_views.ts';
-import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { CHUNK_BYTES } from './text_input.ts';
 
-const QUOTE = 0x22;
-const BACKSLASH = 0x5c;
-/** A control character becomes `\u00XX`. */
-const MAX_BYTES_PER_BYTE = 6;
-/** A piece ends with the record that exceeds `CHUNK_BYTES`. */
-const FIRST_BYTES = CHUNK_BYTES + 32 * 1024;
+const [QUOTE, BACKSLASH] = [0x22, 0x5c];
+const CONTROLS = Array.from({ length: 0x20 }, (_, code) => JSON.stringify(String.fromCharCode(code)));
 
-/** By code point, once it has occurred: its escape, or null if it has none. */
-const escapes = new Array<string | null | undefined>(0x10000);
-
-function escapeOf(code: number): string | null {
-  const known = escapes[code];
-  if (known !== undefined) return known;
-  const escaped = escapeJson(JSON.stringify(String.fromCharCode(code))).slice(1, -1);
-  escapes[code] = escaped.length > 1 ? escaped : null;
-  return escapes[code];
-}
-
-/** Whether four bytes are printable ASCII without a quote or a backslash. Each term flags bytes by their top bit. */
-function needsNoEscape(word: number): boolean {
-  const controls = word - 0x20202020;
-  const quotes = (word ^ 0x22222222) - 0x01010101;
-  const backslashes = (word ^ 0x5c5c5c5c) - 0x01010101;
-  const beyondTilde = (word + 0x01010101) | word;
-  return ((controls | quotes | backslashes | beyondTilde) & 0x80808080) === 0;
-}
-
-/** REQUIRES: a character of one to three bytes begins at `at`. */
-function codeAt(bytes: Uint8Array, at: number): number {
-  const first = bytes[at]!;
-  if (first < 0x80) return first;
-  const second = bytes[at + 1]! & 0x3f;
-  return first < 0xe0
-    ? ((first & 0x1f) << 6) | second
-    : ((first & 0xf) << 12) | (second << 6) | (bytes[at + 2]! & 0x3f);
-}
-
-function copyAscii(text: string, out: Uint8Array, start: number): number {
-  for (let i = 0; i < text.length; i++) out[start + i] = text.charCodeAt(i);
-  return start + text.length;
-}
+/** Whether four bytes are ASCII that needs no escape. Each term flags a byte by its top bit. */
+const isCopied = (word: number): boolean =>
+  ((word | (word - 0x20202020) | ((word ^ 0x22222222) - 0x01010101) | ((word ^ 0x5c5c5c5c) - 0x01010101)) &
+    0x80808080) ===
+  0;
 
 export class ExportBuffer {
   size = 0;
-  #bytes = Buffer.allocUnsafeSlow(FIRST_BYTES);
+  #bytes = Buffer.alloc(0);
   #words = viewOf(this.#bytes);
-  /** Of the last key or value. Those of a page share their memory. */
-  #source: DataView = new DataView(new ArrayBuffer(0));
+  /** The memory of the last key or value, which the records of a page share. */
+  #source = this.#words;
 
   #reserve(count: number): Buffer {
-    if (this.size + count > this.#bytes.length) {
-      const larger = Buffer.allocUnsafeSlow(this.size + count + CHUNK_BYTES);
-      this.#bytes.copy(larger, 0, 0, this.size);
-      [this.#bytes, this.#words] = [larger, viewOf(larger)];
-    }
-    return this.#bytes;
+    if (this.size + count <= this.#bytes.length) return this.#bytes;
+    const larger = Buffer.allocUnsafeSlow(this.size + count + 2 * CHUNK_BYTES);
+    this.#bytes.copy(larger, 0, 0, this.size);
+    [this.#bytes, this.#words] = [larger, viewOf(larger)];
+    return larger;
   }
 
   text(text: string): void {
@@ -73,49 +36,41 @@ export class ExportBuffer {
 
   /** Faster than `text` for a few characters. */
   ascii(text: string): void {
-    this.size = copyAscii(text, this.#reserve(text.length), this.size);
+    const out = this.#reserve(text.length);
+    for (let i = 0; i < text.length; i++) out[this.size++] = text.charCodeAt(i);
   }
 
-  /** Writes `label` and the bytes in quotes. Returns false, and writes nothing, unless they are UTF-8. */
+  /** Writes `label`, and the text as `JSON.stringify` does. Writes nothing unless the bytes are UTF-8. */
   jsonString(label: string, bytes: Uint8Array): boolean {
     const { length, buffer, byteOffset } = bytes;
     if (this.#source.buffer !== buffer) this.#source = new DataView(buffer);
-    const out = this.#reserve(label.length + MAX_BYTES_PER_BYTE * length + 2);
-    let at = copyAscii(label, out, this.size);
-    const [source, words] = [this.#source, this.#words];
-    let bits = 0;
+    // A control character may take six bytes.
+    const out = this.#reserve(label.length + 6 * length + 2);
+    const [source, words, start] = [this.#source, this.#words, this.size];
+    this.ascii(label);
+    let [at, bits] = [this.size, 0];
     out[at++] = QUOTE;
     for (let i = 0; i < length; i++) {
       for (; i + 4 < length; i += 4, at += 4) {
         const word = source.getInt32(byteOffset + i, true);
-        if (!needsNoEscape(word)) break;
+        if (!isCopied(word)) break;
         words.setInt32(at, word, true);
       }
       const byte = bytes[i]!;
-      if (byte >= 0x20 && byte < 0x7f) {
-        if (byte === QUOTE || byte === BACKSLASH) out[at++] = BACKSLASH;
-        out[at++] = byte;
-        continue;
-      }
       bits |= byte;
-      const escaped = byte >= 0xf0 || (byte & 0xc0) === 0x80 ? null : escapeOf(codeAt(bytes, i));
-      if (escaped === null) out[at++] = byte;
-      else {
-        at = copyAscii(escaped, out, at);
-        i += byte < 0x80 ? 0 : byte < 0xe0 ? 1 : 2;
-      }
+      if (byte === QUOTE || byte === BACKSLASH) out[at++] = BACKSLASH;
+      if (byte >= 0x20) out[at++] = byte;
+      else for (let n = 1; n < CONTROLS[byte]!.length - 1; n++) out[at++] = CONTROLS[byte]!.charCodeAt(n);
     }
-    if (bits >= 0x80 && !isUtf8(bytes)) return false;
     out[at++] = QUOTE;
-    this.size = at;
-    return true;
+    this.size = bits < 0x80 || isUtf8(bytes) ? at : start;
+    return this.size > start;
   }
 
   /** Returns what was written since the last call. The caller owns it. */
   take(): Buffer {
     const piece = this.#bytes.subarray(0, this.size);
-    [this.#bytes, this.size] = [Buffer.allocUnsafeSlow(FIRST_BYTES), 0];
-    this.#words = viewOf(this.#bytes);
+    [this.#bytes, this.size] = [Buffer.alloc(0), 0];
     return piece;
   }
 }

@@ -65,7 +65,7 @@ export function findHeader(head: string, keyColumn: string | undefined, delimite
 }
 
 /**
- * Whether the spaces around the cells are padding. Those after the delimiters are, if the header has them all.
+ * Whether the spaces around the cells are padding. Those after delimiters are, if the header has them all.
  * Editors align columns with spaces before the delimiters, which the header lacks where a name is the widest
  * cell. So two of three signs suffice: such spaces in the header, in the rows, and delimiters in line.
  */
