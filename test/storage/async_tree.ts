@@ -2,6 +2,7 @@
  * Wraps a synchronous tree to make it asynchronous. Every read returns a promise, and pages are small. Tests
  * can delay or fail flushes.
  */
+
 import {
   type AppliedState,
   copyRecord,
@@ -10,6 +11,7 @@ import {
   type StoredRecord,
   type VersionsRequest,
 } from '../../src/foundation/record.ts';
+import type { RecordPage } from '../../src/storage/record_list.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../../src/storage/tree.ts';
 
 const PAGE_RECORDS = 7;
@@ -80,7 +82,7 @@ export class AsyncTree implements Tree {
     return this.#tree.snapshot();
   }
 
-  install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
+  install(applied: AppliedState, records: AsyncIterable<RecordPage>): Promise<void> {
     return this.#tree.install(applied, records);
   }
 

@@ -1,21 +1,19 @@
 /** Tests that snapshot files round-trip and that all corruption is detected. */
+
 import { crc32 } from 'node:zlib';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareRecords, copyRecord, type StoredRecord } from '../../src/foundation/record.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { RecordList } from '../../src/storage/record_list.ts';
 import { openPortable } from '../../src/storage/snapshot/portable_file.ts';
-import {
-  encodeHeader,
-  encodeRecord,
-  RecordReader,
-  recordSizeBound,
-} from '../../src/storage/snapshot/snapshot_format.ts';
+import { encodeHeader, RecordReader } from '../../src/storage/snapshot/snapshot_format.ts';
 import { openSnapshot, verifySnapshot } from '../../src/storage/snapshot/snapshot_reader.ts';
 import { encodeSnapshot } from '../../src/storage/snapshot/snapshot_writer.ts';
 import { codeOrMessageOf } from '../support/outcomes.ts';
 import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
+import { encodedRecord } from './encoded_record.ts';
 import { formatRecord, formatRecords, plainRecord, RecordModel } from './record_model.ts';
 
 const APPLIED = { index: 2 ** 40 + 3, term: 7, state: Uint8Array.from({ length: 300 }, (_, i) => i % 256) };
@@ -71,12 +69,14 @@ test('round-trips any snapshot record and detects truncation at any offset', asy
   });
   await fc.assert(
     fc.property(anyRecord, fc.nat(), (record, cut) => {
-      const bytes = new Uint8Array(recordSizeBound(record) + 5);
-      const end = encodeRecord(bytes, 5, record);
+      const bytes = Uint8Array.of(0, 0, 0, 0, 0, ...encodedRecord(record));
+      const end = bytes.length;
       const reader = new RecordReader(bytes);
       reader.read(5);
       assert.is(reader.end, end);
-      assert.is(formatRecord(reader.record()), formatRecord(record));
+      const list = new RecordList(bytes, 1);
+      assert.ok(list.push(reader, reader.keyStart, reader.keyLength, reader.valueLength));
+      assert.is(formatRecord(list.record(0)), formatRecord(record));
       const short = new RecordReader(bytes.subarray(0, 5 + (cut % (end - 5))));
       assert.throws(
         () => short.read(5),
@@ -89,10 +89,8 @@ test('round-trips any snapshot record and detects truncation at any offset', asy
 
 test('rejects a snapshot record that exceeds the limits, on both encoding and decoding', () => {
   const huge = plainRecord(new Uint8Array(70_000), 1, new Uint8Array(0));
-  assert.throws(() => encodeRecord(new Uint8Array(100_000), 0, huge), /key or value too large/);
-  assert.throws(() =>
-    encodeRecord(new Uint8Array(1_000), 0, { ...plainRecord('a', 1, new Uint8Array(1)), flags: 64 }),
-  );
+  for (const record of [huge, { ...plainRecord('a', 1, new Uint8Array(1)), flags: 64 }])
+    assert.throws(() => encodedRecord(record), /a field out of range/);
   // Encodes a key length of 2^27.
   const bytes = Uint8Array.of(1, 0x80, 0x80, 0x80, 0x40, 0, 0, 0, 0, 0, 0, 0, 0);
   assert.throws(() => new RecordReader(bytes).read(0), /exceeds the limit/);

@@ -148,7 +148,7 @@ test('holds back the sender while the reader is behind, and fails the reader whe
   })();
   await turns(2);
   assert.is(incoming.receivedBytes, 0);
-  await incoming.read(new Uint8Array(1), 0);
+  await incoming.bytesAt(0, 1);
   await turns(2);
   assert.is(incoming.receivedBytes, chunk.length);
   incoming.readAhead();
@@ -156,7 +156,7 @@ test('holds back the sender while the reader is behind, and fails the reader whe
   assert.is(incoming.receivedBytes, 5 * chunk.length);
   incoming.abort('the test ends');
   await sent;
-  assert.is(await codeOrMessageOf(incoming.read(new Uint8Array(1), 1)), 'CLOSED');
+  assert.is(await codeOrMessageOf(incoming.bytesAt(1, 1)), 'CLOSED');
 });
 
 test('removes the files of older releases, and leaves those of a later release alone', async () => {

@@ -3,7 +3,7 @@
  *
  *     const reader = new ArchiveReader(target, key);
  *     const plan = await reader.plan({ timeMs });
- *     for await (const chunk of reader.snapshot(plan.snapshot)) ...  the file for `openPortable`
+ *     for await (const chunk of reader.snapshot(plan.snapshot)) ...  the file for `readPortable`
  *     for await (const entries of reader.entries(plan)) ...          later entries, in order, once
  *
  * Invariants:
@@ -11,6 +11,7 @@
  * - Nothing is skipped. A missing object, a gap or term mismatch in the log, or any corruption throws an
  *   error that names the object.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import type { Entry } from '../../raft/types.ts';
 import { EntryReader } from '../../wire/commands/entry_codec.ts';
@@ -27,6 +28,7 @@ import { type ArchiveStatus, readArchiveStatus } from './archive_lease.ts';
 import type { ArchiveObject, ArchiveTarget } from './archive_target.ts';
 import { type Coverage, coverageOf } from './coverage.ts';
 import { type GenerationRecord, readRecords } from './generation_record.ts';
+import { prefetchInOrder } from './prefetch.ts';
 import { planRestore, type RestorePlan, type RestorePoint } from './restore_plan.ts';
 import type { EncryptionKey } from './sealed_object.ts';
 import {
@@ -98,7 +100,8 @@ export class ArchiveReader {
    */
   async *snapshot(snapshot: ArchivedSnapshot): AsyncGenerator<Uint8Array, void, undefined> {
     const { parts } = await this.parts(snapshot);
-    for await (const { result } of prefetchInOrder(parts, (part) => this.part(part))) yield result;
+    for await (const { result } of prefetchInOrder(parts, PREFETCH_OBJECTS, (part) => this.part(part)))
+      yield result;
   }
 
   /**
@@ -126,7 +129,8 @@ export class ArchiveReader {
     const { timeMs } = plan.moment;
     let next = plan.snapshot.index + 1;
     let term = 0;
-    for await (const { item, result } of prefetchInOrder(plan.segments, (segment) => this.segment(segment))) {
+    const fetched = prefetchInOrder(plan.segments, PREFETCH_OBJECTS, (segment) => this.segment(segment));
+    for await (const { item, result } of fetched) {
       const name = segmentName(item);
       if (item.first > next) throw damagedObject(name, `the entries from ${next} on are missing before it`);
       const previousTerm =
@@ -165,21 +169,4 @@ export async function listObjects(target: ArchiveTarget, prefix: string): Promis
   const objects: ArchiveObject[] = [];
   for await (const object of target.list(prefix)) objects.push(object);
   return objects;
-}
-
-/** Prefetches a few items concurrently and yields the results in order. */
-async function* prefetchInOrder<T, R>(
-  items: readonly T[],
-  fetch: (item: T) => Promise<R>,
-): AsyncGenerator<{ readonly item: T; readonly result: R }, void, undefined> {
-  const running: Promise<R>[] = [];
-  for (let at = 0; at < items.length; at++) {
-    while (running.length < PREFETCH_OBJECTS && at + running.length < items.length) {
-      const result = fetch(items[at + running.length]!);
-      // Prevent an unhandled rejection. The error is thrown when the loop awaits this result.
-      result.catch(() => undefined);
-      running.push(result);
-    }
-    yield { item: items[at]!, result: await running.shift()! };
-  }
 }

@@ -43,6 +43,8 @@ export type ObjectKind = typeof KIND_LOG | typeof KIND_SNAPSHOT | typeof KIND_PA
 
 const compress = promisify(gzip);
 const decompress = promisify(gunzip);
+/** zlib waits for the event loop after each chunk of output, and its default chunk has only 16 KiB. */
+const zlibChunkBytes = (contentBytes: number): number => Math.min(1024 + contentBytes, 1024 * 1024);
 
 export interface SealOptions {
   readonly compress: boolean;
@@ -51,14 +53,19 @@ export interface SealOptions {
   readonly random: Random;
 }
 
-/** @param name The name under which the object will be stored. */
+/**
+ * @param name The name under which the object will be stored.
+ * @param content May change as soon as the call returns.
+ */
 export async function sealObject(
   name: string,
   kind: ObjectKind,
   content: Uint8Array,
   { compress: isCompressed, key, random }: SealOptions,
 ): Promise<Uint8Array> {
-  const body = isCompressed ? await compress(content, { level: 6 }) : content;
+  const body = isCompressed
+    ? await compress(new Uint8Array(content), { level: 6, chunkSize: zlibChunkBytes(content.length) })
+    : content;
   const head = new ByteWriter(HEADER_BYTES + KEY_ID_BYTES + NONCE_BYTES).raw(MAGIC).u16(VERSION).u8(kind);
   head.u8(isCompressed ? 1 : 0).u8(key === undefined ? 0 : 1);
   head.u8(0).u16(0).u64(content.length);
@@ -128,7 +135,10 @@ function decrypt(name: string, reader: ByteReader, key: EncryptionKey | undefine
 
 async function unzip(name: string, body: Uint8Array, contentBytes: number): Promise<Uint8Array> {
   try {
-    return await decompress(body, { maxOutputLength: Math.max(1, contentBytes) });
+    return await decompress(body, {
+      maxOutputLength: Math.max(1, contentBytes),
+      chunkSize: zlibChunkBytes(contentBytes),
+    });
   } catch (cause) {
     throw damagedObject(name, `it can't be decompressed (${messageOf(cause)})`);
   }

@@ -6,7 +6,9 @@
  * - A sender that awaits `wantsMore` stays within a chunk of the reader, and `MAX_AHEAD_BYTES` more after
  *   `readAhead`.
  */
+
 import { KvError } from '../../foundation/errors.ts';
+import { ChunkWindow } from './chunk_window.ts';
 import type { SnapshotFile } from './snapshot_reader.ts';
 
 const MAX_AHEAD_BYTES = 4 * 1024 * 1024;
@@ -20,13 +22,9 @@ export interface SnapshotKey {
 export class IncomingSnapshot implements SnapshotFile {
   readonly key: SnapshotKey;
   readonly path: string;
-  /** The offset of the next chunk. */
-  receivedBytes = 0;
   /** The end of the furthest read. */
   wantedBytes = 0;
-  readonly #chunks: Uint8Array[] = [];
-  /** The offset of the first of `#chunks`. */
-  #start = 0;
+  readonly #window = new ChunkWindow();
   #aheadBytes = 0;
   #aborted: KvError | undefined;
   readonly #waiters: (() => void)[] = [];
@@ -34,6 +32,11 @@ export class IncomingSnapshot implements SnapshotFile {
   constructor(key: SnapshotKey) {
     this.key = key;
     this.path = `the incoming snapshot at index ${key.index}`;
+  }
+
+  /** The offset of the next chunk. */
+  get receivedBytes(): number {
+    return this.#window.end;
   }
 
   get isAborted(): boolean {
@@ -59,8 +62,7 @@ export class IncomingSnapshot implements SnapshotFile {
         `a snapshot chunk of ${data.length} bytes at offset ${offset} is outside the snapshot of ${this.key.sizeBytes} bytes`,
       );
     if (offset !== this.receivedBytes || data.length === 0 || this.isAborted) return;
-    this.#chunks.push(new Uint8Array(data));
-    this.receivedBytes += data.length;
+    this.#window.add(new Uint8Array(data));
     this.#wake();
   }
 
@@ -76,21 +78,13 @@ export class IncomingSnapshot implements SnapshotFile {
   }
 
   /** @throws KvError CLOSED once aborted */
-  async read(target: Uint8Array, offset: number): Promise<number> {
-    const end = Math.min(offset + target.length, this.key.sizeBytes);
+  async bytesAt(offset: number, length: number): Promise<Uint8Array> {
+    const end = Math.min(offset + length, this.key.sizeBytes);
     this.wantedBytes = Math.max(this.wantedBytes, end);
     this.#wake();
     await this.#until(() => this.receivedBytes >= end);
     this.throwIfAborted();
-    while (this.#chunks.length > 0 && this.#start + this.#chunks[0]!.length <= offset)
-      this.#start += this.#chunks.shift()!.length;
-    let at = this.#start;
-    for (const chunk of this.#chunks) {
-      if (at >= end) break;
-      target.set(chunk.subarray(Math.max(0, offset - at), end - at), Math.max(0, at - offset));
-      at += chunk.length;
-    }
-    return Math.max(0, end - offset);
+    return this.#window.bytesAt(offset, length);
   }
 
   abort(reason: string): void {
@@ -103,7 +97,7 @@ export class IncomingSnapshot implements SnapshotFile {
   }
 
   async close(): Promise<void> {
-    this.#chunks.length = 0;
+    this.#window.clear();
   }
 
   async #until(condition: () => boolean): Promise<void> {

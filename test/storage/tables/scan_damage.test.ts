@@ -12,7 +12,7 @@ import { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
 import { RunPins } from '../../../src/storage/tables/merge/open_scan.ts';
 import { TableScanner } from '../../../src/storage/tables/merge/scan.ts';
 import { TablesSnapshot } from '../../../src/storage/tables/merge/tables_snapshot.ts';
-import { thrownBy } from '../../support/outcomes.ts';
+import { rejects, thrownBy } from '../../support/outcomes.ts';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
 import { formatRecords, plainRecord, randomScan } from '../record_model.ts';
@@ -201,6 +201,13 @@ test('releases a snapshot only after its pending page read, and reports corrupti
   const error = await thrownBy(() => failing);
   assert.ok(error instanceof KvError && error.code === 'CORRUPT');
   assert.is(lab.pins, 0);
+  const third = new TablesSnapshot({ pinned: lab.pinRuns(), applied, compactRevision: 0, build: 'debug' });
+  const list = third.nextList();
+  third.release();
+  assert.is(lab.pins, 1);
+  await rejects(list, 'CORRUPT');
+  assert.is(lab.pins, 0);
+  await rejects(third.nextList(), 'CLOSED');
 });
 
 test('scans a table set, reports corruption to it and closes files when the last pin is released', async () => {

@@ -2,6 +2,7 @@
  * Fuzzes snapshot files, with and without recomputed checksums. Reading must return every written record, or
  * fail with CORRUPT and the file and offset.
  */
+
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { compareRecords, copyRecord, type StoredRecord } from '../../../src/foundation/record.ts';
@@ -10,13 +11,12 @@ import {
   BLOCK_HEADER_BYTES,
   encodeFooter,
   encodeHeader,
-  encodeRecord,
   extendBlocksCrc,
   RecordReader,
-  recordSizeBound,
   sealBlock,
 } from '../../../src/storage/snapshot/snapshot_format.ts';
 import { openSnapshot, verifySnapshot } from '../../../src/storage/snapshot/snapshot_reader.ts';
+import { encodedRecord } from '../../storage/encoded_record.ts';
 import { formatRecords, plainRecord, RecordModel } from '../../storage/record_model.ts';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
@@ -38,12 +38,7 @@ function buildSampleSnapshot(seed: number): { bytes: Uint8Array; records: Stored
   let blocksCrc = 0;
   for (let at = 0; at < records.length; at += 5) {
     const page = records.slice(at, at + 5);
-    const block = new Uint8Array(
-      BLOCK_HEADER_BYTES + page.reduce((sum, one) => sum + recordSizeBound(one), 0),
-    );
-    let end = BLOCK_HEADER_BYTES;
-    for (const record of page) end = encodeRecord(block, end, record);
-    const sealed = block.slice(0, end);
+    const sealed = Buffer.concat([new Uint8Array(BLOCK_HEADER_BYTES), ...page.map(encodedRecord)]);
     blocksCrc = extendBlocksCrc(blocksCrc, sealBlock(sealed, page.length));
     parts.push(sealed);
   }
@@ -146,14 +141,13 @@ test('the snapshot reader handles random bytes and every truncation', async () =
 
 test('rejects a snapshot varint padded with endless zero groups', () => {
   const record = plainRecord('key', 5, Buffer.from('value'));
-  const packed = new Uint8Array(recordSizeBound(record));
-  const length = encodeRecord(packed, 0, record);
+  const packed = encodedRecord(record);
   for (const zeros of [1, 7, 8, 9, 146, 147, 148, 200, 2_000]) {
     for (const at of [0, 1, 2, 4]) {
       const bytes = Uint8Array.of(
         ...packed.subarray(0, at),
         ...new Uint8Array(zeros).fill(0x80),
-        ...packed.subarray(at, length),
+        ...packed.subarray(at),
       );
       const reader = new RecordReader(bytes);
       try {

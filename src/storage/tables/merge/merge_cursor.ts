@@ -11,6 +11,7 @@
 import { copyBytes } from '../../../foundation/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../../foundation/record.ts';
+import { RecordList } from '../../record_list.ts';
 import { DESCRIPTOR_BYTES, INPUT_BYTES, MAX_ENTRY_KEY_BYTES, MERGE_STATUS } from '../format/block_layout.ts';
 import { collectedRecords } from '../format/collected_records.ts';
 import { type MergeBounds, MergeInput, type TableSource } from './merge_input.ts';
@@ -137,6 +138,16 @@ export class MergeCursor {
     collectedRecords({ u32, f64, i64 }, this.#list, count, this.#region, slab, records, lengths);
     exports.collectedTaken();
     return exports.collectedBytes();
+  }
+
+  /** Like `take`, but leaves the records in the memory, where they are valid until the next `collect`. */
+  takeList(): RecordList {
+    const { exports, bytes } = this.memory;
+    const count = exports.collectedCount();
+    const list = new RecordList(bytes, count, bytes.buffer, this.#list);
+    list.length = count;
+    exports.collectedTaken();
+    return list;
   }
 
   close(): void {
