@@ -10,7 +10,10 @@ function checkEach(values: readonly Uint8Array[]): void {
   let expected = '';
   for (const bytes of values) {
     const text = tryDecodeUtf8(bytes);
-    assert.is(out.jsonString(',', bytes), text !== undefined);
+    assert.is(
+      out.jsonString(Buffer.from(','), Buffer.concat([Buffer.of(0xc3), bytes]), 1),
+      text !== undefined,
+    );
     if (text !== undefined) expected += `,${JSON.stringify(text)}`;
   }
   assert.ok(out.take().equals(Buffer.from(expected)));

@@ -3,7 +3,7 @@
  * keys, however alike, are never evicted, so an export must keep them.
  */
 import { nameOf } from '../../client/transactions/write_buffer.ts';
-import type { KeyEntry } from '../../client/types/store_types.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { below } from '../../foundation/tuple_layout.ts';
 import { BOUND, BOUND_ALARM, boundOf, cacheBefore, ENTRIES, KEYV_MARKS } from '../../wire/cache_keys.ts';
@@ -13,7 +13,7 @@ export class CacheFilter {
   readonly #caches: string[] = [];
 
   /** REQUIRES: the keys come in ascending order, in which a bound precedes its entries. */
-  isOfCache({ key, value }: Pick<KeyEntry, 'key' | 'value'>): boolean {
+  isOfCache({ key, value }: Pick<StoredRecord, 'key' | 'value'>): boolean {
     const caches = this.#caches;
     if (caches.length === 0 && key[key.length - 1] !== 0) return false;
     const name = nameOf(key);

@@ -6,7 +6,6 @@ import { isUtf8 } from 'node:buffer';
 import { viewOf } from '../../foundation/byte_views.ts';
 import { CHUNK_BYTES } from './text_input.ts';
 
-const [QUOTE, BACKSLASH] = [0x22, 0x5c];
 const CONTROLS = Array.from({ length: 0x20 }, (_, code) => JSON.stringify(String.fromCharCode(code)));
 
 /** Whether four bytes are ASCII that needs no escape. Each term flags a byte by its top bit. */
@@ -20,6 +19,7 @@ export class ExportBuffer {
   #bytes = Buffer.alloc(0);
   #words = viewOf(this.#bytes);
   /** The memory of the last key or value, which the records of a page share. */
+  #memory: ArrayBufferLike | undefined;
   #source = this.#words;
 
   #reserve(count: number): Buffer {
@@ -34,23 +34,28 @@ export class ExportBuffer {
     this.size += this.#reserve(3 * text.length).write(text, this.size);
   }
 
-  /** Faster than `text` for a few characters. */
-  ascii(text: string): void {
-    const out = this.#reserve(text.length);
-    for (let i = 0; i < text.length; i++) out[this.size++] = text.charCodeAt(i);
+  /** Faster than `text` for a few bytes. */
+  short(bytes: Uint8Array): void {
+    const out = this.#reserve(bytes.length);
+    const at = this.size;
+    for (let i = 0; i < bytes.length; i++) out[at + i] = bytes[i]!;
+    this.size = at + bytes.length;
   }
 
-  /** Writes `label`, and the text as `JSON.stringify` does. Writes nothing unless the bytes are UTF-8. */
-  jsonString(label: string, bytes: Uint8Array): boolean {
+  /** Writes `label`, and the bytes from `from` on as `JSON.stringify` does. Writes nothing unless they are UTF-8. */
+  jsonString(label: Uint8Array, bytes: Uint8Array, from = 0): boolean {
     const { length, buffer, byteOffset } = bytes;
-    if (this.#source.buffer !== buffer) this.#source = new DataView(buffer);
+    if (this.#memory !== buffer) [this.#memory, this.#source] = [buffer, new DataView(buffer)];
     // A control character may take six bytes.
     const out = this.#reserve(label.length + 6 * length + 2);
-    const [source, words, start] = [this.#source, this.#words, this.size];
-    this.ascii(label);
-    let [at, bits] = [this.size, 0];
-    out[at++] = QUOTE;
-    for (let i = 0; i < length; i++) {
+    const source = this.#source;
+    const words = this.#words;
+    const start = this.size;
+    this.short(label);
+    let at = this.size;
+    let bits = 0;
+    out[at++] = 0x22;
+    for (let i = from; i < length; i++) {
       for (; i + 4 < length; i += 4, at += 4) {
         const word = source.getInt32(byteOffset + i, true);
         if (!isCopied(word)) break;
@@ -58,12 +63,12 @@ export class ExportBuffer {
       }
       const byte = bytes[i]!;
       bits |= byte;
-      if (byte === QUOTE || byte === BACKSLASH) out[at++] = BACKSLASH;
+      if (byte === 0x22 || byte === 0x5c) out[at++] = 0x5c;
       if (byte >= 0x20) out[at++] = byte;
       else for (let n = 1; n < CONTROLS[byte]!.length - 1; n++) out[at++] = CONTROLS[byte]!.charCodeAt(n);
     }
-    out[at++] = QUOTE;
-    this.size = bits < 0x80 || isUtf8(bytes) ? at : start;
+    out[at++] = 0x22;
+    this.size = bits < 0x80 || isUtf8(bytes.subarray(from)) ? at : start;
     return this.size > start;
   }
 
