@@ -1,11 +1,13 @@
 /**
  * A part of the liveness phase: a bulk load fills the small disks of a majority, or of a minority, with more
  * writes in flight than those disks hold. The leader or all nodes may then lose power. The delete of the load
- * must succeed, and every member must get its space back without an operator.
+ * must succeed, and every member must get its space back without an operator. Only a cluster that is set
+ * to keep all history needs a compaction by hand.
  *
  * Invariant: the burst draws from a random stream of its own, and leaves the disks unlimited.
  */
 import { KvError } from '../../../../src/foundation/errors.ts';
+import { keepsAllHistory } from '../../../../src/kv/compaction.ts';
 import type { SeededRandom } from '../../../../src/sim/core/seeded_random.ts';
 import type { SimNode } from '../../../../src/sim/machines/sim_node.ts';
 import type { Login } from '../load/permissions_load.ts';
@@ -55,6 +57,14 @@ export async function runBurst(hazards: Hazards, login: Login | undefined): Prom
   if (crashed.length > 0) account.note(`node ${crashed.map(({ id }) => id).join(' and ')} restarted`);
   await restart(crashed);
   await caller.expect('the delete of the load', ({ store }) => store.deleteRange({ prefix: 'burst/' }));
+  if (voters.some(({ config }) => keepsAllHistory(config.node)))
+    await caller.expect('a compaction by hand', async ({ store }) => {
+      const { revision } = await store.range({ prefix: 'burst/', limit: 1 });
+      // An attempt whose answer was lost, or a leader with other settings, may have done it.
+      await store.maintenance.compact(revision).catch((error) => {
+        if (error.code !== 'COMPACTED') throw error;
+      });
+    });
 
   const index = Math.max(...voters.map((node) => partsOf(node).replication.raft.commitIndex));
   const hasRecovered = (node: SimNode): boolean =>
