@@ -75,6 +75,12 @@ test('counts the lines that it leaves out when a table has a title and a repeate
   assert.equal(source.leftOut(), { 'lines above the header': 1, 'repeated headers': 1 });
 });
 
+test('warns of a key that keeps its spaces', async () => {
+  const source = sourceOf('key,value\nb,x \na1 ,y\n');
+  await pairsOf(source);
+  assert.match(source.warning!()!, 'the key in line 3 keeps the spaces around it');
+});
+
 test('keeps the spaces before commas when the columns are not aligned, or the spaces are in quotes', async () => {
   const KEPT = {
     'key,value\na  ,x \nb,y\n': ['a  ', 'x '],

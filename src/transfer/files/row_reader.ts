@@ -79,6 +79,8 @@ export function rowReader(
         ),
       };
     const key = textOf(cells[keyAt]!, line) ?? '';
+    if (!jsonAt.has(keyAt) && !isBlank(key) && (key.startsWith(' ') || key.endsWith(' ')))
+      findings.warning ??= `the key in line ${line} keeps the spaces around it; if they are padding, remove them or align the header with the rows`;
     if (!jsonAt.has(keyAt) || isBlank(key)) return { key };
     const source = jsonOf(key, keyNames[0]!, line);
     const id: unknown = JSON.parse(source);
