@@ -9,10 +9,12 @@ import { CHUNK_BYTES } from './text_input.ts';
 const CONTROLS = Array.from({ length: 0x20 }, (_, code) => JSON.stringify(String.fromCharCode(code)));
 
 /** Whether four bytes are ASCII that needs no escape. Each term flags a byte by its top bit. */
-const isCopied = (word: number): boolean =>
-  ((word | (word - 0x20202020) | ((word ^ 0x22222222) - 0x01010101) | ((word ^ 0x5c5c5c5c) - 0x01010101)) &
-    0x80808080) ===
-  0;
+function isCopied(word: number): boolean {
+  // Each `| 0` spares the check for an overflow.
+  const controls = (word - 0x20202020) | 0;
+  const marks = ((word ^ 0x22222222) - 0x01010101) | 0 | (((word ^ 0x5c5c5c5c) - 0x01010101) | 0);
+  return ((word | controls | marks) & (0x80808080 | 0)) === 0;
+}
 
 export class ExportBuffer {
   size = 0;
