@@ -1,5 +1,5 @@
 /** Tests that the space of replaced tables comes back while their readers do nothing. */
-import { existsSync, mkdtempSync, readdirSync, readlinkSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, readdirSync, readlinkSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -52,7 +52,10 @@ test('frees replaced tables when threads are idle or blocked, and a scan and a w
   try {
     await overwrite();
     await store.maintenance.compact(1, { physical: true });
-    const first = readdirSync(tables).map((name) => join(tables, name));
+    // The record of the feature level may get a table of its own, which no overwrite replaces.
+    const first = readdirSync(tables)
+      .map((name) => join(tables, name))
+      .filter((file) => (statSync(file, { throwIfNoEntry: false })?.size ?? 0) > 1_024);
     assert.ok(first.length > 0);
     await store.readers[0]!.run(READER);
     const blocked = store.readers[1]!.run(READER, flags);
