@@ -9,6 +9,7 @@
  * - All checks precede the first write of a step.
  * - A step may write many revisions, and a large revision may take several steps.
  */
+import { nameOf } from '../foundation/byte_views.ts';
 import { copyWithLength, leaseText, liveRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { changesKeys } from './alarms.ts';
@@ -30,7 +31,6 @@ import type { StateMachineLimits } from './model/limits.ts';
 
 /** A new store has used one revision to record its feature level. The source's first write shares it. */
 export const NEW_STORE_REVISION = FIRST_REVISION + 1;
-const KEY_CHUNK_BYTES = 8_192;
 export const START_AGAIN = 'start again with a new, empty cluster';
 
 type StepOf<Name extends ImportStep['step']> = Extract<ImportStep, { step: Name }>;
@@ -253,13 +253,6 @@ export class Imports {
 function follows({ revision, createRevision, version }: ImportedChange, before: KeyState): boolean {
   if (version === 0) return before.version > 0;
   return version === before.version + 1 && createRevision === (before.createRevision || revision);
-}
-
-function nameOf(key: Uint8Array): string {
-  let name = '';
-  for (let at = 0; at < key.length; at += KEY_CHUNK_BYTES)
-    name += Reflect.apply(String.fromCharCode, undefined, key.subarray(at, at + KEY_CHUNK_BYTES));
-  return name;
 }
 
 const refusal = (message: string): Refusal => ({ code: 'IMPORT_FAILED', message });

@@ -2,9 +2,9 @@
 
 import { internalsOf } from '../client/internals.ts';
 import { prefixRange } from '../client/requests/key_range.ts';
-import { nameOf } from '../client/transactions/write_buffer.ts';
 import type { AnyKey, Store } from '../client/types/store_types.ts';
 import { BatchSize } from '../foundation/batch_size.ts';
+import { nameOf } from '../foundation/byte_views.ts';
 import { hasCode } from '../foundation/errors.ts';
 import { below } from '../foundation/tuple_layout.ts';
 import { collectionsAround } from './collections/keys.ts';

@@ -11,8 +11,8 @@
  */
 import { AsyncResource } from 'node:async_hooks';
 import { NO_OPTIONS, type Outlet, type StoreCore } from '../client/store_core.ts';
-import { nameOf } from '../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../client/types/store_types.ts';
+import { nameOf } from '../foundation/byte_views.ts';
 import { failureForCaller } from '../foundation/caller_stack.ts';
 import { hasCode, isRefusal } from '../foundation/errors.ts';
 import type { TimerHandle } from '../foundation/ports.ts';

@@ -6,7 +6,7 @@
  */
 
 import type { StoreCore } from '../client/store_core.ts';
-import { nameOf } from '../client/transactions/write_buffer.ts';
+import { nameOf } from '../foundation/byte_views.ts';
 import { ChurnMap } from '../foundation/churn_map.ts';
 import type { Clock } from '../foundation/ports.ts';
 import type { Command, Operation } from '../kv/model/command.ts';

@@ -100,18 +100,6 @@ export class RecordList {
   *[Symbol.iterator](): Generator<StoredRecord, void, void> {
     for (let index = 0; index < this.length; index++) yield this.record(index);
   }
-
-  /** Removes the records that `isKept` rejects. It is called once for each, in order. */
-  retain(isKept: (index: number) => boolean): void {
-    const words = DESCRIPTOR_BYTES / 4;
-    let kept = 0;
-    for (let index = 0; index < this.length; index++) {
-      if (!isKept(index)) continue;
-      if (kept < index) this.u32.copyWithin(kept * words, index * words, (index + 1) * words);
-      kept++;
-    }
-    this.length = kept;
-  }
 }
 
 /** Writes the descriptor at the offset `at`, for a record whose value follows its key. */

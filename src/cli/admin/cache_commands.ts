@@ -1,7 +1,7 @@
 /** `kvorum cache`: shows the caches, which it finds by the quotas that count their entries. */
 import type { Command } from 'commander';
-import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { Store } from '../../client/types/store_types.ts';
+import { nameOf } from '../../foundation/byte_views.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { BOUND, boundOf, CACHE_NAME, cacheBefore, ENTRIES } from '../../wire/cache_keys.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';

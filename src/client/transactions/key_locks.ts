@@ -10,10 +10,11 @@
  * - A lock waits only for locks that were taken before it, so the waits form no cycle.
  * - Locks decide only when a transaction runs. The comparisons in its commit decide whether it commits.
  */
+
+import { nameOf } from '../../foundation/byte_views.ts';
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { rangeContains } from '../../kv/model/keyspace.ts';
 import type { StoredRange } from '../requests/key_range.ts';
-import { nameOf } from './write_buffer.ts';
 
 /** What one attempt of a transaction has read and written. `reads` holds keys as Latin-1 strings. */
 export interface Footprint {

@@ -6,9 +6,10 @@
  * Keys appear here as "names": strings with one character per byte (`nameOf`), which can be keys of a `Map`
  * and sort as the bytes do.
  */
+
+import { nameOf } from '../../foundation/byte_views.ts';
 import type { Operation } from '../../kv/model/command.ts';
 import type { StoredRange } from '../requests/key_range.ts';
-import { nameOf } from './write_buffer.ts';
 
 export interface NameRange {
   readonly start: string;

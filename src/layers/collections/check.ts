@@ -5,8 +5,8 @@
  */
 
 import { storedValueOf } from '../../client/rich_codec.ts';
-import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
+import { nameOf } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { below } from '../../foundation/tuple_layout.ts';

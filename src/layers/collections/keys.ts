@@ -15,7 +15,7 @@
 
 import { borrowEncodedTuple, decodeTuple, encodeTuple, type KeyPart } from '../../client/requests/tuples.ts';
 import { describe } from '../../client/rich_codec.ts';
-import { nameOf } from '../../client/transactions/write_buffer.ts';
+import { nameOf } from '../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import type { AnyId, Id } from './types.ts';

@@ -17,7 +17,7 @@
 import { edited, plainView } from '../../client/plain_view.ts';
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
-import { nameOf } from '../../client/transactions/write_buffer.ts';
+import { nameOf } from '../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { below } from '../../foundation/tuple_layout.ts';

@@ -12,7 +12,7 @@
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { Snapshot } from '../../client/transactions/snapshot.ts';
-import { nameOf } from '../../client/transactions/write_buffer.ts';
+import { nameOf } from '../../foundation/byte_views.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { below } from '../../foundation/tuple_layout.ts';
 import { nextTurn } from '../../foundation/turns.ts';

@@ -1,4 +1,5 @@
 /** Rejects the bound of a new cache if no quota is left to count it, because nothing could enforce it. */
+import { nameOf } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { someStep } from '../../kv/model/steps.ts';
@@ -6,7 +7,7 @@ import { MAX_QUOTAS, type QuotaState } from '../../kv/quotas.ts';
 import { BOUND_ALARM, cacheBefore, ENTRIES } from '../../wire/cache_keys.ts';
 
 export const cacheOf = (key: Uint8Array, ending: string): string | undefined =>
-  key.at(-1) === 0 ? cacheBefore(Buffer.prototype.latin1Slice.call(key, 0, key.length), ending) : undefined;
+  key.at(-1) === 0 ? cacheBefore(nameOf(key), ending) : undefined;
 
 /** @throws KvError UNSUPPORTED, because a `set` takes QUOTA_EXCEEDED for a full cache */
 export function admitCaches(command: Command, quotas: readonly QuotaState[]): void {

@@ -4,9 +4,10 @@
  *
  * Invariant: the claim compares the job's key with the revision that it expects, so a wrong guess only fails.
  */
+import { nameOf } from '../../foundation/byte_views.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { equalKeys } from '../../kv/model/keyspace.ts';
-import { IMPLIED_KEY_BYTES, isImplied, nameOfKey, type QueueKeys } from '../../wire/queue/job_keys.ts';
+import { IMPLIED_KEY_BYTES, isImplied, type QueueKeys } from '../../wire/queue/job_keys.ts';
 import { type Entry, recordIn } from './queue_store.ts';
 
 /** The ready key of a job, as it will be once the next command is applied. */
@@ -18,7 +19,7 @@ export interface ComingJob extends Entry {
 export function queueNameOf(command: Command): string | undefined {
   const key = putsOf(command)?.[1].key;
   if (key === undefined || key.length <= IMPLIED_KEY_BYTES) return undefined;
-  return nameOfKey(key).slice(0, -IMPLIED_KEY_BYTES);
+  return nameOf(key).slice(0, -IMPLIED_KEY_BYTES);
 }
 
 /** REQUIRES: `queueNameOf` has returned the queue of `keys`. */

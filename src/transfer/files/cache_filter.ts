@@ -2,7 +2,7 @@
  * Recognizes the keys of caches in a scan: a valid bound, its alarm, its entries and Keyv's marks. Other
  * keys, however alike, are never evicted, so an export must keep them.
  */
-import { nameOf } from '../../client/transactions/write_buffer.ts';
+import { nameOf } from '../../foundation/byte_views.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { below } from '../../foundation/tuple_layout.ts';

@@ -44,7 +44,7 @@ export class ExportBuffer {
     this.size = at + bytes.length;
   }
 
-  /** Writes `label`, and the bytes from `from` on as `JSON.stringify` does. Writes nothing unless they are UTF-8. */
+  /** Writes `label`, and the bytes from `from` on as a JSON string, or nothing unless they are UTF-8. */
   jsonString(label: Uint8Array, bytes: Uint8Array, from = 0): boolean {
     const { length, buffer, byteOffset } = bytes;
     if (this.#memory !== buffer) [this.#memory, this.#source] = [buffer, new DataView(buffer)];

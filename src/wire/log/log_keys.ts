@@ -14,6 +14,7 @@
  * An alarm is a key with a TTL. When it is due, the leader visits its log (node/logs/). So the
  * index of expiry times lists the logs that need work, for every leader and after every restart.
  */
+import { nameOf } from '../../foundation/byte_views.ts';
 import { STRING_BREAK, STRING_TAG } from '../../foundation/tuple_layout.ts';
 import type { PutOp } from '../../kv/model/command.ts';
 import { plainPut } from '../../kv/model/steps.ts';
@@ -46,7 +47,7 @@ export const LOG_KEYS = logBefore(['consumer\\0'], ['count\\0$'], ['entry\\0']);
 
 /** Returns the prefix of the log that has a key of this shape, with one character for each byte. */
 export function logOf(key: Uint8Array, shape: RegExp): string | undefined {
-  const text: string = Buffer.prototype.latin1Slice.call(key, 0, key.length);
+  const text = nameOf(key);
   const match = shape.exec(text);
   return match ? text.slice(0, match.index + match[0].length) : undefined;
 }
