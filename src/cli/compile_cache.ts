@@ -7,7 +7,7 @@
  */
 
 export function useCompileCache(): void {
-  // An import would read every export, and so load all that these modules load on demand.
+  // An `import` of `node:fs` reads all its exports, which makes Node load its streams and promises.
   const { existsSync, mkdirSync, statSync } = process.getBuiltinModule('node:fs');
   const { dirname } = process.getBuiltinModule('node:path');
   const { HOME, XDG_CACHE_HOME, NODE_DISABLE_COMPILE_CACHE, NODE_V8_COVERAGE } = process.env;

@@ -7,7 +7,7 @@
  * - An empty range is `undefined`.
  */
 
-import { utf8Slice } from '../../foundation/byte_views.ts';
+import { utf8Slice, writeAscii } from '../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { isBytes } from '../../foundation/is_object.ts';
 import { compareKeys, earlierKey, keyAfter, laterKey } from '../../foundation/record.ts';
@@ -135,16 +135,6 @@ function keyTooLarge(sizeBytes: number, limitBytes: number): KvError {
 /** Up to this length, a loop is faster than the native encoder. */
 const MAX_LOOP_UNITS = 40;
 
-/** Writes a string after the key-space byte. Returns false if the string is not ASCII. */
-function writeAscii(text: string, target: Uint8Array): boolean {
-  for (let at = 0; at < text.length; at++) {
-    const unit = text.charCodeAt(at);
-    if (unit > 0x7f) return false;
-    target[at + 1] = unit;
-  }
-  return true;
-}
-
 function withSpaceByte(key: Key): Uint8Array {
   if (typeof key !== 'string') {
     const stored = Buffer.allocUnsafe(key.length + 1);
@@ -155,7 +145,7 @@ function withSpaceByte(key: Key): Uint8Array {
   if (key.length <= MAX_LOOP_UNITS) {
     const ascii = Buffer.allocUnsafe(key.length + 1);
     ascii[0] = SPACE_USER;
-    if (writeAscii(key, ascii)) return ascii;
+    if (writeAscii(key, ascii, 1)) return ascii;
   }
   const stored = Buffer.allocUnsafe(Buffer.byteLength(key) + 1);
   stored[0] = SPACE_USER;
@@ -266,7 +256,7 @@ export class KeyBuffer {
     if (length > MAX_KEY_UNITS) return withSpaceByte(key);
     const bytes = this.#bytes;
     if (typeof key !== 'string') bytes.set(key, 1);
-    else if (length > MAX_LOOP_UNITS || !writeAscii(key, bytes))
+    else if (length > MAX_LOOP_UNITS || !writeAscii(key, bytes, 1))
       length = bytes.utf8Write(key, 1, bytes.length - 1);
     this.#viewsByLength[length] ??= new Uint8Array(bytes.buffer, bytes.byteOffset, length + 1);
     return this.#viewsByLength[length]!;

@@ -12,8 +12,9 @@ const CONTROLS = Array.from({ length: 0x20 }, (_, code) => JSON.stringify(String
 function isCopied(word: number): boolean {
   // Each `| 0` spares the check for an overflow.
   const controls = (word - 0x20202020) | 0;
-  const marks = ((word ^ 0x22222222) - 0x01010101) | 0 | (((word ^ 0x5c5c5c5c) - 0x01010101) | 0);
-  return ((word | controls | marks) & (0x80808080 | 0)) === 0;
+  const quotes = ((word ^ 0x22222222) - 0x01010101) | 0;
+  const slashes = ((word ^ 0x5c5c5c5c) - 0x01010101) | 0;
+  return ((word | controls | quotes | slashes) & (0x80808080 | 0)) === 0;
 }
 
 export class ExportBuffer {

@@ -18,6 +18,7 @@
  *
  * Invariant: memory grows with the replayed log, not with the tree.
  */
+import { nameOf } from '../../../foundation/byte_views.ts';
 import {
   compareKeys,
   FLAG_TOMBSTONE,
@@ -49,7 +50,6 @@ import type { Replay } from '../offline_store.ts';
  */
 const INEXACT_CODES: readonly string[] = ['QUOTA_EXCEEDED', 'LEASE_FULL', 'COMPACTED', 'FUTURE_REVISION'];
 
-const nameOf = (key: Uint8Array): string => Buffer.from(key).toString('latin1');
 const keyOf = (name: string): Uint8Array => Buffer.from(name, 'latin1');
 
 export const isLost = (header: RecordHeader | undefined): boolean => ((header?.flags ?? 0) & FLAG_LOST) !== 0;
