@@ -131,8 +131,15 @@ export class CacheEvictor {
   async #propose(command: PlainCommand): Promise<CommandResult> {
     const { engine, raft, stateMachine, readyLoop, deadline } = this.#host;
     // A single node has no peer to repair from, so it must not log what it cannot apply.
-    if (hasNoPeers(raft.status().configuration, raft.id))
-      await engine.checkReadable(stateMachine.reads(command));
+    if (hasNoPeers(raft.status().configuration, raft.id)) {
+      const { headers = [], ...others } = stateMachine.reads(command);
+      await engine.checkReadable(others);
+      // Of a key that is checked alone, the engine keeps the answer until the command is applied.
+      for (const key of headers) {
+        const reading = engine.checkReadable({ keys: [], headers: [key], ranges: [] });
+        if (reading !== undefined) await reading;
+      }
+    }
     const bytes = command.type === 'expire' ? encodeCommand(command) : this.#host.encodeAsCluster(command);
     const result = await readyLoop.propose(bytes, deadline());
     if (result.type === 'failed') throw refusalError(result);
