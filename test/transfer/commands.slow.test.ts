@@ -215,6 +215,19 @@ test('keeps the old file and no draft when an export cannot be written', async (
   assert.equal([readdirSync(home), readFileSync(`${home}/out.gz`, 'utf8')], [['out.gz'], 'old']);
 });
 
+test('keeps an export that has records when no key has the prefix', async () => {
+  const home = temporaryDirectory();
+  const data = ['--data', `${home}/data`];
+  await run(0, ...data, 'put', 'users/1', 'ann');
+  await run(0, ...data, 'export', `${home}/users.jsonl`, '--prefix', 'users/');
+  const before = readFileSync(`${home}/users.jsonl`, 'utf8');
+  assert.match(await run(1, ...data, 'export', `${home}/users.jsonl`, '--prefix', 'usres/'), 'was kept');
+  assert.is(readFileSync(`${home}/users.jsonl`, 'utf8'), before);
+  for (const _ of ['creates', 'replaces'])
+    assert.match(await run(0, ...data, 'export', `${home}/none.jsonl`, '--prefix', 'x/'), 'no key has');
+  assert.equal(readdirSync(home).sort(), ['data', 'none.jsonl', 'users.jsonl']);
+});
+
 test('goes on after Ctrl-C, kill -9 and the loss of the node, and leaves no export on a full disk', async () => {
   const home = temporaryDirectory();
   const [clientPort, peerPort] = await freePorts(2);
