@@ -26,6 +26,15 @@ test.after(() => {
 
 diskConformance(test, 'NodeDisk', async () => ({ disk: new NodeDisk(), root: newRoot() }));
 
+test('reads a file that another user owns', async () => {
+  if (skipUnlessLinux('O_NOATIME')) return;
+  const isRoot = process.geteuid!() === 0;
+  if (isRoot) process.seteuid!(65_534);
+  const file = await new NodeDisk().open('/etc/passwd', 'read').finally(() => isRoot && process.seteuid!(0));
+  assert.is(file.readSync(new Uint8Array(4), 0), 4);
+  await file.close();
+});
+
 test('maps system errno values to disk error codes', () => {
   const code = (errno: string): string =>
     toDiskError(Object.assign(new Error('x'), { code: errno }), 'p').code;
