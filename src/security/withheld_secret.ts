@@ -11,7 +11,8 @@
  */
 import { createHash } from 'node:crypto';
 import { type AuthState, SECRET_BYTES } from '../kv/model/auth_types.ts';
-import { encodeAuthState } from '../wire/commands/auth_codec.ts';
+import { encode } from '../wire/bytes/layout.ts';
+import { AUTH_STATE } from '../wire/commands/auth_codec.ts';
 import { decodeCommand, KIND_AUTH_CHANGE } from '../wire/commands/command_codec.ts';
 import { EntryReader, kindOffset } from '../wire/commands/entry_codec.ts';
 import { KIND_IMPORT } from '../wire/commands/import_codec.ts';
@@ -27,8 +28,8 @@ export function stateWithoutSecret(state: Uint8Array, auth: AuthState | undefine
   if (auth === undefined || auth.secret.length === 0) return state;
   const copy = Buffer.copyBytesFrom(state);
   copy.set(
-    encodeAuthState({ ...auth, secret: hashOf(auth.secret) }),
-    copy.lastIndexOf(encodeAuthState(auth)),
+    encode(AUTH_STATE, { ...auth, secret: hashOf(auth.secret) }),
+    copy.lastIndexOf(encode(AUTH_STATE, auth)),
   );
   return copy;
 }

@@ -1,6 +1,6 @@
 /**
  * Request and response types of the maintenance API (docs/operations/deploy.md). Encoded by
- * maintenance_codec.ts and client_maintenance_codec.ts.
+ * maintenance_codec.ts and call_layouts.ts.
  */
 
 import type { Alarm, QuotaLimits } from '../../kv/model/command.ts';
