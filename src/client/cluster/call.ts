@@ -234,7 +234,7 @@ export function plainCall<Arguments extends unknown[], T>(
 ): CallRequest<T> {
   const { opcode, read, changes = false, preferLeader = changes, attemptTimeoutMs } = call;
   return {
-    opcode: call.opcodeOf?.(...args) ?? opcode,
+    opcode,
     sizeBytes: PLAIN_CALL_BYTES,
     preferLeader,
     changes,
