@@ -3,7 +3,7 @@
  * writes and status queries.
  *
  *     payload  := 0 raftMessage (raft_codec.ts)
- *               | 1 id:varint operation:u8 timeoutMs:varint body
+ *               | 1 id:varint operation:u8 [distance:varint] timeoutMs:varint body
  *               | 2 id:varint ok:u8(1) body
  *               | 2 id:varint ok:u8(0) error (error_codec.ts)
  *               | 3 address:string            the sender's peer address
@@ -70,9 +70,14 @@ export type PeerOperation =
 
 export const RAFT_PREFIX: Uint8Array = Uint8Array.of(FRAME_RAFT);
 
+/** A flag in the byte of the operation. */
+const HAS_DISTANCE = 0x80;
+
 interface PeerRequest {
   readonly id: number;
   readonly operation: PeerOperation;
+  /** Of a session's write, as its ticket has it (service/session_order.ts). Release 0.9.0 cannot read it. */
+  readonly distance?: number | undefined;
   readonly timeoutMs: number;
   readonly body: Uint8Array;
 }
@@ -83,9 +88,11 @@ type PeerResponse =
 /** Reused to encode the header of every request and response. */
 const headerWriter = new ByteWriter();
 
-export function encodeRequest(request: PeerRequest): Uint8Array[] {
-  headerWriter.reset().u8(FRAME_REQUEST).varint(request.id).u8(request.operation).varint(request.timeoutMs);
-  return [headerWriter.copy(), request.body];
+export function encodeRequest({ id, operation, distance, timeoutMs, body }: PeerRequest): Uint8Array[] {
+  headerWriter.reset().u8(FRAME_REQUEST).varint(id);
+  if (distance === undefined) headerWriter.u8(operation);
+  else headerWriter.u8(operation | HAS_DISTANCE).varint(distance);
+  return [headerWriter.varint(timeoutMs).copy(), body];
 }
 
 export function encodeResponse(response: PeerResponse): Uint8Array[] {
@@ -99,9 +106,11 @@ export function encodeResponse(response: PeerResponse): Uint8Array[] {
 export function decodeRequest(payload: Uint8Array): PeerRequest {
   const reader = new ByteReader(payload, 1);
   const id = reader.varint();
-  const operation = operationOf(reader.u8());
+  const byte = reader.u8();
+  const operation = operationOf(byte & ~HAS_DISTANCE);
+  const distance = (byte & HAS_DISTANCE) === 0 ? undefined : reader.varint();
   const timeoutMs = reader.varint();
-  return { id, operation, timeoutMs, body: reader.rest() };
+  return { id, operation, distance, timeoutMs, body: reader.rest() };
 }
 
 /** REQUIRES: the payload begins with FRAME_RESPONSE. @throws KvError PROTOCOL */

@@ -4,7 +4,7 @@ import type { Command } from '../../src/kv/model/command.ts';
 import { MemberStore } from '../../src/server/member_store.ts';
 import { callerOf } from '../../src/service/caller.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
-import { FRAME_REQUEST } from '../../src/wire/peer_codec.ts';
+import { decodeRequest, FRAME_REQUEST, PEER_WRITE } from '../../src/wire/peer_codec.ts';
 import { put, write } from '../kv/commands.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
@@ -121,20 +121,33 @@ for (const where of ['leader', 'follower'] as const) {
   );
 }
 
-inCluster(
-  'refuses a forwarded write when the link has lost the one before it',
-  async (lab, leader, follower) => {
-    const send = await connectTo(follower);
-    const transmit = lab.network.transmit.bind(lab.network);
-    lab.network.transmit = (from, target, payload) =>
-      payload[0] !== FRAME_REQUEST && transmit(from, target, payload);
-    const lost = send(1, { timeoutMs: 500 });
-    lab.network.transmit = transmit;
-    assert.equal(await Promise.all([lost, send(2)]), ['TIMEOUT', 'UNAVAILABLE']);
-    assert.is(await leader.store.get('key 2'), undefined);
-    assert.equal(await Promise.all([send(1), send(2)]), ['fine', 'fine']);
-  },
-);
+for (const [form, expected] of [
+  ['a field', { distance: 1, mark: 0 }],
+  ['the id, as for release 0.9.0', { distance: undefined, mark: 2 }],
+] as const)
+  inCluster(
+    `refuses a forwarded write when the link has lost the one before it, with the order in ${form}`,
+    async (lab, leader, follower) => {
+      const send = await connectTo(follower);
+      // A follower takes a peer whose level it does not know for one of 0.9.0.
+      if (expected.mark > 0) follower.node.features.onDisconnect(leader.id);
+      const transmit = lab.network.transmit.bind(lab.network);
+      lab.network.transmit = (from, target, payload) =>
+        payload[0] !== FRAME_REQUEST && transmit(from, target, payload);
+      const lost = send(1, { timeoutMs: 500 });
+      const orders: object[] = [];
+      lab.network.transmit = (from, target, payload) => {
+        const request = payload[0] === FRAME_REQUEST ? decodeRequest(payload) : undefined;
+        if (request?.operation === PEER_WRITE)
+          orders.push({ distance: request.distance, mark: Math.floor(request.id / 2 ** 49) });
+        return transmit(from, target, payload);
+      };
+      assert.equal(await Promise.all([lost, send(2)]), ['TIMEOUT', 'UNAVAILABLE']);
+      assert.equal(orders, [expected]);
+      assert.is(await leader.store.get('key 2'), undefined);
+      assert.equal(await Promise.all([send(1), send(2)]), ['fine', 'fine']);
+    },
+  );
 
 inCluster(
   'forwards no write to a new leader while an earlier one is with the old',

@@ -47,8 +47,8 @@ const MAX_IDLE_SESSIONS = 4_096;
  */
 const ID_BYTES = 6;
 /**
- * The id of a forwarded write with a ticket also carries a mark, in multiples of this unit: one more than the
- * ticket's `distance`. No counter gets that far. A mark that is cut to its maximum costs one retry.
+ * Release 0.9.0 has no field for the `distance` of a forwarded write. It carries one more than the distance
+ * in the id, in multiples of this unit. No counter gets that far. A mark cut to its maximum costs one retry.
  */
 const MARK_UNIT = 2 ** 49;
 const MAX_MARK = 15;
@@ -83,6 +83,8 @@ type PeerRequestHandler = (
 ) => Promise<Uint8Array>;
 
 export class PeerRpc {
+  /** Whether the peer is known to read a request's `distance`. Any other gets a mark, which all read. */
+  readsDistance: (peer: NodeId) => boolean = () => false;
   readonly #transport: Transport;
   readonly #nowMs: () => number;
   readonly #handle: PeerRequestHandler;
@@ -124,11 +126,13 @@ export class PeerRpc {
     if (!this.#breaker.allowsCall(peer))
       return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} is not responding; try again later`));
     const id = ++this.#lastId;
-    const sentId = ticket === undefined ? id : id + MARK_UNIT * Math.min(ticket.distance + 1, MAX_MARK);
-    const sent = this.#transport.send(
-      peer,
-      encodeRequest({ id: sentId, operation, timeoutMs: Math.ceil(timeoutMs), body }),
-    );
+    const distance = ticket?.distance;
+    const request = { id, operation, distance, timeoutMs: Math.ceil(timeoutMs), body };
+    if (distance !== undefined && !this.readsDistance(peer)) {
+      request.id += MARK_UNIT * Math.min(distance + 1, MAX_MARK);
+      request.distance = undefined;
+    }
+    const sent = this.#transport.send(peer, encodeRequest(request));
     if (!sent)
       return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} is unreachable from this node`));
     ticket?.sent();
@@ -148,18 +152,19 @@ export class PeerRpc {
       const error = new KvError('OVERLOADED', 'too many requests from other nodes');
       return answer(encodeResponse({ id: request.id, ok: false, error }));
     }
-    const tickets = this.#ticketsOf(from, Math.floor(request.id / MARK_UNIT));
+    const mark = Math.floor(request.id / MARK_UNIT);
+    const tickets = this.#ticketsOf(from, mark === 0 ? request.distance : mark - 1);
     this.#handle(request.operation, request.body, request.timeoutMs, tickets).then(
       (body) => answer(encodeResponse({ id: request.id, ok: true, body })),
       (error) => answer(encodeResponse({ id: request.id, ok: false, error: asKvError(error) })),
     );
   }
 
-  #ticketsOf(peer: NodeId, mark: number): TicketSource | undefined {
-    if (mark === 0) return undefined;
+  #ticketsOf(peer: NodeId, distance: number | undefined): TicketSource | undefined {
+    if (distance === undefined) return undefined;
     const order = this.#orders.get(peer) ?? new SessionOrder(MAX_IDLE_SESSIONS);
     this.#orders.set(peer, order);
-    return { begin: (id) => order.begin(id, undefined, mark - 1) };
+    return { begin: (id) => order.begin(id, undefined, distance) };
   }
 
   onResponse(from: NodeId, payload: Uint8Array): void {
