@@ -1,7 +1,4 @@
-/**
- * A snapshot is linearizable if its node passes a read barrier first. The barrier is the call `alarms`, which
- * needs no right and which every release serves.
- */
+/** A snapshot is linearizable if its node serves the call `readBarrier` first. */
 import { KvError } from '../foundation/errors.ts';
 
 /** Adds the remedy to the error of a barrier that has found no leader. */

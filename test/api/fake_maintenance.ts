@@ -153,6 +153,11 @@ export abstract class FakeMaintenance {
     return { revision: 7, sizeBytes, chunks: chunks(), withTrailer };
   }
 
+  async readBarrier(): Promise<number> {
+    await this.recordCall('readBarrier');
+    return 5;
+  }
+
   async alarms(): Promise<AlarmsResponse> {
     await this.recordCall('alarms');
     return { revision: 5, alarms: [SAMPLE_ALARM] };

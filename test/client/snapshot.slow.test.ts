@@ -161,7 +161,7 @@ test('asks again when a node hands out a snapshot from before the call', async (
   await withCluster(1, async ([node], _store, openClient) => {
     const client = await openClient();
     const revision = 20;
-    node!.service.alarms = async () => ({ revision, alarms: [] });
+    node!.service.readBarrier = async () => revision;
     const revisions = [revision - 1, revision];
     node!.service.snapshot = async () => ({ ...chunksOf(1, () => undefined), revision: revisions.shift()! });
     assert.is((await client.snapshot()).revision, revision);

@@ -2,14 +2,16 @@
 
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
-import { open, type Store } from '../../src/index.ts';
+import { connect, open, type Store } from '../../src/index.ts';
 import { log } from '../../src/layers/log.ts';
 import { codeOf } from '../support/outcomes.ts';
 import { Command, MAIN, temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 import { previousLibrary, unpackProgram } from './kept_program.ts';
 import { LARGE } from './level_4.ts';
+import { RollingCluster } from './rolling_cluster.ts';
 
 const previous = { open: (await previousLibrary()).open, main: unpackProgram().main };
 const current = { open, main: MAIN };
@@ -86,6 +88,18 @@ test('only this release restores and opens its backups once the upgrade is finis
     assert.is(await codeOf(previous.open({ path })), 'UNSUPPORTED_VERSION');
     await using store = await open({ path });
     assert.equal(await entriesOf(store), entries);
+  }
+});
+
+test('takes a current snapshot from a node of the previous release, which lacks the call readBarrier', async () => {
+  const cluster = await RollingCluster.start(1, previous.main);
+  try {
+    await using store = await connect({ endpoints: cluster.endpoints });
+    const written = await store.put('key', 'value');
+    const { revision, sizeBytes, chunks } = await store.snapshot();
+    assert.equal([revision, (await buffer(chunks)).length], [written.revision, sizeBytes]);
+  } finally {
+    await cluster.close();
   }
 });
 

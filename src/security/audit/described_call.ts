@@ -55,6 +55,7 @@ const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
     members: 'read',
     clusterStatus: 'read',
     alarms: 'read',
+    readBarrier: 'read',
     'upgrade.status': 'read',
     hash: 'read',
     clusterHash: 'read',

@@ -76,7 +76,7 @@ export const SNAPSHOT_ROUTE: Route = route({
   query: { stale: flag.describe('Needs no leader, and may lack acknowledged writes.') },
   async handle(call) {
     if (!call.query.stale)
-      await call.api.service.alarms(call.options).catch((error: unknown) => {
+      await call.api.service.readBarrier(call.options).catch((error: unknown) => {
         throw withStaleAdvice(error, '?stale');
       });
     return sendSnapshot(call);
