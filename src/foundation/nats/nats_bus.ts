@@ -16,7 +16,6 @@ import { propertyOf } from '../is_object.ts';
 import type { Ports } from '../ports.ts';
 import { InterruptibleSleep } from '../sleep.ts';
 import type { Bus, BusMessage, BusSubscription, PublishOptions } from './bus.ts';
-import { allocateLongMessagesOnce } from './long_messages.ts';
 import { connectToNats, type Library } from './nats_connection.ts';
 import type { NatsOptions } from './nats_options.ts';
 
@@ -205,7 +204,6 @@ export class NatsBus implements Bus {
         const connection = await connectToNats(library, this.#options, this.#alternatives);
         failures = 0;
         if (this.#closed) return await connection.close();
-        allocateLongMessagesOnce(library, connection);
         await this.#serveConnection(connection);
       } catch (error) {
         this.#hasFailed = true;
@@ -246,7 +244,7 @@ export class NatsBus implements Bus {
         this.#report('the NATS server is in lame duck mode', { server: status.server });
         this.#alternatives = connection.info?.connect_urls ?? [];
         onLameDuck();
-      } else this.#onStatus(connection, status);
+      } else this.#onStatus(status);
     }
     const error = await connection.closed();
     if (connection !== this.#connection) return;
@@ -255,14 +253,13 @@ export class NatsBus implements Bus {
     if (error !== undefined && !this.#closed) this.#fail(error);
   }
 
-  #onStatus(connection: NatsConnection, status: Status): void {
+  #onStatus(status: Status): void {
     switch (status.type) {
       case 'disconnect':
         this.#problem = `lost the connection to ${status.server}`;
         this.#setConnected(false);
         return;
       case 'reconnect':
-        allocateLongMessagesOnce(this.#library!, connection);
         this.#setConnected(true);
         return;
       case 'error':

@@ -1,7 +1,6 @@
 /** Tests bus subscriptions that the server rejects or that end while the bus is disconnected. */
 // needs: nats-server
 
-import { randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { inspect } from 'node:util';
@@ -96,33 +95,6 @@ if (binaries !== undefined) {
     assert.equal(received, ['kept']);
     await bus.close();
     await server.stop();
-  });
-
-  test('receives a long NATS message whole in a buffer of its size, also after a reconnect', async () => {
-    const server = await NatsServer.start(binaries['nats-server']);
-    const bus = new NatsBus({ servers: [server.address], name: 'test', ports: realPorts() });
-    const received: Uint8Array[] = [];
-    bus.subscribe('long', ({ data }) => void received.push(data));
-    const exchange = async () => {
-      await until(() => bus.connected, 'the connection');
-      const sent = [200_000, 3, 65_537, 0, 900_001, 70_000].map((bytes) => randomBytes(bytes));
-      for (const data of sent) bus.publish('long', data);
-      await until(() => received.length === sent.length, 'the messages');
-      for (const [at, data] of received.splice(0).entries()) {
-        assert.ok(sent[at]!.equals(data), `message ${at}`);
-        if (data.length > 65_536) assert.is(data.buffer.byteLength, data.length);
-      }
-    };
-    try {
-      await exchange();
-      await server.kill();
-      await until(() => !bus.connected, 'the loss');
-      await server.start();
-      await exchange();
-    } finally {
-      await bus.close();
-      await server.stop();
-    }
   });
 
   test.run();
