@@ -21,8 +21,11 @@ COPY --from=build /kvorum/package.json /kvorum/LICENSE /kvorum/build/THIRD_PARTY
 COPY --from=build /kvorum/node_modules /opt/kvorum/node_modules
 COPY --from=build /kvorum/build/esm /opt/kvorum/build/esm
 
+# NODE_OPTIONS and MALLOC_ARENA_MAX lower a node's memory: docs/operations/deploy.md#memory.
 # The directory is one level below the volume: file systems put folders of their own at the top, and others set the rights there.
 ENV NODE_ENV=production \
+    NODE_OPTIONS=--max-semi-space-size=8 \
+    MALLOC_ARENA_MAX=1 \
     KVORUM_DATA=/var/lib/kvorum/node \
     KVORUM_SERVER_CLIENT_LISTEN=0.0.0.0:7400 \
     KVORUM_DEFAULT_PEER_LISTEN=0.0.0.0:7401 \

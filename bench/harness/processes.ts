@@ -69,9 +69,14 @@ export function track(child: ChildProcess): ChildProcess {
 }
 
 /** Spawns a program with its output appended to `logFile`, and tracks it until it exits. */
-export function startChild(command: string, args: readonly string[], logFile: string): ChildProcess {
+export function startChild(
+  command: string,
+  args: readonly string[],
+  logFile: string,
+  env = process.env,
+): ChildProcess {
   const log = openSync(logFile, 'a');
-  const child = spawn(command, args, { stdio: ['ignore', log, log] });
+  const child = spawn(command, args, { env, stdio: ['ignore', log, log] });
   closeSync(log);
   return track(child);
 }

@@ -37,7 +37,9 @@ export interface BenchNode extends NodeProcess {
 export function benchCluster(count: number, directory: string): Promise<ProcessCluster<BenchNode>> {
   return ProcessCluster.create<BenchNode>(count, directory, async (args, { data }, main = COMMAND) => {
     const logFile = `${data}.log`;
-    const child = startChild(process.execPath, [main, ...args], logFile);
+    // As the image and the systemd unit start a node.
+    const env = { MALLOC_ARENA_MAX: '1', ...process.env };
+    const child = startChild(process.execPath, ['--max-semi-space-size=8', main, ...args], logFile, env);
     return {
       child,
       log: () => readFileSync(logFile, 'utf8'),

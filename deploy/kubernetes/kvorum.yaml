@@ -126,7 +126,7 @@ metadata:
     app.kubernetes.io/instance: kvorum
     app.kubernetes.io/version: "0.10.0"
   annotations:
-    kvorum/pod: "4d4d12ad12c07593"
+    kvorum/pod: "3009e089470f00b6"
 spec:
   replicas: 3
   serviceName: kvorum-peers
@@ -228,6 +228,8 @@ spec:
               value: /etc/kvorum/tls/tls.crt
             - name: KVORUM_KEY
               value: /etc/kvorum/tls/tls.key
+            - name: NODE_OPTIONS
+              value: --max-semi-space-size=8
           ports:
             - name: client
               containerPort: 7400

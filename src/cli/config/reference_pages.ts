@@ -89,7 +89,7 @@ An override changes only its own part, so it can take the store beyond its budge
 - Allow about 2 MiB beside the budget for each open store, and the size of the largest value that it reads from disk.
 - With cgroup v2, a container cannot see a limit outside its namespace, so give it its own limit or set the budget.
 - If only a parent control group has the limit, start a program that embeds a store with \`--max-old-space-size\` at half of it.
-- Node's \`--max-semi-space-size=8\` lowers the peak of such a program; \`kvorum serve\` sets it by itself, except on Windows.
+- Node's \`--max-semi-space-size=8\` lowers the peak of such a program, as it does [for a server](../operations/deploy.md#memory).
 
 ## From RocksDB to the built-in tables
 

@@ -4,7 +4,7 @@ import * as fs from 'node:fs';
 const DESCRIPTORS = '/proc/self/fdinfo';
 
 /** Whether `matches` accepts a locked descriptor, given the kernel's line about its lock. */
-export function holdsLock(matches: (fd: number, lock: string) => boolean = () => true): boolean {
+export function holdsLock(matches: (fd: number, lock: string) => boolean): boolean {
   if (!fs.existsSync(DESCRIPTORS)) return false;
   return fs.readdirSync(DESCRIPTORS).some((fd) => {
     try {

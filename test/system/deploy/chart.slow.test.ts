@@ -104,6 +104,28 @@ test('the Helm chart renders valid manifests with known settings for several set
   );
 });
 
+test("the Helm chart sizes the young generation by the memory limit, unless extraEnv has Node's options", () => {
+  if (helm === undefined) return;
+  const optionsOf = (values: object): unknown[] =>
+    variablesOf(nodesOf(render(helm, values))).flatMap(({ name, value }) =>
+      name === 'NODE_OPTIONS' ? value : [],
+    );
+  const sizes = [
+    ['200Mi', 1],
+    ['512Mi', 2],
+    ['1.5Gi', 6],
+    ['64Gi', 8],
+    ['4G', 8],
+    [null, 8],
+  ] as const;
+  for (const [memory, mib] of sizes)
+    assert.equal(optionsOf({ resources: { limits: { memory } } }), [`--max-semi-space-size=${mib}`]);
+  assert.equal(optionsOf({ resources: null }), ['--max-semi-space-size=8']);
+  assert.equal(optionsOf({ extraEnv: [{ name: 'NODE_OPTIONS', value: '--no-warnings' }] }), [
+    '--no-warnings',
+  ]);
+});
+
 test('the Helm chart rejects invalid values by name', () => {
   if (helm === undefined) return;
   const wrong: readonly (readonly [object, RegExp])[] = [

@@ -145,7 +145,6 @@ export class Pod {
         ...Object.fromEntries(names),
         [`${set.metadata!.name}.${NAMESPACE}.svc`]: this.#pods.address(0),
       }),
-      NODE_OPTIONS: `--import ${hosts}`,
       PATH: [join(image.root, 'usr/local/bin'), dirname(process.execPath), '/usr/bin', '/bin'].join(':'),
     };
     const fields: Record<string, string> = { 'metadata.name': this.name, 'metadata.namespace': NAMESPACE };
@@ -159,7 +158,7 @@ export class Pod {
       if (mount !== undefined) text = this.#volumeOf(mount.name) + text.slice(mount.mountPath.length);
       known[name] = text.replace(ANY_HOST, this.address);
     }
-    return known;
+    return { ...known, NODE_OPTIONS: `${known['NODE_OPTIONS']} --import ${hosts}` };
   }
 
   #volumeOf(name: string): string {

@@ -132,3 +132,10 @@ capabilities:
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* Each half of V8's young generation: 1 MiB for 256 MiB of a memory limit in Mi or Gi, and at most 8. */}}
+{{- define "kvorum.semiSpaceMib" -}}
+{{- $limit := get (default dict (default dict .Values.resources).limits) "memory" | toString -}}
+{{- $unitMib := get (dict "Mi" 1 "Gi" 1024) (regexFind "[MG]i$" $limit) -}}
+{{- if $unitMib }}{{ div (mulf (regexFind "^[0-9.]+" $limit) $unitMib | int) 256 | max 1 | min 8 }}{{ else }}8{{ end -}}
+{{- end }}

@@ -118,6 +118,10 @@
             {{- with include "kvorum.clientEnv" (dict "tls" .Values.tls "userSecret" .Values.joinAs.secret) }}
             {{- . | trim | nindent 12 }}
             {{- end }}
+            {{- if not (contains `"name":"NODE_OPTIONS"` (toJson .Values.extraEnv)) }}
+            - name: NODE_OPTIONS
+              value: --max-semi-space-size={{ include "kvorum.semiSpaceMib" . }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
