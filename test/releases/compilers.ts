@@ -9,6 +9,9 @@ import { LIBRARIES } from '../system/docs/page_programs.ts';
 /** The packages of the oldest supported compiler and of ours. */
 export const COMPILERS = ['typescript-5.9', 'typescript'];
 
+/** The previous release's manual passes an option that Keyv 6 has removed. */
+const ALIASES: Readonly<Record<string, string>> = { keyv: 'keyv-5' };
+
 export interface CompileError {
   /** Empty for an error of the whole project. */
   readonly file: string;
@@ -28,7 +31,7 @@ export function compile(
     for (const path of ['package.json', 'build/types'])
       cpSync(join(ROOT, path), join(directory, 'node_modules/kvorum', path), { recursive: true });
     for (const name of [...LIBRARIES, '@types', 'abstract-level', 'pino', 'valibot'])
-      symlinkSync(join(ROOT, 'node_modules', name), join(directory, 'node_modules', name));
+      symlinkSync(join(ROOT, 'node_modules', ALIASES[name] ?? name), join(directory, 'node_modules', name));
     const compilerOptions = {
       ...{ strict: true, noEmit: true, skipLibCheck: true, module: 'nodenext', target: 'esnext' },
       ...{ types: ['node'], ...options },

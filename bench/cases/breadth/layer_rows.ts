@@ -290,7 +290,7 @@ export async function kvorumAdapterRows(place: Place): Promise<Rows> {
   const { KvorumKeyv }: typeof import('kvorum/keyv') = await import(bundleUrl(place, 'keyv'));
   const { KvorumSessionStore }: typeof import('kvorum/session') = await import(bundleUrl(place, 'session'));
   const { rateLimit }: typeof import('kvorum/limiter') = await import(bundleUrl(place, 'limiter'));
-  const cache = new Keyv(new KvorumKeyv(store), { throwOnErrors: true });
+  const cache = new Keyv(new KvorumKeyv(store));
   return adapterRows(
     place,
     cache,
@@ -310,7 +310,7 @@ export async function redisAdapterRows(place: Place): Promise<Rows> {
     ]);
   const socket = { host: HOST, port: place.ports[0]! };
   const client = await createClient({ socket, RESP: 2, commandOptions: { timeout: 0 } }).connect();
-  const cache = new Keyv(new KeyvRedis({ socket }), { throwOnErrors: true });
+  const cache = new Keyv(new KeyvRedis({ socket }, { throwOnErrors: true }));
   return adapterRows(place, cache, new RedisStore({ client }), (points) => {
     const rules = {
       keyPrefix: `${points}`,

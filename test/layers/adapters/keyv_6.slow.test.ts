@@ -1,18 +1,14 @@
-/** Runs the adapter under Keyv 6. The development dependency is Keyv 5, which its test suite needs. */
-// needs: keyv6
+/** Runs the adapter under Keyv 6. */
 import { spawnSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
-import { requireBinaries } from '../../support/binaries.ts';
 import { test } from '../../support/suite.ts';
 
 const built = (path: string): string => JSON.stringify(new URL(`../../../src/${path}.js`, import.meta.url));
 
 test('clears and lists one namespace when instances of Keyv 6 share an adapter', () => {
-  const found = requireBinaries(['keyv6']);
-  if (found === undefined) return;
   const program = `
     import { deepStrictEqual as equal } from 'node:assert';
-    import Keyv from ${JSON.stringify(found.keyv6)};
+    import Keyv from ${JSON.stringify(import.meta.resolve('keyv'))};
     import { KvorumKeyv } from ${built('layers/adapters/keyv')};
     import { open } from ${built('index')};
     const opening = open({ memory: true });

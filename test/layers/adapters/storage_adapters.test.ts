@@ -1,5 +1,5 @@
 /** Tests what the outside suites leave out of the adapters for Level and Keyv, and unstorage's driver. */
-import { Keyv } from 'keyv';
+import { Keyv } from 'keyv-5';
 import { createStorage } from 'unstorage';
 import * as assert from 'uvu/assert';
 import { jsonCodec, open, type Store } from '../../../src/index.ts';

@@ -1,5 +1,5 @@
 /** Tests the calls of a cache, and the adapters on top of it. */
-import Keyv from 'keyv';
+import Keyv from 'keyv-5';
 import { createStorage } from 'unstorage';
 import * as assert from 'uvu/assert';
 import { richCodec } from '../../../src/client/rich_codec.ts';

@@ -79,8 +79,8 @@ async function npmClient(endpoints: readonly string[]) {
     hosts: endpoints.map((one) => `http://${one}`),
     auth: { username: USER.name, password: USER.password },
     // Disable the library's circuit breaker. It deadlocks when its probe call gets an expired-token error and
-    // then waits for itself.
-    faultHandling: { host: () => noop },
+    // then waits for itself. Its types are those of cockatiel 3.
+    faultHandling: { host: () => noop as never },
     // Set a deadline, as the library's manual advises. Otherwise a call can hang forever after its connection
     // is lost.
     defaultCallOptions: ({ isStream }) => (isStream ? {} : { deadline: Date.now() + CALL_LIMIT_MS }),
