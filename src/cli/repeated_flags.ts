@@ -65,8 +65,7 @@ export function handleRepeatedFlags(program: Command): void {
   const given = new Map<string, GivenFlag>();
   const record = (command: Command, option: Option, value: string): void => {
     const name = option.attributeName();
-    const flag: GivenFlag = given.get(name) ?? { option, values: new Set() };
-    given.set(name, flag);
+    const flag = given.getOrInsert(name, { option, values: new Set() });
     if (flag.option !== option) flag.warning = `${option.long} overrides ${flag.option.long}`;
     else if (flag.values.add(value).size > 1) {
       const list = [...flag.values].join();

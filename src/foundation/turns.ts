@@ -73,9 +73,7 @@ export class TurnShare {
   run<T>(piece: () => T, owner?: object): T | Promise<Awaited<T>> {
     if (this.#usedMs < SHARE_MS) return this.#measure(piece);
     return new Promise((resolve, reject) => {
-      const pieces = this.#waiting.get(owner) ?? [];
-      this.#waiting.set(owner, pieces);
-      pieces.push(() => {
+      this.#waiting.getOrInsert(owner, []).push(() => {
         try {
           resolve(this.#measure(piece) as Awaited<T>);
         } catch (error) {

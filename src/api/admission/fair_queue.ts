@@ -74,9 +74,7 @@ export class FairQueue {
   }
 
   static of(ports: Ports): FairQueue {
-    const queue = queues.get(ports.timers) ?? new FairQueue(ports);
-    queues.set(ports.timers, queue);
-    return queue;
+    return queues.getOrInsertComputed(ports.timers, () => new FairQueue(ports));
   }
 
   /**

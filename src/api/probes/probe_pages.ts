@@ -152,13 +152,8 @@ const inFlightReads = new WeakMap<Service, Map<Level, Promise<string | undefined
 
 /** Performs a probe read. Resolves to the reason for failure, or undefined on success. */
 export function readFailure(service: Service, level: Level): Promise<string | undefined> {
-  const reads = inFlightReads.get(service) ?? new Map<Level, Promise<string | undefined>>();
-  inFlightReads.set(service, reads);
-  const shared = reads.get(level);
-  if (shared !== undefined) return shared;
-  const reading = probeRead(service, level).finally(() => reads.delete(level));
-  reads.set(level, reading);
-  return reading;
+  const reads = inFlightReads.getOrInsertComputed(service, () => new Map());
+  return reads.getOrInsertComputed(level, () => probeRead(service, level).finally(() => reads.delete(level)));
 }
 
 async function probeRead(service: Service, level: Level): Promise<string | undefined> {

@@ -58,7 +58,7 @@ export interface ListedArchive {
 export async function readArchive(target: ArchiveTarget, prefix = GENERATIONS): Promise<ListedArchive> {
   // The lease is read first, so that the listing contains everything that it reports.
   const status = await readArchiveStatus(target);
-  const objects = await listObjects(target, prefix);
+  const objects = await Array.fromAsync(target.list(prefix));
   const records = new Map<string, GenerationRecord[]>();
   for (const generation of new Set(objects.flatMap(({ name }) => generationOfName(name)?.name ?? [])))
     records.set(generation, await readRecords(target, generation));
@@ -163,10 +163,4 @@ export class ArchiveReader {
 /** Returns when a command entry was proposed, on the store's clock. Returns 0 for other kinds of entry. */
 export function entryTimeMs(entry: Entry): number {
   return entry.kind === 0 ? new EntryReader(entry.data).timeMs : 0;
-}
-
-export async function listObjects(target: ArchiveTarget, prefix: string): Promise<ArchiveObject[]> {
-  const objects: ArchiveObject[] = [];
-  for await (const object of target.list(prefix)) objects.push(object);
-  return objects;
 }

@@ -18,7 +18,7 @@ import {
   segmentName,
   snapshotName,
 } from '../archive/archive_format.ts';
-import { ArchiveReader, type ListedArchive, listObjects, readArchive } from '../archive/archive_reader.ts';
+import { ArchiveReader, type ListedArchive, readArchive } from '../archive/archive_reader.ts';
 import type { ArchiveObject, ArchiveTarget } from '../archive/archive_target.ts';
 import {
   KIND_LOG,
@@ -129,7 +129,7 @@ export class ArchiveAudit {
   }
 
   async #findNeeded(archive: ListedArchive): Promise<void> {
-    const objects = [...archive.objects, ...(await listObjects(this.#options.target, PARTS))];
+    const objects = [...archive.objects, ...(await Array.fromAsync(this.#options.target.list(PARTS)))];
     const listed = new Map(objects.map((object) => [object.name, object]));
     const needed = new Map<string, Needed>();
     const add = (name: string, kind: ObjectKind, owner: string, isLive: boolean): void => {

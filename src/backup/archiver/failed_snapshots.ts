@@ -14,7 +14,6 @@ import {
   partsFolder,
   snapshotFolder,
 } from '../archive/archive_format.ts';
-import { listObjects } from '../archive/archive_reader.ts';
 import type { ArchiveTarget } from '../archive/archive_target.ts';
 import type { OpenGeneration } from './open_generation.ts';
 
@@ -34,8 +33,8 @@ export async function deleteFailedSnapshots(
   { target, leaseTerm }: { readonly target: ArchiveTarget; readonly leaseTerm: number },
   open: Pick<OpenGeneration, 'name' | 'snapshotIndex'>,
 ): Promise<Leftovers | undefined> {
-  const parts = await listObjects(target, partsFolder(open.name));
-  const manifests = await listObjects(target, snapshotFolder(open.name));
+  const parts = await Array.fromAsync(target.list(partsFolder(open.name)));
+  const manifests = await Array.fromAsync(target.list(snapshotFolder(open.name)));
   const complete = new Set(manifests.flatMap(({ name }) => parseSnapshot(name) ?? []).map(partFolder));
   const failed = parts.flatMap((object) => {
     const part = parsePart(object.name);

@@ -76,10 +76,8 @@ export abstract class StreamEvents {
   on(event: 'error', listener: (error: Error) => void): void;
   on(event: 'connect' | 'drain' | 'end' | 'close', listener: () => void): void;
   on(event: keyof EventArguments, listener: (argument: never) => void): void {
-    const listeners = this.#listeners.get(event) ?? [];
     // The cast is safe: the overloads above match each listener type to its event.
-    listeners.push(listener as Listener);
-    this.#listeners.set(event, listeners);
+    this.#listeners.getOrInsert(event, []).push(listener as Listener);
   }
 
   protected emit<Event extends keyof EventArguments>(

@@ -135,8 +135,7 @@ export class Loader {
     const outcomes: Outcome[] = [];
     while (outcomes.length < items.length) {
       const { keys } = items[outcomes.length]!.place;
-      const target = this.#targets.get(keys.prefix) ?? new Target(this.#core, keys);
-      this.#targets.set(keys.prefix, target);
+      const target = this.#targets.getOrInsertComputed(keys.prefix, () => new Target(this.#core, keys));
       await evenIfFull((isFull) =>
         target.context.inBatches(
           async (tx, size) => {

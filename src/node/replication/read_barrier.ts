@@ -174,9 +174,7 @@ export class ReadBarrier {
   #openGroup(timeoutMs: number): Group {
     this.#firstOpen ??= this.#addGroup(timeoutMs);
     if (this.#firstOpen.timeoutMs === timeoutMs) return this.#firstOpen;
-    const group = this.#otherOpen.get(timeoutMs) ?? this.#addGroup(timeoutMs);
-    this.#otherOpen.set(timeoutMs, group);
-    return group;
+    return this.#otherOpen.getOrInsertComputed(timeoutMs, () => this.#addGroup(timeoutMs));
   }
 
   #closeGroups(nowMs: number): void {
@@ -189,12 +187,7 @@ export class ReadBarrier {
   }
 
   #addGroup(timeoutMs: number): Group {
-    let resolve: () => void = () => undefined;
-    let reject: (error: KvError) => void = () => undefined;
-    const promise = new Promise<void>((ok, fail) => {
-      resolve = ok;
-      reject = fail;
-    });
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
     // Prevent an unhandled rejection if no read awaits this promise any more. Reads that do await it still
     // get the error.
     promise.catch(() => undefined);

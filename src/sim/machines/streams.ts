@@ -157,13 +157,7 @@ export class StreamNetwork {
 
   /** @internal */
   way(from: string, to: string): StreamLink {
-    const key = `${from}>${to}`;
-    let link = this.#links.get(key);
-    if (link === undefined) {
-      link = { fault: HEALTHY, waiting: [] };
-      this.#links.set(key, link);
-    }
-    return link;
+    return this.#links.getOrInsert(`${from}>${to}`, { fault: HEALTHY, waiting: [] });
   }
 
   /** @internal */

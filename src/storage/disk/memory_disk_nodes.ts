@@ -286,14 +286,8 @@ export class DirectoryNode {
   fork(copies: Map<Node, Node>): DirectoryNode {
     const copy = new DirectoryNode();
     copies.set(this, copy);
-    const forked = (node: Node): Node => {
-      let after = copies.get(node);
-      if (after === undefined) {
-        after = node instanceof FileNode ? node.fork() : node.fork(copies);
-        copies.set(node, after);
-      }
-      return after;
-    };
+    const forked = (node: Node): Node =>
+      copies.getOrInsertComputed(node, () => (node instanceof FileNode ? node.fork() : node.fork(copies)));
     for (const [name, node] of this.entries) copy.entries.set(name, forked(node));
     for (const [name, node] of this.#durable) copy.#durable.set(name, forked(node));
     copy.#changes = this.#changes.map((change) =>
@@ -316,12 +310,9 @@ export class DirectoryNode {
     });
     const directory = new DirectoryNode();
     for (const [name, node] of names) {
-      let after = copies.get(node);
-      if (after === undefined) {
-        after =
-          node instanceof FileNode ? node.afterCrash(rule, random) : node.afterCrash(rule, random, copies);
-        copies.set(node, after);
-      }
+      const after = copies.getOrInsertComputed(node, () =>
+        node instanceof FileNode ? node.afterCrash(rule, random) : node.afterCrash(rule, random, copies),
+      );
       directory.entries.set(name, after);
       directory.#durable.set(name, after);
     }

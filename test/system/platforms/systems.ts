@@ -17,6 +17,17 @@ const ROOT = fileURLToPath(new URL('../../../../', import.meta.url));
 export const SCENARIOS = fileURLToPath(new URL('./scenarios.js', import.meta.url));
 const TIMEOUT_MS = 300_000;
 
+/** Node.js 26 does not start under Wine, and the one that does lacks these methods. */
+const MISSING_METHODS = `--import=data:text/javascript,${encodeURIComponent(`
+  for (const { prototype } of [Map, WeakMap]) {
+    const define = (name, value) => Object.defineProperty(prototype, name, { value });
+    define('getOrInsertComputed', function (key, compute) {
+      if (!this.has(key)) this.set(key, compute(key));
+      return this.get(key);
+    });
+    define('getOrInsert', function (key, value) { return this.getOrInsertComputed(key, () => value); });
+  }`)}`;
+
 export interface System {
   readonly name: string;
   readonly node: readonly string[];
@@ -25,7 +36,7 @@ export interface System {
 
 /** Sets up a Windows of its own for the tests of this file. */
 export function windowsOf(found: Record<'wine' | 'node-windows', string>): System {
-  const env = { WINEPREFIX: temporaryDirectory(), WINEDEBUG: '-all' };
+  const env = { WINEPREFIX: temporaryDirectory(), WINEDEBUG: '-all', NODE_OPTIONS: MISSING_METHODS };
   const wine = (...args: string[]) =>
     spawnSync(found.wine, args, { env: { ...process.env, ...env }, stdio: 'ignore', timeout: TIMEOUT_MS });
   test.before(() => assert.is(wine('winecfg', '-v', 'win10').status, 0));

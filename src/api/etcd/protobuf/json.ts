@@ -151,16 +151,11 @@ const FIELDS_BY_NAME = new WeakMap<AnyMessageType, ReadonlyMap<string, NamedFiel
 
 /** Maps both spellings of each field's name. */
 function fieldsByName(type: AnyMessageType): ReadonlyMap<string, NamedField> {
-  let fields = FIELDS_BY_NAME.get(type);
-  if (fields === undefined) {
-    fields = new Map(
-      type.fields.flatMap((field) =>
-        [camelCase(field.name), field.name].map((name) => [name, field] as const),
-      ),
-    );
-    FIELDS_BY_NAME.set(type, fields);
-  }
-  return fields;
+  return FIELDS_BY_NAME.getOrInsertComputed(type, () => {
+    const byBothNames = (field: NamedField) =>
+      [camelCase(field.name), field.name].map((name) => [name, field] as const);
+    return new Map(type.fields.flatMap(byBothNames));
+  });
 }
 
 function camelCase(name: string): string {

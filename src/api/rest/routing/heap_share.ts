@@ -70,10 +70,8 @@ export async function withHeapShare<T>(
   work: (hold: Hold, turns: TurnShare) => Promise<T>,
 ): Promise<T> {
   const user = options.identity?.user ?? '';
-  const share = shares.get(user) ?? { requests: 0, heldBytes: 0, turns: new WeakMap() };
-  const turns = share.turns.get(ports) ?? new TurnShare(ports, { pausesIfLong: true });
-  shares.set(user, share);
-  share.turns.set(ports, turns);
+  const share = shares.getOrInsertComputed(user, () => ({ requests: 0, heldBytes: 0, turns: new WeakMap() }));
+  const turns = share.turns.getOrInsertComputed(ports, () => new TurnShare(ports, { pausesIfLong: true }));
   share.requests++;
   const held = new Map<string, number>();
   let [ownBytes, hasEnded] = [0, false];

@@ -53,14 +53,7 @@ class InternTable {
 
   id(value: JsonValue): number {
     // Most values are short strings or numbers, whose canonical text is plain JSON.
-    const text = canonical(value);
-    let id = this.#ids.get(text);
-    if (id === undefined) {
-      id = this.values.length;
-      this.#ids.set(text, id);
-      this.values.push(value);
-    }
-    return id;
+    return this.#ids.getOrInsertComputed(canonical(value), () => this.values.push(value) - 1);
   }
 }
 
@@ -121,9 +114,7 @@ function compileRegister(model: Model, all: readonly Operation[], initial: JsonV
   const values = interned.values.length;
   const classOf = Int32Array.from(kinds, (kind, op) => {
     const id = (kind * values + as[op]!) * values + bs[op]!;
-    const known = classes.get(id) ?? classes.size;
-    classes.set(id, known);
-    return known;
+    return classes.getOrInsert(id, classes.size);
   });
   return {
     operations,

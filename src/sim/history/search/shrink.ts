@@ -351,11 +351,7 @@ export function dependents(
     );
   };
   const known = new Map<RegisterAccess, readonly RegisterAccess[]>();
-  const cachedObserversOf = (write: RegisterAccess): readonly RegisterAccess[] => {
-    const seen = known.get(write) ?? observersOf(write);
-    known.set(write, seen);
-    return seen;
-  };
+  const cachedObserversOf = (write: RegisterAccess) => known.getOrInsertComputed(write, observersOf);
   const sets = all
     .filter(({ sets }) => sets !== undefined)
     .map((write) => dependentClosure(write, cachedObserversOf));

@@ -72,12 +72,7 @@ export function checkListAppend(txns: readonly Txn[]): TxnAnomaly[] | undefined 
 }
 
 function historyOf(keys: Map<string, KeyHistory>, key: string): KeyHistory {
-  let history = keys.get(key);
-  if (history === undefined) {
-    history = { appends: new Map(), reads: [] };
-    keys.set(key, history);
-  }
-  return history;
+  return keys.getOrInsertComputed(key, () => ({ appends: new Map(), reads: [] }));
 }
 
 /** Indexes a transaction's appends. Returns false on a duplicate element. */

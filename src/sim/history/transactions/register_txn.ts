@@ -51,11 +51,8 @@ export function findDefiniteAnomalies(txns: readonly Txn[]): TxnAnomaly[] {
 }
 
 function versionOf(versions: Versions, key: string, value: string): Version {
-  const keyVersions = versions.get(key) ?? new Map<string, Version>();
-  versions.set(key, keyVersions);
-  const version = keyVersions.get(value) ?? { writers: new Set(), hidden: undefined, readers: new Set() };
-  keyVersions.set(value, version);
-  return version;
+  const keyVersions = versions.getOrInsertComputed(key, () => new Map());
+  return keyVersions.getOrInsert(value, { writers: new Set(), hidden: undefined, readers: new Set() });
 }
 
 function toJson(value: JsonValue | undefined): string {
