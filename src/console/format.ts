@@ -20,6 +20,9 @@ export function formatSpan(ms: number): string {
   return amounts.flatMap(shown).join(' ') || '0 s';
 }
 
+/** Like `formatSpan`, but also for a span below a second. */
+export const spanText = (ms: number): string => (ms < 1_000 ? `${ms} ms` : formatSpan(ms));
+
 export const counted = (count: number, noun: string): string =>
   `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`;
 

@@ -1,6 +1,6 @@
 /** The view of the logs: their lengths and lags, and the consumers and entries of one. */
 import { useState } from 'preact/hooks';
-import { formatCount, formatSpan } from '../format.ts';
+import { formatCount, spanText } from '../format.ts';
 import { href, type ViewProps } from '../hooks.tsx';
 import { hasCode, rest, session } from '../rest.tsx';
 import { Badge, Button, type Column, ErrorLine, Heading, Table } from '../ui/controls.tsx';
@@ -48,10 +48,7 @@ type Entry = Readonly<Record<'position' | 'preview', string>>;
 function retentionText({ retention }: Log): string {
   if (retention === undefined) return UNKNOWN;
   const { keepMs, maxEntries } = retention;
-  const limits = [
-    keepMs && (keepMs < 1_000 ? `${keepMs} ms` : formatSpan(keepMs)),
-    maxEntries && `at most ${formatCount(maxEntries)}`,
-  ];
+  const limits = [keepMs && spanText(keepMs), maxEntries && `at most ${formatCount(maxEntries)}`];
   return limits.filter(Boolean).join(', ') || 'unlimited';
 }
 

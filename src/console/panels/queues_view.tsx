@@ -1,7 +1,7 @@
 /** The view of the job queues: their counts and rates, and the rules and schedules of one. */
 import { useRef, useState } from 'preact/hooks';
 import { keyOfParts } from '../bytes.ts';
-import { counted, formatCount, formatSpan } from '../format.ts';
+import { counted, formatCount, formatSpan, spanText } from '../format.ts';
 import { href, useKept, type ViewProps } from '../hooks.tsx';
 import { rest, session } from '../rest.tsx';
 import { Badge, Button, type Column, ErrorLine, Heading, Table } from '../ui/controls.tsx';
@@ -68,7 +68,6 @@ interface Schedule
 const END_TONES = { done: 'good', retrying: 'warn', dead: 'bad', cancelled: undefined } as const;
 const NO_JOBS = { ready: 0, delayed: 0, active: 0, dead: 0, lagMs: 0, overdueSchedules: 0 };
 
-const spanText = (ms: number): string => (ms < 1_000 ? `${ms} ms` : formatSpan(ms));
 const lagText = (ms: number): string => (ms > 0 ? formatSpan(ms) : UNKNOWN);
 const rateText = (activity: Activity | undefined, result: 'done' | 'failed'): string =>
   activity ? formatCount(activity.lastMinute[result]) : UNKNOWN;

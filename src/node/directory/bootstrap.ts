@@ -44,13 +44,17 @@ export function initialMemberIdentity(
   const sorted = members.toSorted((a, b) => a.id - b.id);
   const list = JSON.stringify(sorted.map((m) => [m.id, m.peerAddress]));
   const seed = sorted.length === 1 ? random.bytes(8) : createHash('sha256').update(list).digest();
-  return {
-    clusterId: clusterIdFrom(seed),
-    nodeId,
-    tree,
-    configuration: bootstrapConfiguration(sorted),
-    promote: false,
-  };
+  return founderIdentity(nodeId, sorted, tree, seed);
+}
+
+function founderIdentity(
+  nodeId: number,
+  sorted: Member[],
+  tree: Identity['tree'],
+  seed: Uint8Array,
+): Identity {
+  const configuration = bootstrapConfiguration(sorted);
+  return { clusterId: clusterIdFrom(seed), nodeId, tree, configuration, promote: false };
 }
 
 /**
@@ -66,13 +70,7 @@ export function restoredIdentity(
   const sorted = members.toSorted((a, b) => a.id - b.id);
   if (!sorted.some(({ id }) => id === nodeId))
     throw new KvError('INVALID_ARGUMENT', `node ${nodeId} is not in the list of initial members`);
-  return {
-    clusterId: clusterIdFrom(seed),
-    nodeId,
-    tree,
-    configuration: bootstrapConfiguration(sorted),
-    promote: false,
-  };
+  return founderIdentity(nodeId, sorted, tree, seed);
 }
 
 /**
