@@ -185,15 +185,16 @@ flow('finds a bigint and a date when they are typed as the table shows them', as
 flow('blames nobody when the answer to a save was lost', async (visit, { store }) => {
   const { page, go, press, see } = visit;
   const saveUnanswered = async (value: string): Promise<void> => {
-    await page.route('**/v1/kv?*keepIndexes*', (route) => route.fetch().then(() => route.abort()), {
-      times: 1,
-    });
+    await page.route('**/v1/kv?*', (route) =>
+      route.request().method() === 'PUT' ? route.fetch().then(() => route.abort()) : route.fallback(),
+    );
     await press('Edit');
     await editor(page).fill(value);
     await press('Review and save');
     await opened(page);
     await press('Save');
     await see('the change may have been applied');
+    await page.unroute('**/v1/kv?*');
   };
   await store.put('a', 'first');
   await go('keys?key=a');

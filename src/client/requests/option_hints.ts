@@ -4,15 +4,13 @@ import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 /** A shorter name is one edit away from too many others. */
 const MIN_MISSPELLED_LENGTH = 3;
 
-/** Other libraries' names and removed ones, in lower case and without `_` and `-`, and the names to use. */
+/** Other libraries' names, in lower case and without `_` and `-`, and the names to use. */
 const OTHER_NAMES: readonly (readonly [theirs: RegExp, ...ours: string[]])[] = [
   [/^(?!keep).*(ttl|expir|maxage)|^(ex|px|seconds)$/, 'ttlMs'],
   [/^(nx|ifnotexists)$/, 'ifAbsent'],
   [/^(revision|version|cas|etag)$/, 'ifRevision', 'fromRevision'],
   [/^(from|min)$/, 'start', 'gte', 'fromRevision'],
   [/^if$/, 'compare'],
-  [/^is$/, 'op'],
-  [/^counted$/, 'withTotal'],
   [/^(to|before)$/, 'lt'],
   [/^(start)?after$/, 'gt', 'delayMs'],
   [/^(starts?with|match)$/, 'prefix'],

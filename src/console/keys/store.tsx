@@ -138,8 +138,7 @@ export async function replace(
     ttl !== undefined || current?.expiresAtMs === undefined
       ? { ttl: ttl || undefined }
       : { keepTtl: 1, ttlMs: 1 };
-  // A proxy may send the request to a node of release 0.8.0, which keeps the indexes only when asked.
-  const query = { keyBase64: btoa(key), keepIndexes: 1 };
+  const query = { keyBase64: btoa(key) };
   try {
     if (value === undefined) await send('DELETE', 'kv', { query, headers });
     else

@@ -10,9 +10,8 @@
  * The check also stops a new or rolled-back single node when a peer dials it and expects another member at
  * its address (`onForeignDial`).
  *
- * Invariants:
- * - The lineage is the first frame on every connection, so a fork is known before the peer's Raft messages.
- * - A peer of a release without lineages counts as having the same history.
+ * Invariant: the lineage is the first frame on every connection, so a fork is known before the peer's Raft
+ * messages.
  */
 
 import * as z from 'zod';

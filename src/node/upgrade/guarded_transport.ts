@@ -1,7 +1,7 @@
 /**
  * A transport wrapper that blocks peers whose release is too old for the cluster's feature level.
  *
- * For example, the feature level is 6, and a member restarts with a release that supports only 5. It could
+ * For example, the feature level is 7, and a member restarts with a release that supports only 6. It could
  * not apply the newer commands, so calls/feature_gate.ts calls `refuse` for it.
  *
  * A rejected peer remains a member, but no Raft messages are exchanged with it. Its connection is closed, and
