@@ -64,8 +64,8 @@ export class Imports {
     // A restore may log a command offline, at time 0, which would let every lease expire at the start.
     if (this.state === 'restored') return this.#options.writer.timeMs > 0 ? this.#open() : undefined;
     const { type } = command.type === 'asUser' ? command.command : command;
-    if (type === 'import' || type === 'compact' || !(changesKeys(command) || type === 'authChange'))
-      return undefined;
+    const changesUsers = type === 'authChange' || type === 'logOut';
+    if (type === 'import' || type === 'compact' || !(changesKeys(command) || changesUsers)) return undefined;
     return {
       code: 'IMPORT_UNFINISHED',
       message: 'the cluster rejects writes until its import from etcd ends',

@@ -338,6 +338,23 @@ test('restores users and roles from saved state and notifies the auth listener',
   assert.not.ok(other.machine.auth.enabled, 'a state without users has none');
 });
 
+test('ends the commands of a user who logs out, and lets no user log out another', () => {
+  const store = AuthStore.enabled(grant('write', 'a'));
+  const { auth } = store.machine;
+  const [ann, root] = [auth.user('ann')!, auth.user('root')!];
+  const logout = store.asked('ann', { type: 'logOut', user: 'ann' });
+  let told = 0;
+  auth.onChange = () => told++;
+  assert.is(codeOf(store.as('ann', { type: 'logOut', user: 'root' })), 'PERMISSION_DENIED');
+  assert.is(codeOf(store.as('root', { type: 'logOut', user: 'none' })), 'USER_NOT_FOUND');
+  assert.is(codeOf(store.run({ type: 'logOut', user: 'ann' })), 'AUTH_STALE');
+  assert.is(codeOf(store.run(logout)), 'done');
+  assert.is(codeOf(store.run(logout)), 'UNAUTHENTICATED');
+  assert.equal([auth.user('ann'), auth.user('root')], [{ ...ann, generation: ann.generation + 1 }, root]);
+  assert.is(told, 1);
+  assert.is(codeOf(store.as('ann', write(put('a', '')))), 'done');
+});
+
 test('copies the bytes of an auth change instead of keeping a view of them', () => {
   const store = new AuthStore();
   const hash = bytes('hash');

@@ -89,7 +89,7 @@ test('fails no call when nodes with JWTs are upgraded', () => {
 
 test('fails no call when the upgrade also changes to JWTs', () => upgrade([], jwtArguments()));
 
-test('ends a token on members of both releases under a leader of either', async () => {
+test('ends a token on members of both releases under a leader of either, and after the upgrade', async () => {
   const cluster = await RollingCluster.start(3, unpackProgram().main, []);
   {
     await using store = await connect({ endpoints: cluster.endpoints });
@@ -102,12 +102,18 @@ test('ends a token on members of both releases under a leader of either', async 
   const nodes = cluster.endpoints.map((endpoint) => new RestClient(endpoint));
   await cluster.restartWith(upgraded!, CURRENT_BUILD);
   const basic = { authorization: `Basic ${btoa(`ann:${ROOT.password}`)}` };
-  for (const leader of [old!, upgraded!]) {
-    await cluster.admin.moveLeader(leader.id);
+  const logOut = async (): Promise<void> => {
     const headers = { token: (await nodes[0]!.json('login', { method: 'POST', headers: basic })).token };
     await nodes[0]!.json('logout', { method: 'POST', headers });
     for (const node of nodes) await node.json('whoami', { headers }, 401);
+  };
+  for (const leader of [old!, upgraded!]) {
+    await cluster.admin.moveLeader(leader.id);
+    await logOut();
   }
+  for (const member of cluster.members.slice(1)) await cluster.restartWith(member, CURRENT_BUILD);
+  await cluster.admin.finishUpgrade();
+  await logOut();
   await nodes[1]!.json('login', { method: 'POST', headers: basic });
   await cluster.close();
 });

@@ -281,6 +281,7 @@ const plainCommand: fc.Arbitrary<PlainCommand> = fc.oneof(
   fc.record({ type: fc.constant('expire' as const), keys: fc.array(someBytes, { maxLength: 4 }) }),
   fc.record({ type: fc.constant('compact' as const), revision: safeInteger }),
   fc.record({ type: fc.constant('authChange' as const), change: authChange }),
+  fc.record({ type: fc.constant('logOut' as const), user: name }),
   leaseCommands(writeId),
   quotaCommands,
 );

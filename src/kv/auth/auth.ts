@@ -103,7 +103,18 @@ export class AuthTable {
 
   /** Applies a change. Returns a refusal if it is rejected, otherwise undefined. */
   apply(change: AuthChange, limits: AuthLimits): Refusal | undefined {
-    const outcome = this.applyChange(change, limits);
+    return this.finish(this.applyChange(change, limits));
+  }
+
+  /** Gives a user a new generation, which ends the user's tokens. Returns a refusal for an unknown user. */
+  logOut(name: string): Refusal | undefined {
+    const user = this.users.get(name);
+    if (user === undefined) return userNotFound(name);
+    this.users.set(name, { ...user, generation: ++this.lastGeneration });
+    return this.finish('changed');
+  }
+
+  private finish(outcome: Outcome): Refusal | undefined {
     if (outcome === 'idle') return undefined;
     if (outcome !== 'changed') return outcome;
     this.currentRevision++;

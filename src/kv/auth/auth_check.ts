@@ -104,6 +104,8 @@ class CommandCheck {
         return undefined;
       case 'leaseRevoke':
         return this.lease(command.lease);
+      case 'logOut':
+        return command.user === this.user ? undefined : rootDenial(this.user, 'log out another user');
       default:
         return rootDenial(this.user, `run the command ${command.type}`);
     }

@@ -1,7 +1,7 @@
 /**
  * Wraps client commands with the caller's identity, and validates commands forwarded by other nodes.
  *
- * Invariant: only nodes create `asUser` and `authChange` commands, and set `allowsEmptyRanges`.
+ * Invariant: only nodes create `asUser`, `authChange` and `logOut` commands, and set `allowsEmptyRanges`.
  */
 
 import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/slab.ts';
@@ -43,7 +43,8 @@ export function encodeAsUser(user: string, generation: number, command: Uint8Arr
 }
 
 /**
- * Like `checkClientCommand`, for a command forwarded by another node. Also accepts `asUser` and `authChange`.
+ * Like `checkClientCommand`, for a command forwarded by another node. Also accepts `asUser`, `authChange`
+ * and `logOut`.
  */
 export function checkForwardedCommand(command: Command, limits: ClientCommandLimits, sizeBytes = 0): void {
   let inner = command;
@@ -54,7 +55,7 @@ export function checkForwardedCommand(command: Command, limits: ClientCommandLim
   }
   if (inner.type === 'txn' && inner.allowsEmptyRanges) inner = { ...inner, allowsEmptyRanges: undefined };
   if (inner.type === 'authChange') checkAuthChange(inner.change, limits);
-  else checkClientCommand(inner, limits, innerBytes);
+  else if (inner.type !== 'logOut') checkClientCommand(inner, limits, innerBytes);
 }
 
 /**

@@ -231,6 +231,7 @@ export const COMMAND_LOADS: Readonly<Record<keyof typeof COMMAND_CALLS, Row>> = 
   compact: 'left out: a node builds it for the call compact',
   alarm: 'left out: a node builds it for the call changeAlarm',
   quota: 'left out: a node builds it for the calls quotas.set and quotas.remove',
+  logOut: 'left out: it ends the token that the other loads use',
   import: 'left out: it needs an empty store, and rejects all other writes until it has finished',
 };
 

@@ -1,6 +1,6 @@
 /**
- * The leader's part in a logout. A logout sets the user's password to its current hash, because that ends the
- * user's tokens with a command that every release applies.
+ * A logout below feature level 7, which lacks the command `logOut`. It sets the user's password to its
+ * current hash, because that ends the user's tokens with a command that release 0.9.0 applies.
  *
  * It arrives in the user's name. The state machine allows that only to root, so the leader proposes it in the
  * cluster's name, and checks the user's generation in the state machine's place.
@@ -9,8 +9,13 @@
  */
 import type { MaybePromise } from '../../../foundation/record.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';
-import type { Command } from '../../../kv/model/command.ts';
+import type { Command, PlainCommand } from '../../../kv/model/command.ts';
 import { asCluster } from '../../../wire/commands/as_user.ts';
+
+export const logoutAsPasswordChange = (auth: AuthTable, user: string): PlainCommand => ({
+  type: 'authChange',
+  change: { type: 'userChangePassword', user, passwordHash: auth.user(user)?.passwordHash },
+});
 
 export const changesUsers = (command: Command): boolean =>
   (command.type === 'asUser' ? command.command : command).type === 'authChange';
