@@ -37,6 +37,20 @@ test('grants a lease with the requested or a generated id and a TTL within the l
   assert.is(store.machine.revision, 1, 'no revision is used up');
 });
 
+test('keeps a key on its lease with keepLease, unless the key is due or the put names another', () => {
+  const store = new Store();
+  const keep = { keepTtl: true, keepLease: true } as const;
+  for (const lease of [7n, 8n]) grant(store, lease, 60_000);
+  for (const name of ['alone', 'inTxn', 'moved', 'ttlOnly']) store.run(write(put(name, '', { lease: 7n })));
+  store.run(write(put('due', '', { lease: 7n, ttlMs: 5 })));
+  store.timeMs += 5;
+  for (const name of ['alone', 'due', 'new']) assert.is(code(store.run(write(put(name, '', keep)))), 'fine');
+  store.run(txn([put('inTxn', '', keep), put('moved', '', { ...keep, lease: 8n })]));
+  // Logs of earlier releases have this put, and their replay must not change.
+  store.run(write(put('ttlOnly', '', { keepTtl: true })));
+  assert.equal([attachedKeys(store, 7n), attachedKeys(store, 8n)], [['alone', 'inTxn'], ['moved']]);
+});
+
 test('never reuses a generated lease id after its lease has ended', () => {
   const store = new Store();
   const first = grant(store, 0n, 1_000);

@@ -17,6 +17,7 @@ const ignoreFlags = fc.constantFrom<Partial<PutOp>>(
   { ignoreValue: true },
   { ignoreLease: true },
   { keepTtl: true },
+  { keepTtl: true, keepLease: true },
   { ifMissing: true },
   { appendRevision: true },
   { appendRevision: true, afterRevision: Buffer.from('/x') },

@@ -190,9 +190,10 @@ class Model {
       value: String(count + by < (bounds?.min ?? -Infinity) ? count : count + by),
       lease: current?.lease ?? 0n,
     };
+    const keptLease = put?.keepLease ? (current?.lease ?? 0n) : 0n;
     const { value, lease } = counter || {
       value: put === undefined || put.ignoreValue ? old!.value : text(put.value),
-      lease: put === undefined || put.ignoreLease ? old!.lease : put.lease,
+      lease: put === undefined || put.ignoreLease ? old!.lease : put.lease || keptLease,
     };
     const kept = operation.type !== 'touch' && operation.keepTtl ? current?.expiresAtMs : undefined;
     const item: Item = {

@@ -58,6 +58,7 @@ const putOp = fc
       fc.constantFrom(
         {},
         { keepTtl: true } as const,
+        { keepTtl: true, keepLease: true } as const,
         { ifMissing: true } as const,
         { appendRevision: true } as const,
       ),

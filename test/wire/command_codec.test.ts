@@ -134,7 +134,7 @@ test('distinguishes unknown command versions, kinds and operations from garbage'
   const decode = (...list: number[]) => codeOfSync(() => decodeCommand(Uint8Array.from(list)));
   assert.is(decode(2, 3), 'UNSUPPORTED_VERSION');
   assert.is(decode(1, 99), 'UNSUPPORTED');
-  assert.is(decode(1, 1, 0, 13, 0, 0), 'UNSUPPORTED');
+  assert.is(decode(1, 1, 0, 14, 0, 0), 'UNSUPPORTED');
   assert.is(decode(1, 1, 0, 7, 4, 1, 1, 1, 0), 'PROTOCOL', 'unknown flag of an increment');
   assert.is(decode(1, 1, 0, 7, 2, 1, 1, 0, 0), 'PROTOCOL', 'an increment by a negative 0');
   assert.is(decode(1, 1, 0, 5, 0, 0, 0, 0), 'PROTOCOL', 'a transaction is no write');

@@ -1,7 +1,9 @@
 /**
- * Makes a put with `keepTtl` leave a key on its lease. Apply keeps only the expiry time, in every release and
- * for every logged entry. So the leader adds `ignoreLease` to such a put if the key has a lease. That flag
- * needs no right to the lease, but fails for a missing key, so the leader must know what the put will find.
+ * Makes a put with `keepTtl` leave a key on its lease. Clients do not know the feature level, so they send
+ * `keepTtl` alone, for which apply keeps only the expiry time. At level 7, a node adds `keepLease`.
+ *
+ * Below that level, `KeptLeases` has the leader add `ignoreLease` if the key has a lease. That flag needs no
+ * right to the lease, but fails for a missing key, so the leader must know what the put will find.
  *
  * Invariant: the leader waits for the writes in flight only if the key has a lease, or one of them may give
  * it one. If the key expires after that wait, the put fails with KEY_NOT_FOUND.
@@ -14,6 +16,11 @@ import type { Uses } from '../replication/replicator.ts';
 import { readLatest } from './reads/latest_read.ts';
 
 type Host = Uses<'applier' | 'engine' | 'pendingInstall' | 'raft' | 'stateMachine' | 'storeClock'>;
+
+export const lacksKeepLease = (command: Command): boolean => someStep(command, keeps);
+
+export const withKeepLease = (command: Command): Command =>
+  withPuts(command, (put) => (keeps(put) ? { ...put, keepLease: true } : put));
 
 export class KeptLeases {
   readonly #replicator: Host;
@@ -43,7 +50,7 @@ export class KeptLeases {
   /** Whether this node leads, and the command may detach a key from its lease without `keep`. */
   concerns(command: Command): boolean {
     const { applier, raft, stateMachine } = this.#replicator;
-    if (raft.role !== 'leader' || !someStep(command, keeps)) return false;
+    if (raft.role !== 'leader' || !lacksKeepLease(command)) return false;
     return stateMachine.leases.size > 0 || this.#attaching.size > 0 || applier.appliedTerm !== raft.term;
   }
 
@@ -56,7 +63,8 @@ export class KeptLeases {
     if (isKnown && (await this.#leased(puts)).size === 0) return undefined;
     await awaitEarlierWrites();
     const leased = await this.#leased(puts);
-    return leased.size === 0 ? undefined : ignoringLeases(command, leased);
+    if (leased.size === 0) return undefined;
+    return withPuts(command, (put) => (leased.has(put) ? { ...put, ignoreLease: true } : put));
   }
 
   async #leased(puts: readonly PutOp[]): Promise<Set<Operation>> {
@@ -74,7 +82,7 @@ export class KeptLeases {
 
 const attaches = (step: Step): step is PutOp => step.type === 'put' && step.lease !== 0n;
 const keeps = (step: Step): step is PutOp =>
-  step.type === 'put' && step.keepTtl === true && step.lease === 0n && !step.ignoreLease;
+  step.type === 'put' && step.keepTtl === true && step.lease === 0n && !step.ignoreLease && !step.keepLease;
 
 function putsOf(command: Command, matches: (step: Step) => step is PutOp): PutOp[] {
   const puts: PutOp[] = [];
@@ -82,19 +90,15 @@ function putsOf(command: Command, matches: (step: Step) => step is PutOp): PutOp
   return puts;
 }
 
-function ignoringLeases<C extends Command>(command: C, puts: ReadonlySet<Operation>): C {
+function withPuts<C extends Command>(command: C, change: (put: PutOp) => PutOp): C {
   const inBody = <T extends TxnBody>(txn: T): T => ({
     ...txn,
     success: txn.success.map(inOperation),
     failure: txn.failure.map(inOperation),
   });
   const inOperation = (one: Operation): Operation =>
-    one.type === 'txn'
-      ? inBody(one)
-      : one.type === 'put' && puts.has(one)
-        ? { ...one, ignoreLease: true }
-        : one;
-  if (command.type === 'asUser') return { ...command, command: ignoringLeases(command.command, puts) };
+    one.type === 'txn' ? inBody(one) : one.type === 'put' ? change(one) : one;
+  if (command.type === 'asUser') return { ...command, command: withPuts(command.command, change) };
   if (command.type === 'write') return { ...command, operation: inOperation(command.operation) };
   return command.type === 'txn' ? { ...command, ...inBody<TxnBody>(command) } : command;
 }
