@@ -58,6 +58,7 @@ const putOp = fc
       fc.constantFrom(
         {},
         { keepTtl: true } as const,
+        { keepTtl: true, keepLease: true } as const,
         { ifMissing: true } as const,
         { appendRevision: true } as const,
       ),
@@ -281,6 +282,7 @@ const plainCommand: fc.Arbitrary<PlainCommand> = fc.oneof(
   fc.record({ type: fc.constant('expire' as const), keys: fc.array(someBytes, { maxLength: 4 }) }),
   fc.record({ type: fc.constant('compact' as const), revision: safeInteger }),
   fc.record({ type: fc.constant('authChange' as const), change: authChange }),
+  fc.record({ type: fc.constant('logOut' as const), user: name }),
   leaseCommands(writeId),
   quotaCommands,
 );
