@@ -165,4 +165,8 @@ test('the generated configuration.md and errors.md match the output of `npm run 
   assert.is(written('errors'), errorsPage());
 });
 
+test('refuses a variable of the former section door', () => {
+  assert.match(unknownVariables({ KVORUM_DOOR_CONSOLE: 'false' }).join(), 'use KVORUM_SERVER_CONSOLE');
+});
+
 test.run();
