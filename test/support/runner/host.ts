@@ -9,11 +9,8 @@
  *   it.
  * - Each file starts with the original environment variables. A helper with other state resets it at
  *   `beforeExit`.
- * - No file follows one with an unknown input (observer.ts), because it would inherit that input.
  * - The line `=== next test file` separates the outputs of two files.
  */
-import { HAS_UNKNOWN } from './observer.ts';
-
 const files = process.argv.splice(2);
 const environment = { ...process.env };
 
@@ -25,7 +22,7 @@ function start(file: string): void {
 
 process.on('beforeExit', () => {
   // uvu sets the exit code after the last test.
-  const next = process.exitCode === 0 && !(HAS_UNKNOWN in globalThis) ? files.shift() : undefined;
+  const next = process.exitCode === 0 ? files.shift() : undefined;
   if (next === undefined) return;
   for (const name of Object.keys(process.env)) if (!(name in environment)) delete process.env[name];
   Object.assign(process.env, environment);

@@ -7,20 +7,16 @@
  * then passes counts as passed, but its first output stays visible and a `flaky:` line above the totals names
  * it. More than MAX_FLAKY_FILES of them fail the run.
  *
- * A file whose pass is remembered (memory.ts) does not run, and its tests count as passed.
- *
  * The last line is `N passed, N failed`, plus `, N skipped` if any were skipped.
  */
 import { spawnSync } from 'node:child_process';
-import { availableParallelism, homedir } from 'node:os';
-import { join } from 'node:path';
+import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../../src/foundation/errors.ts';
 import { declaredBinaries, installMissing, ROCKSDB_MODULES, searchPath } from '../binaries.ts';
 import { testsOfChanges } from './affected.ts';
 import { clearCoverage, coverageVariables, LINE_COVERAGE_PERCENT, reportCoverage } from './coverage.ts';
 import { idleShare, processorTimes } from './idle_time.ts';
-import { Memory } from './memory.ts';
 import {
   findTestFiles,
   groupIntoProcesses,
@@ -30,7 +26,6 @@ import {
   needsRocksDb,
   projectRoot,
   recordSeconds,
-  rootOverride,
   type TestFile,
 } from './test_files.ts';
 import { hasBudget, usesPackage } from './test_needs.ts';
@@ -39,7 +34,6 @@ import { type FileResult, runInOneProcess, stopTestProcesses } from './test_proc
 const USAGE = `usage: npm test -- [OPTIONS] [WORD...]
 
 Without options: the quick files that take under 3 s and need no other program, and three real nodes.
-A file does not run again while all that it depends on is as it was when the file passed.
 
   WORD               only the files whose path contains one of the words, slow and long files included
   --quick            every file but *.slow.test.ts
@@ -49,10 +43,6 @@ A file does not run again while all that it depends on is as it was when the fil
   --long             what --full adds to --all, without the emulated platforms
   --changed          only the files nearest to the uncommitted edits, as many as fit in a minute
   --since REV        with --changed: the edits since a git revision (HEAD)
-  --rerun            ignore the remembered passes, and remember those of this run
-  --no-memory        neither use nor remember passes, as with --coverage, --record or the variable CI
-  --memory DIR       where passes are remembered, also under CI (~/.cache/kvorum-tests/passes)
-  --explain          list the files whose passes cannot be remembered, with the reasons
   --install          install the programs that the tests need (apt-get as root, micromamba)
   --install-only     install them, and run no test
   --no-build         take the package in build/ as it is
@@ -84,10 +74,6 @@ const OPTIONS = {
   long: flag,
   changed: flag,
   since: { type: 'string', default: 'HEAD' },
-  rerun: flag,
-  'no-memory': flag,
-  memory: { type: 'string' },
-  explain: flag,
   install: flag,
   'install-only': flag,
   'no-build': flag,
@@ -126,23 +112,6 @@ function parseJobs(text: string): number {
 /** A word may also be the path of a test's source. */
 const matches = ({ name }: TestFile, word: string): boolean =>
   word !== '' && name.includes(word.replace(/^(\.\/)?(build\/)?test\/(?=.)/, '').replace(/\.ts$/, '.js'));
-
-function openMemory(): Memory | undefined {
-  if (options['no-memory'] || options.coverage || options.record) return undefined;
-  if (options.memory === undefined && (process.env['CI'] || rootOverride !== undefined)) return undefined;
-  const directory = options.memory ?? join(homedir(), '.cache', 'kvorum-tests', 'passes');
-  return Memory.open(directory, rootOverride ?? projectRoot);
-}
-
-/** Returns the number of tests of each file that need not run. */
-function recall(files: readonly TestFile[], memory: Memory | undefined): Map<TestFile, number> {
-  const remembered = new Map<TestFile, number>();
-  for (const file of options.rerun ? [] : files) {
-    const passed = memory?.recall(file, environmentOf(file));
-    if (passed !== undefined) remembered.set(file, passed);
-  }
-  return remembered;
-}
 
 function selectFiles(): TestFile[] {
   const files = findTestFiles()
@@ -194,7 +163,7 @@ function isMostlyIdle([file]: readonly TestFile[]): boolean {
   return file!.slow && /^\/\/ waits: /m.test(file!.source);
 }
 
-async function runAll(files: readonly TestFile[], jobs: number, memory?: Memory): Promise<FileResult[]> {
+async function runAll(files: readonly TestFile[], jobs: number): Promise<FileResult[]> {
   const groups = groupIntoProcesses(files, jobs);
   const waiting = jobs > 1 ? groups.filter(isMostlyIdle) : [];
   const working = groups.filter((group) => !waiting.includes(group));
@@ -204,15 +173,12 @@ async function runAll(files: readonly TestFile[], jobs: number, memory?: Memory)
     let left = queues.find((queue) => queue.length > 0)?.shift();
     if (left === undefined) return false;
     while (left.length > 0) {
-      const env = environmentOf(left[0]!);
-      const observed = memory?.observed(env);
       left = await runInOneProcess(left, {
-        env: observed?.env ?? env,
+        env: environmentOf(left[0]!),
         limitMs: limitMsOf,
         onResult: (result) => {
           results.push(result);
           report(result);
-          if (observed !== undefined) memory?.note(result, env, observed);
         },
       });
     }
@@ -244,7 +210,7 @@ function report({ file, passed, failed, skips, seconds, output }: FileResult): v
   if (failed > 0) console.log(output);
 }
 
-/** Retries each failed slow file once, sequentially. Returns the results, which are never remembered. */
+/** Retries each failed slow file once, sequentially. */
 async function retryFailed(results: readonly FileResult[]): Promise<FileResult[]> {
   const files = results.filter(({ file, failed }) => failed > 0 && file.slow).map(({ file }) => file);
   if (files.length === 0) return [];
@@ -276,21 +242,15 @@ async function main(): Promise<boolean> {
   if (usesPackage(files.map(({ name }) => name))) process.env['KVORUM_TEST_PACKED'] = '1';
   if (process.env['KVORUM_TEST_PACKED'] === '1' && !options['no-build'] && !buildPackage()) return false;
   if (options.coverage) clearCoverage();
-  const memory = openMemory();
-  process.once('exit', () => memory?.close());
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.once(signal, () => {
       stopTestProcesses();
-      memory?.close();
       process.kill(process.pid, signal);
     });
   }
-  const remembered = recall(files, memory);
-  const due = files.filter((file) => !remembered.has(file));
-  if (remembered.size > 0) console.log(`${remembered.size} passes are remembered, ${due.length} files run`);
-  const last = due.filter(({ source }) => /^\/\/ last: /m.test(source));
-  const others = due.filter((file) => !last.includes(file));
-  const first = [...(await runAll(others, jobs, memory)), ...(await runAll(last, 1, memory))];
+  const last = files.filter(({ source }) => /^\/\/ last: /m.test(source));
+  const others = files.filter((file) => !last.includes(file));
+  const first = [...(await runAll(others, jobs)), ...(await runAll(last, 1))];
   const retries = await retryFailed(first);
   const results = first.map((result) => retries.find(({ file }) => file === result.file) ?? result);
   if (options.record) {
@@ -308,21 +268,14 @@ async function main(): Promise<boolean> {
   const flaky = retries.filter(({ failed }) => failed === 0);
   if (flaky.length > MAX_FLAKY_FILES)
     problems.push(`${flaky.length} files are flaky, allowed: ${MAX_FLAKY_FILES}`);
-  for (const [name, reason] of (options.explain && memory?.notStored) || [])
-    console.log(`not remembered: ${name}: ${reason}`);
   for (const line of skips) console.log(`skipped: ${line}`);
   for (const { file } of flaky) console.log(`flaky: ${file.name}`);
   for (const problem of problems) console.log(`failed: ${problem}`);
   if (retries.length > 0) console.log(`retried: ${retries.length}`);
-  const recalled = [...remembered.values()].reduce((total, count) => total + count, 0);
-  if (remembered.size > 0)
-    console.log(
-      `remembered: ${remembered.size} of ${files.length} files with ${recalled} tests; --rerun runs them`,
-    );
   if (isDefaultRun) console.log(HOW_TO_RUN_THE_REST);
   const sum = (name: 'passed' | 'failed'): number => results.reduce((total, one) => total + one[name], 0);
   const skipped = skips.length > 0 ? `, ${skips.length} skipped` : '';
-  console.log(`${sum('passed') + recalled} passed, ${sum('failed')} failed${skipped}`);
+  console.log(`${sum('passed')} passed, ${sum('failed')} failed${skipped}`);
   return problems.length === 0;
 }
 

@@ -104,7 +104,7 @@ const NEW_QUICK_SECONDS = 1;
 const NEW_SLOW_SECONDS = 30;
 
 /** An alternative folder of compiled tests, which are their own sources. The runner's own test sets it. */
-export const rootOverride = process.env['KVORUM_TEST_ROOT'];
+const rootOverride = process.env['KVORUM_TEST_ROOT'];
 const builtRoot = rootOverride ?? join(projectRoot, 'build', 'test');
 const RECORD = join(rootOverride ?? join(projectRoot, 'test', 'support', 'runner'), 'seconds.json');
 

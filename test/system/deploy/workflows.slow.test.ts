@@ -28,16 +28,16 @@ test('the nightly workflow runs each part of the full run', () => {
 });
 
 /** Runs .ci/run with programs that do nothing. Returns each step, and the options that choose its tests. */
-function stepsOf(words: string[], variables: NodeJS.ProcessEnv = {}): string[] {
+function stepsOf(words: string[]): string[] {
   const folder = temporaryDirectory();
   for (const name of ['npm', 'node'])
     writeFileSync(join(folder, name), `#!/bin/sh\necho "${folder}/${name} $*"\n`, { mode: 0o755 });
-  const env = { PATH: `${folder}:${process.env['PATH']}`, ...variables };
+  const env = { PATH: `${folder}:${process.env['PATH']}` };
   const { status, stdout, stderr } = spawnSync(join(ROOT, '.ci/run'), words, { env, encoding: 'utf8' });
   assert.is(status, 0, stdout + stderr);
   assert.match(stdout, /\n0 passed, 0 failed\n$/);
   return [...stdout.matchAll(/^=== (\S+)\n(.*)/gm)].map(([, step, command]) =>
-    [step, ...(command!.match(/--(core|all|long|coverage|memory \S+)(?!\S)/g) ?? [])].join(' '),
+    [step, ...(command!.match(/--(core|all|long|coverage)(?!\S)/g) ?? [])].join(' '),
   );
 }
 
@@ -46,10 +46,6 @@ const CHECKS = ['install', 'types', 'lint', 'simulator'];
 test('a plain run has the checks, npm test and the core files', () => {
   if (skipUnlessLinux('the tools of .ci/run')) return;
   assert.equal(stepsOf([]), [...CHECKS, 'tests', 'core --core']);
-  assert.equal(stepsOf([], { FILL_MEMORY: 'passes' }).slice(-2), [
-    'tests --memory passes',
-    'core --core --memory passes',
-  ]);
 });
 
 test('the full run has every test file and the gate, and a part runs alone', () => {
