@@ -5,7 +5,7 @@
  * Slow tests run real processes and timers, so a machine stall can fail them. The runner retries each failed
  * slow file once, in isolation and with the same seeds, so that a deterministic bug fails again. A file that
  * then passes counts as passed, but its first output stays visible and a `flaky:` line above the totals names
- * it. More than MAX_FLAKY_FILES of them fail the run.
+ * it. More than MAX_FLAKY_FILES of them fail the run. A file that guards the core is never retried.
  *
  * The last line is `N passed, N failed`, plus `, N skipped` if any were skipped.
  */
@@ -23,6 +23,7 @@ import {
   isInCoreRun,
   isInDefaultRun,
   LONG_FILES,
+  mayRetry,
   needsRocksDb,
   projectRoot,
   recordSeconds,
@@ -210,9 +211,9 @@ function report({ file, passed, failed, skips, seconds, output }: FileResult): v
   if (failed > 0) console.log(output);
 }
 
-/** Retries each failed slow file once, sequentially. */
+/** Runs each failed file that may be retried once more, sequentially. */
 async function retryFailed(results: readonly FileResult[]): Promise<FileResult[]> {
-  const files = results.filter(({ file, failed }) => failed > 0 && file.slow).map(({ file }) => file);
+  const files = results.filter(({ file, failed }) => failed > 0 && mayRetry(file)).map(({ file }) => file);
   if (files.length === 0) return [];
   console.log(`once more, alone: ${files.map(({ name }) => name).join(', ')}`);
   return runAll(files, 1);

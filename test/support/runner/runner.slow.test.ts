@@ -113,6 +113,20 @@ test('the test runner does not retry a quick test', () => {
   assert.equal(lines.slice(-2), ['failed: a.test.js', '0 passed, 1 failed']);
 });
 
+test('the test runner does not retry a slow file that guards the core, even a long one', () => {
+  const names = [
+    'kv/a.slow.test.js',
+    'node/crash_points.slow.test.js',
+    'raft/schedules.slow.test.js',
+    'storage/a.slow.test.js',
+    CLUSTER_FILES[0]!,
+  ];
+  const root = folderWith(Object.fromEntries(names.map((name) => [name, testSource('life === 1')])));
+  const { status, lines } = runExactly(root, '--full');
+  assert.equal([status, lines.at(-1)], [1, '0 passed, 5 failed']);
+  assert.not.ok(lines.includes('life 2 of it'));
+});
+
 test('the test runner shares a process among quick files, but resets environment variables', () => {
   const { lines } = runIn(
     folderWith({

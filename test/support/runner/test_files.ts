@@ -51,6 +51,9 @@ export const CORE_FILES: readonly string[] = [
   'system/package/install.slow.test.js',
 ];
 
+/** The tests of the storage, Raft and the state machine guard the core, whichever run selects them. */
+const CORE_FOLDERS: readonly string[] = ['storage/', 'raft/', 'kv/'];
+
 /** Files that take long and seldom break. They run under `--full`, or when a word selects them. */
 export const LONG_FILES: readonly string[] = [
   // Installations, walk-throughs of the manual, other runtimes and other people's systems.
@@ -149,6 +152,10 @@ export const isInCoreRun = (file: TestFile): boolean =>
   CORE_FILES.some((entry) => file.name.startsWith(entry)) &&
   !LONG_FILES.includes(file.name) &&
   !isInDefaultRun(file);
+
+/** A file that guards the core is never retried, because a race in a store looks just like flakiness. */
+export const mayRetry = ({ name, slow }: TestFile): boolean =>
+  slow && ![...CORE_FILES, ...CORE_FOLDERS].some((entry) => name.startsWith(entry));
 
 export const needsRocksDb = ({ source }: TestFile): boolean =>
   declaredBinaries(source).includes('level-rocksdb');
