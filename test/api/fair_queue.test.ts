@@ -17,7 +17,7 @@ import { SeededRandom } from '../support/random.ts';
 import { test } from '../support/suite.ts';
 import { settled, TestTime } from '../support/test_time.ts';
 import { turns, until } from '../support/waiting.ts';
-import { times } from '../system/largest_requests/structures.ts';
+import { times } from '../system/bad_input/largest/structures.ts';
 import * as h2 from './etcd/h2_server.ts';
 import { FakeService } from './fake_service.ts';
 import { frame, getFields, putFields, type RawClient, withListener } from './raw_client.ts';

@@ -18,7 +18,7 @@ import { codeOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { settled, TestTime } from '../support/test_time.ts';
 import { turns, until } from '../support/waiting.ts';
-import { sendHttp } from '../system/malformed_requests/whole_request.ts';
+import { sendHttp } from '../system/bad_input/clients/http.ts';
 import { u32 } from './etcd/h2_server.ts';
 import { FakeService } from './fake_service.ts';
 

@@ -19,7 +19,7 @@ import { text } from '../support/bytes.ts';
 import { rejects } from '../support/outcomes.ts';
 import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
-import { resealSnapshot } from '../system/mutated_bytes/resealed.ts';
+import { resealSnapshot } from '../system/bad_input/mutated/resealed.ts';
 import { startSingleNode } from './single_node.ts';
 
 const CHUNK_BYTES = 50_000;

@@ -6,9 +6,9 @@ const PROGRAMS = new Map<string, readonly [main: string, purpose: string]>([
   ['operator', ['./operator/main.js', 'a careless operator against clusters and backups']],
   ['months', ['./months/main.js', 'two months in virtual time; prints what has grown']],
   ['mutants', ['./mutants/main.js', 'planted bugs that sim, operator or months must find']],
-  ['fuzz', ['./fuzz/main.js', 'ten minutes of random requests on every protocol']],
-  ['limits', ['./largest_requests/main.js', 'ten minutes of requests at the limits, against a model']],
-  ['loads', ['./memory_limit/main.js', 'drawn loads on nodes with 512 MiB and 1,024 files']],
+  ['fuzz', ['./bad_input/fuzz/main.js', 'ten minutes of random requests on every protocol']],
+  ['limits', ['./bad_input/largest/main.js', 'ten minutes of requests at the limits, against a model']],
+  ['loads', ['./bad_input/loads/main.js', 'drawn loads on nodes with 512 MiB and 1,024 files']],
   ['chaos', ['./chaos/main.js', 'real processes under faults']],
   ['drill', ['./drill/main.js', 'an upgrade, a lost prefix and a lost majority under load']],
 ]);

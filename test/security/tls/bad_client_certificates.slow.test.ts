@@ -10,10 +10,10 @@ import { frame } from '../../api/raw_client.ts';
 import { type CertificateFiles, testCertificates } from '../../support/certificates.ts';
 import { killAll } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
-import { sendRawHttp } from '../../system/malformed_requests/http_bytes.ts';
-import { checkRows, type Row } from '../../system/malformed_requests/rows.ts';
-import { Target } from '../../system/malformed_requests/target.ts';
-import { sendHttp, type TlsClient } from '../../system/malformed_requests/whole_request.ts';
+import { sendHttp, type TlsClient } from '../../system/bad_input/clients/http.ts';
+import { sendRawHttp } from '../../system/bad_input/clients/http_bytes.ts';
+import { checkRows, type Row } from '../../system/bad_input/rows.ts';
+import { Target } from '../../system/bad_input/target.ts';
 
 const DAY_MS = 86_400_000;
 const REFUSED = 'refused';

@@ -7,10 +7,10 @@ import { FIRST_PROBE_ID } from '../../../transports/peer_handshake.ts';
 import { type CertificateFiles, testCertificates } from '../../support/certificates.ts';
 import { killAll } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
-import { sendRawHttp } from '../../system/malformed_requests/http_bytes.ts';
-import { exchangeBytes, FAKE_PEER_ID, hello } from '../../system/malformed_requests/peer_bytes.ts';
-import { checkRows, type Row } from '../../system/malformed_requests/rows.ts';
-import { Target } from '../../system/malformed_requests/target.ts';
+import { sendRawHttp } from '../../system/bad_input/clients/http_bytes.ts';
+import { exchangeBytes, FAKE_PEER_ID, hello } from '../../system/bad_input/clients/peer_bytes.ts';
+import { checkRows, type Row } from '../../system/bad_input/rows.ts';
+import { Target } from '../../system/bad_input/target.ts';
 
 const DAY_MS = 86_400_000;
 const REFUSED = 'UNAUTHENTICATED, closed';

@@ -15,7 +15,7 @@ import { RecordedLogger } from '../../support/recorded_logger.ts';
 import { test } from '../../support/suite.ts';
 import { TcpProxy } from '../../support/tcp_proxy.ts';
 import { eventually } from '../../support/waiting.ts';
-import { sendHttp } from '../../system/malformed_requests/whole_request.ts';
+import { sendHttp } from '../../system/bad_input/clients/http.ts';
 
 const DAY_MS = 86_400_000;
 const certificates = await testCertificates();

@@ -23,7 +23,7 @@ const NO_COVERAGE: readonly RegExp[] = [
   /^api\/etcd\/(etcdctl|clients_of_cluster|real_node)\./,
   // Random runs, crashes and load.
   /^(raft|kv|embedded\/threads|storage\/trees|sim\/check)\//,
-  /^system\/(chaos|operator|months|end_to_end|fuzz|largest_requests)\//,
+  /^system\/(chaos|operator|months|end_to_end|bad_input\/(fuzz|largest))\//,
   /^embedded\/(processes\/faults|replica\/processes)\./,
   /^(api\/large_responses|transfer\/round_trip)\./,
   /^node\/.*(crash|repair|disk|room|space|account|small_store|large_)/,

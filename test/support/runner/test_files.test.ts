@@ -53,9 +53,11 @@ test('the package is built only for tests that reach it, directly or through a h
 
 test('a random test counts as long when it has a budget', () => {
   assert.equal(
-    ['system/fuzz/fuzz.slow.test.js', 'node/crash_points.slow.test.js', 'foundation/errors.test.js'].map(
-      hasBudget,
-    ),
+    [
+      'system/bad_input/fuzz/fuzz.slow.test.js',
+      'node/crash_points.slow.test.js',
+      'foundation/errors.test.js',
+    ].map(hasBudget),
     [true, true, false],
   );
 });

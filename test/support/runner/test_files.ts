@@ -70,7 +70,7 @@ export const LONG_FILES: readonly string[] = [
   'system/docs/security.slow.test.js',
   'system/drill/drill.slow.test.js',
   'api/etcd/other_clients/together.slow.test.js',
-  'system/memory_limit/limits.slow.test.js',
+  'system/bad_input/loads/limits.slow.test.js',
   'system/monitoring/real_metrics.slow.test.js',
   'transfer/etcd/kubernetes.slow.test.js',
   'system/package/next.slow.test.js',
