@@ -9,14 +9,15 @@
  * - Memory has not grown by the sizes that the inputs declared.
  * - The log is short and contains no secrets, control characters or internal errors.
  */
-import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/index.ts';
-import { Command, temporaryDirectory } from '../../support/processes.ts';
+import { Scrape } from '../../server/scrape.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
 import { skipUnlessLinux } from '../../support/skip.ts';
 import { eventually } from '../../support/waiting.ts';
-import { sendHttp, type TlsClient } from './clients/http.ts';
+import { basic, logIn, sendHttp, type TlsClient } from './clients/http.ts';
+import { LimitedNode, type NodeLimits, tcpSockets } from './limited_node.ts';
 
 /** Marker contained in every test password, token and value that must not appear in logs or responses. */
 export const SECRET = 'sesame7431';
@@ -47,9 +48,8 @@ const CANARY_ENTRIES: readonly (readonly [string, string])[] = [
   ['z', 'last'],
 ];
 
-export interface TargetOptions {
+export interface TargetOptions extends NodeLimits {
   readonly args?: readonly string[];
-  readonly env?: NodeJS.ProcessEnv;
   /** Enables authentication with the user `ROOT`. */
   readonly rights?: boolean;
   /** Client TLS options, needed if the node's settings require TLS. */
@@ -57,7 +57,7 @@ export interface TargetOptions {
 }
 
 export class Target {
-  readonly command: Command;
+  readonly node: LimitedNode;
   /** HOST:PORT for all client protocols. */
   readonly clients: string;
   /** HOST:PORT for other nodes. */
@@ -68,25 +68,25 @@ export class Target {
   #memoryBytes = 0;
 
   private constructor(
-    command: Command,
+    node: LimitedNode,
     listening: Readonly<Record<string, string>>,
     tls: TlsClient | undefined,
   ) {
-    this.command = command;
+    this.node = node;
     this.clients = String(listening['clients']);
     this.peers = String(listening['peers']);
     this.cluster = BigInt(String(listening['cluster']));
     this.#tls = tls;
   }
 
-  static async start({ args = [], env = {}, rights = false, tls }: TargetOptions = {}): Promise<Target> {
+  static async start({ args = [], rights = false, tls, ...limits }: TargetOptions = {}): Promise<Target> {
     const data = join(temporaryDirectory(), 'node');
     const listen = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--durability', 'os'];
-    const command = new Command(['serve', '--data', data, ...listen, ...args], { env });
-    const target = new Target(command, JSON.parse(await command.line(/"event":"listening"/)), tls);
+    const node = new LimitedNode(['serve', '--data', data, ...listen, ...args], limits);
+    const target = new Target(node, await node.listening(), tls);
     for (const [key, value] of CANARY_ENTRIES) await target.#put(key, value);
     if (rights) await target.#enableAuth();
-    target.#memoryBytes = (await target.#metrics()).get('process_resident_memory_bytes')!;
+    target.#memoryBytes = (await target.metrics()).get('process_resident_memory_bytes')!;
     return target;
   }
 
@@ -112,7 +112,7 @@ export class Target {
     await this.#put('after', 'all');
     assert.is(await this.#get('kv/after'), 'all', 'others write and read');
     const metrics = await eventually('no call and no connection is left over', async () => {
-      const all = await this.#metrics();
+      const all = await this.metrics();
       const running = [...all].filter(
         ([name, count]) => name.startsWith('kvorum_calls_running') && count > 0,
       );
@@ -123,17 +123,16 @@ export class Target {
     });
     const grownBytes = metrics.get('process_resident_memory_bytes')! - this.#memoryBytes;
     assert.ok(grownBytes < maxGrowthBytes, `memory has grown by ${Math.round(grownBytes / MIB)} MiB`);
-    const { status, stderr } = await this.command.stop();
+    const { status, stderr } = await this.node.stop();
     assert.is(status, 0, stderr);
     checkLog(stderr, maxLogBytes);
   }
 
   /** Deletes the keys from `key` up to `end`, without a write session: a user may have opened all of them. */
   async deleteRange(key: string, end: string): Promise<void> {
-    const login = { method: 'POST', headers: this.#authorization, tls: this.#tls };
-    const { token } = JSON.parse((await sendHttp(this.clients, '/v1/login', login)).text);
+    const token = await logIn(this.clients, ROOT);
     const body = JSON.stringify({ key: btoa(key), range_end: btoa(end) });
-    const sent = { ...login, body, headers: { authorization: token } };
+    const sent = { method: 'POST', body, headers: { authorization: token } };
     const { status, text } = await sendHttp(this.clients, '/v3/kv/deleterange', sent);
     assert.is(status, 200, text);
   }
@@ -144,6 +143,11 @@ export class Target {
     return metrics['activity{kind="reads"}'] + metrics['activity{kind="writes"}'];
   }
 
+  async metrics(): Promise<ReadonlyMap<string, number>> {
+    const sent = { headers: this.#authorization, tls: this.#tls };
+    return new Scrape((await sendHttp(this.clients, '/metrics', sent)).text).values;
+  }
+
   async #enableAuth(): Promise<void> {
     const { user, password } = ROOT;
     const store = await connect({ endpoints: [this.clients] });
@@ -151,8 +155,7 @@ export class Target {
     await store.auth.grantRole(user, 'root');
     await store.auth.enable();
     await store.close();
-    const pair = Buffer.from(`${user}:${password}`).toString('base64');
-    this.#authorization = { authorization: `Basic ${pair}` };
+    this.#authorization = { authorization: basic(`${user}:${password}`) };
   }
 
   async #put(key: string, body: string): Promise<void> {
@@ -168,24 +171,12 @@ export class Target {
     return text;
   }
 
-  async #metrics(): Promise<Map<string, number>> {
-    const { text } = await sendHttp(this.clients, '/metrics', {
-      headers: this.#authorization,
-      tls: this.#tls,
-    });
-    const lines = text.split('\n').filter((line) => line !== '' && !line.startsWith('#'));
-    return new Map(lines.map((line) => [line.replace(/ \S+$/, ''), Number(/\S+$/.exec(line)?.[0])]));
-  }
-
   /** Counts the node's inbound connections. Skips and returns 0 on platforms other than Linux. */
   #connections(): number {
     if (skipUnlessLinux('/proc')) return 0;
     const ports = [this.clients, this.peers].map((address) => Number(address.split(':')[1]));
-    const rows = readFileSync('/proc/net/tcp', 'latin1').split('\n').slice(1);
-    return rows.filter((row) => {
-      const [, local = '', , state = ''] = row.trim().split(/\s+/);
-      return ports.includes(Number.parseInt(local.slice(-4), 16)) && OPEN_TCP_STATES.has(state);
-    }).length;
+    return tcpSockets().filter(({ local, state }) => ports.includes(local) && OPEN_TCP_STATES.has(state))
+      .length;
   }
 }
 

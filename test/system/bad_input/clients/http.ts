@@ -41,3 +41,17 @@ export function sendHttp(
     request.end(body);
   });
 }
+
+/** Returns the value of an Authorization header for `USER:PASSWORD`. */
+export const basic = (pair: string): string => `Basic ${Buffer.from(pair).toString('base64')}`;
+
+/** Returns a token. */
+export async function logIn(
+  address: string,
+  { user, password }: { readonly user: string; readonly password: string },
+): Promise<string> {
+  const headers = { authorization: basic(`${user}:${password}`) };
+  const { status, text } = await sendHttp(address, '/v1/login', { method: 'POST', headers });
+  if (status !== 200) throw new Error(`the login of ${user} failed: ${text}`);
+  return JSON.parse(text).token;
+}

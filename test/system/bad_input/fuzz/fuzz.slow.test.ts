@@ -9,8 +9,8 @@ import { requireBinaries } from '../../../support/binaries.ts';
 import { firstSeed } from '../../../support/budget.ts';
 import { killAll } from '../../../support/processes.ts';
 import { test } from '../../../support/suite.ts';
+import { HAS_PROCESSOR_TIME } from '../busy_time.ts';
 import { fuzz, MAX_STALL_MS } from './fuzz.ts';
-import { HAS_PROCESSOR_TIME } from './liveness_probe.ts';
 import { errorsAsJson, PROTOCOLS } from './protocols.ts';
 
 const binaries = requireBinaries(['nats-server']);

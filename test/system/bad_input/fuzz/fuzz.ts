@@ -6,15 +6,12 @@
  * if a count or budget is not back at zero afterwards.
  */
 import * as assert from 'uvu/assert';
-import { etcdMethods } from '../../../../src/api/etcd/services/methods.ts';
-import { realPorts } from '../../../../src/foundation/real_ports.ts';
-import { parseConfig } from '../../../../src/foundation/settings/config.ts';
-import { FakeService } from '../../../api/fake_service.ts';
 import { NatsServer } from '../../../support/nats_server.ts';
-import { sendHttp } from '../clients/http.ts';
+import { until } from '../../../support/waiting.ts';
+import { logIn } from '../clients/http.ts';
+import { LivenessProbe } from '../liveness_probe.ts';
 import { Inputs, MIB, PREFIX } from '../requests/inputs.ts';
 import { SECRET, Target } from '../target.ts';
-import { type Liveness, probeLiveness } from './liveness_probe.ts';
 import { type Addresses, NATS_PAYLOAD_BYTES, PROTOCOLS } from './protocols.ts';
 
 export interface FuzzOptions {
@@ -26,7 +23,11 @@ export interface FuzzOptions {
   goesOn(number: number, floods: number): boolean;
 }
 
-export interface FuzzReport extends Liveness {
+export interface FuzzReport {
+  /** The count and the worst times of the liveness probe. */
+  readonly probes: number;
+  readonly slowestMs: number;
+  readonly busiestMs: number;
   readonly requests: Record<string, number>;
   readonly floods: number;
   /** The requests that took longest, which `--first N --count 1` repeats. */
@@ -36,6 +37,7 @@ export interface FuzzReport extends Liveness {
 }
 
 export const MAX_STALL_MS = 1_000;
+const LAST_PROBE_MS = 60_000;
 const CONNECTIONS = 4;
 const USER = { user: 'fuzzer', password: `${SECRET}-fuzzer` };
 /** The code INTERNAL in JSON or in a NATS header, and gRPC's text for it. */
@@ -50,37 +52,36 @@ export async function fuzz({
   goesOn,
 }: FuzzOptions): Promise<FuzzReport> {
   const nats = await NatsServer.start(natsBinary, `max_payload: ${NATS_PAYLOAD_BYTES}`);
+  const probe = new LivenessProbe();
+  const end = new AbortController();
   try {
     const env = {
-      NODE_OPTIONS: '--max-old-space-size=256',
       // Collecting coverage would slow the node down severalfold.
       NODE_V8_COVERAGE: undefined,
       // The fuzzer and the final check share an address.
       KVORUM_RATES_ADDRESS_FAILED_LOGINS_PER_MINUTE: '0',
     };
-    const target = await Target.start({ rights: true, env, args: ['--nats', nats.address] });
+    const target = await Target.start({ rights: true, heapMib: 256, env, args: ['--nats', nats.address] });
     const root = await target.connect();
     await root.auth.addUser(USER.user, USER.password);
     await root.auth.addRole(USER.user);
     await root.auth.grant(USER.user, 'readwrite', { prefix: PREFIX });
     await root.auth.grantRole(USER.user, USER.user);
     await root.close();
-    const methods = etcdMethods(
-      { service: new FakeService(), limits: parseConfig({}).limits, etcdVersion: '' },
-      realPorts(),
-    );
     const { clients, peers, cluster } = target;
     const to: Addresses = {
       clients,
       peers: peers.split(',')[0]!,
       cluster,
       nats: nats.address,
-      methods,
-      token: await logIn(target),
+      token: await logIn(clients, USER),
     };
-    const stopProbe = probeLiveness(clients, target.command.pid);
     const requests: Record<string, number> = {};
     const findings: string[] = [];
+    const nodes = [{ endpoint: clients, pid: target.node.command.pid }];
+    const seen = await probe.start({ nodes, pauseMs: 50 }, end.signal, ({ problem }) => {
+      if (problem !== undefined) findings.push(problem);
+    });
     const longest: { readonly number: number; readonly name: string; readonly ms: number }[] = [];
     let [next, floods] = [first, 0];
     const work = async (): Promise<void> => {
@@ -97,25 +98,26 @@ export async function fuzz({
         const at = answer.search(INTERNAL_ERROR) + 1 || answer.search(LONG_ERROR) + 1;
         if (at > 0)
           findings.push(`request ${number} (${name}): ${JSON.stringify(answer.slice(at - 1, at + 200))}`);
-        if ((target.command.child.exitCode ?? target.command.child.signalCode) !== null)
-          findings.push(
-            `the node ended near request ${number} (${name}): ${target.command.stderr.slice(-2_000)}`,
-          );
+        const ending = target.node.ending();
+        if (ending !== undefined)
+          findings.push(`the node ended near request ${number} (${name}) with ${ending}`);
       }
     };
     await Promise.all(Array.from({ length: connections }, work));
-    const liveness = await stopProbe();
-    assert.is([...findings, ...liveness.failures].join('\n'), '');
+    const before = seen.counts[0]!;
+    await until(() => findings.length > 0 || seen.counts[0]! > before, 'the last probe', LAST_PROBE_MS);
+    end.abort();
+    assert.is(findings.join('\n'), '');
+    const liveness = {
+      probes: seen.counts[0]!,
+      slowestMs: seen.slowestMs[0]!,
+      busiestMs: seen.busiestMs[0]!,
+    };
     const succeeded = await target.succeededCalls();
     await target.deleteRange(PREFIX, PREFIX.replace(/\/$/, '0'));
     await target.checkUnharmed({ maxGrowthBytes: 768 * MIB, maxLogBytes: MIB });
     return { ...liveness, requests, floods, succeeded, longest: longest.map((one) => JSON.stringify(one)) };
   } finally {
-    await nats.stop();
+    await Promise.all([nats.stop(), probe.stop()]);
   }
-}
-
-async function logIn({ clients }: Target): Promise<string> {
-  const headers = { authorization: `Basic ${btoa(`${USER.user}:${USER.password}`)}` };
-  return JSON.parse((await sendHttp(clients, '/v1/login', { method: 'POST', headers })).text).token;
 }

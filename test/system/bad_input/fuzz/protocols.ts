@@ -5,7 +5,6 @@
 import { connect, type Socket } from 'node:net';
 import { gzipSync } from 'node:zlib';
 import { GATEWAY_PATHS } from '../../../../src/api/etcd/gateway.ts';
-import type { Method } from '../../../../src/api/etcd/method.ts';
 import { fromJson } from '../../../../src/api/etcd/protobuf/json.ts';
 import { ByteOutput } from '../../../../src/api/http2/byte_output.ts';
 import { OPCODE_BY_CALL } from '../../../../src/api/nats/call.ts';
@@ -20,16 +19,10 @@ import { decodeError } from '../../../../src/wire/error_codec.ts';
 import { literalBlock, rawFrame, rawPreface, u32 } from '../../../api/etcd/h2_server.ts';
 import { frame } from '../../../api/raw_client.ts';
 import { hello } from '../clients/peer_bytes.ts';
+import { ETCD_METHODS, etcdMessage, protobufFlood } from '../requests/etcd.ts';
 import { type Inputs, MIB, PREFIX, repeated } from '../requests/inputs.ts';
-import {
-  binaryPayload,
-  etcdMessage,
-  jsonBytes,
-  jsonFlood,
-  protobufFlood,
-  routeBody,
-  routeParameters,
-} from './requests.ts';
+import { jsonBytes, jsonFlood, routeBody, routeParameters } from '../requests/rest.ts';
+import { binaryPayload } from './requests.ts';
 
 export interface Addresses {
   readonly clients: string;
@@ -38,7 +31,6 @@ export interface Addresses {
   readonly cluster: bigint;
   /** Of a user with rights on `PREFIX` alone, who therefore cannot change the members or make a node dial. */
   readonly token: string;
-  readonly methods: ReadonlyMap<string, Method>;
 }
 
 type Fields = [string, string][];
@@ -94,7 +86,7 @@ export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) 
       : inputs.pick(Object.entries(GATEWAY_PATHS));
     const body = inputs.isFlood
       ? jsonFlood(inputs, 'success', 32 * MIB)
-      : jsonBytes(inputs, etcdMessage(inputs, to.methods.get(name)!.request));
+      : jsonBytes(inputs, etcdMessage(inputs, ETCD_METHODS.get(name)!.request));
     return overHttp(inputs, to, {
       method: 'POST',
       path: `/v3/${path}`,
@@ -103,8 +95,8 @@ export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) 
     });
   },
   grpc(inputs, to) {
-    const path = inputs.chance(0.3) ? '/etcdserverpb.KV/Txn' : inputs.pick([...to.methods.keys()]);
-    const { request, kind } = to.methods.get(path)!;
+    const path = inputs.chance(0.3) ? '/etcdserverpb.KV/Txn' : inputs.pick([...ETCD_METHODS.keys()]);
+    const { request, kind } = ETCD_METHODS.get(path)!;
     const gzip = inputs.chance(0.2);
     const message = (): Buffer => {
       const out = new ByteOutput();

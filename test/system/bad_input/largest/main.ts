@@ -3,11 +3,11 @@
  * keys (round.ts) and those with two users (tenant_round.ts) get half of the time each.
  */
 import { parseArgs } from 'node:util';
-import { findBinary } from '../../../support/binaries.ts';
 import { firstSeed } from '../../../support/budget.ts';
 import { freePorts } from '../../../support/free_ports.ts';
 import { NatsServer } from '../../../support/nats_server.ts';
 import { killAll } from '../../../support/processes.ts';
+import { finish, optionsOf, requireNats, TEXT, textOr } from '../programs.ts';
 import { NATS_CONFIG } from './protocols.ts';
 import { KINDS, REFUSAL, Round, type Sample } from './round.ts';
 import { runTenantRounds } from './tenant_report.ts';
@@ -16,45 +16,27 @@ const MAX_BUSY_MS = 1_000;
 const STEPS_PER_ROUND = 6 * KINDS.length;
 const SCALES = [0.3, 1, 2, 5];
 
-const text = (byDefault: number) => ({ type: 'string', default: String(byDefault) }) as const;
 const { values } = parseArgs({
   options: {
-    seconds: text(600),
-    seed: text(firstSeed()),
+    seconds: textOr(600),
+    seed: textOr(firstSeed()),
     kind: { type: 'string', multiple: true },
-    only: { type: 'string' },
+    only: TEXT,
     help: { type: 'boolean' },
   },
 });
-const [seconds, first] = (['seconds', 'seed'] as const).map((name) => {
-  if (!/^\d+$/.test(values[name])) throw new Error(`--${name} is ${values[name]}, allowed: a whole number`);
-  return Number(values[name]);
-}) as [number, number];
-const kinds = (values.kind ?? KINDS).map((name) => {
-  const kind = KINDS.find((one) => one === name);
-  if (kind === undefined) throw new Error(`--kind is ${name}, allowed: ${KINDS.join(', ')}`);
-  return kind;
-});
-if (values.help) {
-  console.log(
-    `usage: npm run harness -- limits [--seconds 600] [--seed N] [--only keys|tenants] [--kind ${KINDS.join('|')}]...`,
-  );
-  process.exit(0);
-}
-const { only = values.kind && 'keys' } = values;
-if (![undefined, 'keys', 'tenants'].includes(only))
-  throw new Error(`--only is ${only}, allowed: keys, tenants`);
+const { numberOf, oneOf } = optionsOf(
+  values,
+  `limits [--seconds 600] [--seed N] [--only keys|tenants] [--kind ${KINDS.join('|')}]...`,
+);
+const [seconds, first] = [numberOf('seconds'), numberOf('seed')];
+const kinds = values.kind?.map((name) => oneOf('kind', KINDS, name)) ?? KINDS;
+const only = values.only === undefined ? values.kind && 'keys' : oneOf('only', ['keys', 'tenants']);
 const partMs = (seconds * 1_000) / (only === undefined ? 2 : 1);
 const tenantsPassed = only === 'keys' || (await runTenantRounds(first, partMs, MAX_BUSY_MS).finally(killAll));
-if (only === 'tenants') {
-  console.log(tenantsPassed ? '1 passed, 0 failed' : '0 passed, 1 failed');
-  process.exit(tenantsPassed ? 0 : 1);
-}
+if (only === 'tenants') finish(tenantsPassed ? 0 : 1);
 
-const natsBinary = findBinary('nats-server');
-if (natsBinary === undefined) throw new Error('this test needs nats-server: apt-get install nats-server');
-
-const nats = await NatsServer.start(natsBinary, NATS_CONFIG);
+const nats = await NatsServer.start(requireNats(), NATS_CONFIG);
 const ports = await freePorts(3);
 const endMs = performance.now() + partMs;
 const samples: Sample[] = [];
@@ -101,8 +83,7 @@ console.log(
   `${samples.length} requests, ${refused} refused, ${tooSlow} above ${MAX_BUSY_MS} ms, ${faults} faults`,
 );
 const passed = tenantsPassed && faults === 0 && tooSlow === 0 && refused > 0 && refused < samples.length;
-console.log(passed ? '1 passed, 0 failed' : '0 passed, 1 failed');
-process.exitCode = passed ? 0 : 1;
+finish(passed ? 0 : 1);
 
 function printLargest(
   measure: Exclude<keyof Sample, 'name' | 'protocol' | 'kind' | 'outcome'>,

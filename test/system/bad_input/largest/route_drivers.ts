@@ -6,7 +6,8 @@
 import { ROUTES } from '../../../../src/api/rest/routes.ts';
 import type { Route } from '../../../../src/api/rest/routing/route.ts';
 import { encodeTuple, type Tuple } from '../../../../src/client/requests/tuples.ts';
-import type { Put, Structures } from './structures.ts';
+import type { Input } from '../requests/rest.ts';
+import type { Structures } from './structures.ts';
 
 export interface Claim {
   readonly id: string;
@@ -23,11 +24,6 @@ export interface Scene {
   readonly claims: Claim[];
 }
 
-export interface Input {
-  readonly path?: Readonly<Record<string, string>>;
-  readonly query?: Readonly<Record<string, string | number | boolean | undefined>>;
-  readonly body?: Put['value'];
-}
 type Driver = (scene: Scene) => Input;
 
 const base64 = (key: Tuple): string => Buffer.from(encodeTuple(key)).toString('base64url');
@@ -123,12 +119,3 @@ export const DRIVEN_ROUTES: readonly Route[] = ROUTES.filter(
   ({ path, summary, parameters }) =>
     /queues|collection/.test(`${path} ${summary}`) || 'keepIndexes' in parameters.query,
 );
-
-export function urlOf(operationId: string, { path = {}, query = {} }: Input): [method: string, url: string] {
-  const route = ROUTES.find((one) => one.operationId === operationId);
-  if (route === undefined) throw new Error(`there is no route ${operationId}`);
-  const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== false);
-  const filled = route.path.replace(/\{(\w+)\}/g, (_, name: string) => encodeURIComponent(path[name]!));
-  const search = given.map(([name, value]) => `${name}=${encodeURIComponent(value!)}`).join('&');
-  return [route.method, `${filled}?${search}`];
-}

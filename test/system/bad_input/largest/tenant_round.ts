@@ -21,9 +21,11 @@ import { hasCode, messageOf } from '../../../../src/foundation/errors.ts';
 import { DEFAULT_RULES } from '../../../../src/wire/queue/job_notes.ts';
 import { MAX_CALL_JOBS, MAX_WAIT_MS, type WorkRequest } from '../../../../src/wire/queue/work_codec.ts';
 import { temporaryDirectory } from '../../../support/processes.ts';
+import { logIn } from '../clients/http.ts';
+import { type Input, urlOf } from '../requests/rest.ts';
 import { MeteredNode } from './metered_node.ts';
 import { TIMEOUT_MS } from './protocols.ts';
-import { type Claim, DRIVEN_ROUTES, DRIVERS, type Input, type Scene, urlOf } from './route_drivers.ts';
+import { type Claim, DRIVEN_ROUTES, DRIVERS, type Scene } from './route_drivers.ts';
 import {
   COLLECTION_SECTIONS,
   type Put,
@@ -149,11 +151,8 @@ export class TenantRound {
       }
       await auth.enable();
     });
-    for (const user of users) {
-      const headers = { authorization: `Basic ${btoa(`${user}:${user}`)}` };
-      const [, text] = await this.#fetch(user, urlOf('login', {}), { headers });
-      this.#tokens.set(user, `Bearer ${JSON.parse(text).token}`);
-    }
+    for (const user of users)
+      this.#tokens.set(user, `Bearer ${await logIn(this.#node.addresses.clients, { user, password: user })}`);
   }
 
   async #measured<T>(operation: string, name: string, call: () => Promise<[string, T]>): Promise<T> {

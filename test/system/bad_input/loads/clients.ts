@@ -11,54 +11,27 @@ import { ETCD_ERRORS } from '../../../../src/api/etcd/etcd_errors.ts';
 import { GATEWAY_PATHS } from '../../../../src/api/etcd/gateway.ts';
 import { toJson } from '../../../../src/api/etcd/protobuf/json.ts';
 import type { MessageType } from '../../../../src/api/etcd/protobuf/message_type.ts';
-import { etcdMethods } from '../../../../src/api/etcd/services/methods.ts';
 import { CODE } from '../../../../src/api/etcd/status.ts';
-import { ClusterClient } from '../../../../src/client/cluster/cluster_client.ts';
-import { TcpChannel } from '../../../../src/client/cluster/tcp_channel.ts';
-import { createStore } from '../../../../src/client/store.ts';
 import { messageOf } from '../../../../src/foundation/errors.ts';
 import { propertyOf } from '../../../../src/foundation/is_object.ts';
-import { ANY_NODE, addressOfNode, natsDialer } from '../../../../src/foundation/nats/client_dial.ts';
-import { NatsBus } from '../../../../src/foundation/nats/nats_bus.ts';
-import { realPorts } from '../../../../src/foundation/real_ports.ts';
-import { parseConfig } from '../../../../src/foundation/settings/config.ts';
-import { dialTcpUnref } from '../../../../src/foundation/streams/net_streams.ts';
 import { EtcdStatusError, grpcTransport } from '../../../api/conformance/etcd_transport.ts';
 import { natsFetch } from '../../../api/conformance/nats_fetch.ts';
-import { FakeService } from '../../../api/fake_service.ts';
-import { urlOf } from '../largest/route_drivers.ts';
-import type { Api, Caller, EtcdClient, Fields, Recipe, RestClient, StoreClient } from './load.ts';
+import { type Destination, onAbort, openStore, TIMEOUT_MS } from '../clients/store.ts';
+import { ETCD_METHODS } from '../requests/etcd.ts';
+import { urlOf } from '../requests/rest.ts';
+import type { Api, Caller, EtcdClient, Fields, Recipe, RestClient } from './load.ts';
 
-/** The default timeout of a call. A round can last longer, because it continues while memory grows. */
-export const TIMEOUT_MS = 60_000;
 /** A longer answer is not parsed. */
 const SMALL_ANSWER_BYTES = 64 * 1024;
 const STALLED_AFTER_BYTES = 16_000;
 
-const ports = realPorts();
-const ETCD_METHODS = etcdMethods(
-  { service: new FakeService(), limits: parseConfig({}).limits, etcdVersion: '' },
-  ports,
-);
 const GATEWAY_PATH_OF = new Map(Object.entries(GATEWAY_PATHS).map(([path, method]) => [method, path]));
-
-export interface Target {
-  readonly endpoint: string;
-  readonly nats: string;
-  readonly token: string | undefined;
-  /** Of a store's calls. Default: `TIMEOUT_MS`. */
-  readonly timeoutMs?: number;
-  /** Breaks the connection, as the end of a client's process does. */
-  readonly signal: AbortSignal;
-  /** Gets the write sessions that the connection opens, which outlive it. */
-  readonly sessions: { add(session: number): unknown };
-}
 
 /** Opens a connection, and returns the function that makes the recipe's call on it. */
 export async function open(
   api: Api,
   { store, etcd, rest }: Recipe,
-  target: Target,
+  target: Destination,
 ): Promise<(caller: Caller) => Promise<unknown>> {
   switch (api) {
     case 'binary':
@@ -93,38 +66,6 @@ export function describeError(error: unknown): string {
   return `${isOverloaded ? 'OVERLOADED' : isCompacted ? 'COMPACTED' : `ETCD_${error.status}`}: ${error.message}`;
 }
 
-function onAbort(signal: AbortSignal, close: () => unknown): void {
-  if (signal.aborted) close();
-  else signal.addEventListener('abort', close);
-}
-
-/** As `connect`, but it can end without a goodbye, and reads from the node that it was given. */
-export async function openStore(target: Target, overNats = false): Promise<StoreClient> {
-  const { token, signal, sessions, timeoutMs = TIMEOUT_MS } = target;
-  const bus = overNats ? new NatsBus({ servers: [target.nats], name: 'load', ports }) : undefined;
-  const dialer = bus && natsDialer(bus, 'main', ports, '_INBOX');
-  const route = dialer
-    ? { endpoints: [ANY_NODE], dial: dialer.dial, addressOf: ({ id }: { id: number }) => addressOfNode(id) }
-    : { endpoints: [target.endpoint], dial: dialTcpUnref };
-  const cluster = new ClusterClient({ ...route, ports, token, timeoutMs });
-  onAbort(signal, () => {
-    cluster.close();
-    dialer?.close();
-    return bus?.close();
-  });
-  const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + TIMEOUT_MS);
-  const channel = new TcpChannel(cluster, 'nearest');
-  const write = channel.write.bind(channel);
-  channel.write = async (command, options) => {
-    const result = await write(command, options);
-    if (result.type === 'session') sessions.add(result.session);
-    return result;
-  };
-  const { maxSessionResults } = limits;
-  const store = createStore({ channel, limits, ports, maxSessionResults, timeoutMs });
-  return { store, cluster, call: (name, args, options) => channel.call(name, args, options) };
-}
-
 function etcdMethod(name: string) {
   const found = [...ETCD_METHODS].find(([path]) => path.endsWith(`.${name}`));
   if (found === undefined) throw new Error(`etcd has no method ${name}`);
@@ -142,7 +83,7 @@ function throwIfCancelled(message: unknown): void {
   );
 }
 
-function openGrpc({ endpoint, token, signal }: Target): (caller: Caller) => EtcdClient {
+function openGrpc({ endpoint, token, signal }: Destination): (caller: Caller) => EtcdClient {
   const transport = grpcTransport(endpoint, token, signal);
   return (caller) => async (name, fields) => {
     const method = etcdMethod(name);
@@ -155,7 +96,7 @@ function openGrpc({ endpoint, token, signal }: Target): (caller: Caller) => Etcd
   };
 }
 
-function openGateway(target: Target): (caller: Caller) => EtcdClient {
+function openGateway(target: Destination): (caller: Caller) => EtcdClient {
   const send = openHttp(target);
   return (caller) => async (name, fields) => {
     const { path, request, kind } = etcdMethod(name);
@@ -180,7 +121,7 @@ function throwIfProblem(text: string): void {
   if (code !== undefined) throw Object.assign(new Error(detail), { code });
 }
 
-function openRest(target: Target): (caller: Caller) => RestClient {
+function openRest(target: Destination): (caller: Caller) => RestClient {
   const send = openHttp(target);
   return (caller) =>
     async (operationId, input = {}, authorization = bearer(target.token)) => {
@@ -194,7 +135,7 @@ function openRest(target: Target): (caller: Caller) => RestClient {
     };
 }
 
-function openRestHttp2({ endpoint, token, signal }: Target): (caller: Caller) => RestClient {
+function openRestHttp2({ endpoint, token, signal }: Destination): (caller: Caller) => RestClient {
   // The streams of a broken session report its error. A small window keeps unread answers on the node.
   const options = { maxSessionMemory: 1_000, settings: { initialWindowSize: STALLED_AFTER_BYTES } };
   const session = connectHttp2(`http://${endpoint}`, options).on('error', () => undefined);
@@ -216,7 +157,7 @@ function openRestHttp2({ endpoint, token, signal }: Target): (caller: Caller) =>
     };
 }
 
-async function openNatsJson({ nats, token, signal }: Target): Promise<(caller: Caller) => RestClient> {
+async function openNatsJson({ nats, token, signal }: Destination): Promise<(caller: Caller) => RestClient> {
   const connection = await connectNats({ servers: [nats], timeout: TIMEOUT_MS });
   onAbort(signal, () => connection.close());
   const send = natsFetch(connection, TIMEOUT_MS);
@@ -232,7 +173,7 @@ async function openNatsJson({ nats, token, signal }: Target): Promise<(caller: C
     };
 }
 
-function openHttp({ endpoint, signal }: Target) {
+function openHttp({ endpoint, signal }: Destination) {
   const agent = new Agent({ keepAlive: true, maxSockets: 1 });
   onAbort(signal, () => agent.destroy());
   return (method: string, path: string, body?: string | Uint8Array, authorization?: string) =>

@@ -6,8 +6,7 @@ import { test } from '../../../support/suite.ts';
 import { CALL_LOADS, RECIPES } from './call_loads.ts';
 import { COMMAND_LOADS } from './command_loads.ts';
 import { apisOf } from './draw.ts';
-import { clusterOptions, LimitedCluster } from './limited_cluster.ts';
-import { IS_VERBOSE } from './limited_node.ts';
+import { clusterOptions, IS_VERBOSE, LimitedCluster } from './limited_cluster.ts';
 import { runRound } from './round.ts';
 
 test('has loads, or a reason against them, for every call and command', () => {

@@ -1,8 +1,7 @@
 /** Real nodes with little memory and few files, their NATS server, and the accounts that they keep. */
 
 import { randomBytes } from 'node:crypto';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { TcpChannel } from '../../../../src/client/cluster/tcp_channel.ts';
 import type { Store } from '../../../../src/client/types/store_types.ts';
@@ -13,13 +12,19 @@ import { Scrape } from '../../../server/scrape.ts';
 import { requireBinaries } from '../../../support/binaries.ts';
 import { NatsServer } from '../../../support/nats_server.ts';
 import { ProcessCluster } from '../../../support/process_cluster.ts';
+import { PACKED_MAIN, temporaryDirectory } from '../../../support/processes.ts';
 import { skip, skipUnlessLinux } from '../../../support/skip.ts';
 import { eventually } from '../../../support/waiting.ts';
-import { Probes } from '../liveness_probe.ts';
-import { openStore, TIMEOUT_MS } from './clients.ts';
+import { logIn, sendHttp } from '../clients/http.ts';
+import { openStore, type StoreClient, TIMEOUT_MS } from '../clients/store.ts';
+import { LimitedNode, tcpSockets } from '../limited_node.ts';
+import { LivenessProbe } from '../liveness_probe.ts';
 import { storedKeyOf } from './command_loads.ts';
-import { canShowLimit, type LimitedNode, showLimit, startLimitedNode } from './limited_node.ts';
-import { inBatches, OWN_PREFIX, QUEUE, ROOT, STORED_COUNTS, type StoreClient } from './load.ts';
+import { inBatches, OWN_PREFIX, QUEUE, ROOT, STORED_COUNTS } from './load.ts';
+import { canShowLimit, showLimit } from './shown_limit.ts';
+
+/** Prints the nodes' warnings, and the stages of each round. */
+export const IS_VERBOSE = process.env['KVORUM_LOADS_LOG'] === '1';
 
 export interface ClusterOptions {
   readonly members: number;
@@ -68,8 +73,8 @@ export class LimitedCluster {
   readonly nats: NatsServer;
   /** The write sessions of all clients, which outlive them until `cleanUp`. */
   readonly sessions = new Set<number>();
-  readonly probes = new Probes();
-  readonly #directory = mkdtempSync(join(tmpdir(), 'kvorum-limit-'));
+  readonly probe = new LivenessProbe();
+  readonly #directory = temporaryDirectory();
   readonly #storedSizes = new Set<number>();
   #peerPorts: number[] = [];
 
@@ -81,9 +86,15 @@ export class LimitedCluster {
   async start(): Promise<void> {
     const { members, limitMib, nodeBinary } = this.options;
     await this.nats.start();
-    const prefix = showLimit(join(this.#directory, 'cgroup'), limitMib, nodeBinary);
-    const cluster = await ProcessCluster.create(members, this.#directory, async (args) =>
-      startLimitedNode(prefix, args),
+    const launcher = showLimit(join(this.#directory, 'cgroup'), limitMib, nodeBinary);
+    const env = {
+      KVORUM_NODE_LOG_LEVEL: process.env['KVORUM_NODE_LOG_LEVEL'] ?? 'warn',
+      NODE_V8_COVERAGE: undefined,
+    };
+    const cluster = await ProcessCluster.create(
+      members,
+      this.#directory,
+      async (args) => new LimitedNode(args, { launcher, node: nodeBinary, main: PACKED_MAIN, env }),
     );
     this.endpoints.push(...cluster.endpoints);
     this.#peerPorts = cluster.members.map(({ peerAddress }) => Number(peerAddress.split(':').at(-1)));
@@ -95,7 +106,8 @@ export class LimitedCluster {
         args: ['--nats', this.nats.address],
       });
       this.nodes.push(node);
-      await node.listening;
+      if (IS_VERBOSE) node.command.child.stderr!.pipe(process.stderr);
+      await node.listening();
     }
     await this.asRoot(async (root, { call }) => {
       await root.auth.addUser(ROOT.user, ROOT.password);
@@ -108,7 +120,11 @@ export class LimitedCluster {
   }
 
   async stop(): Promise<void> {
-    await Promise.all([...this.nodes.map((node) => node.stop()), this.nats.stop(), this.probes.stop()]);
+    await Promise.all([
+      ...this.nodes.map((node) => node.stop('SIGKILL')),
+      this.nats.stop(),
+      this.probe.stop(),
+    ]);
     rmSync(this.#directory, { recursive: true, force: true });
   }
 
@@ -142,10 +158,7 @@ export class LimitedCluster {
   /** Enables authentication, and returns a token of the root user. */
   async secure(root: Store): Promise<string> {
     await root.auth.enable();
-    const authorization = `Basic ${btoa(`${ROOT.user}:${ROOT.password}`)}`;
-    const init = { method: 'POST', headers: { authorization, connection: 'close' } };
-    const response = await fetch(`http://${this.endpoints[0]}/v1/login`, init);
-    return ((await response.json()) as { token: string }).token;
+    return logIn(this.endpoints[0]!, ROOT);
   }
 
   /** Removes what a round has left in the replicated state. That must work however full the nodes are. */
@@ -207,18 +220,13 @@ export class LimitedCluster {
 
 /** Returns the TCP sockets that have one of the ports at either end, named as in /proc/PID/fd. */
 function socketsOfPorts(ports: readonly number[]): Set<string> {
-  const rows = readFileSync('/proc/net/tcp', 'latin1').trim().split('\n').slice(1);
-  const hasPort = (end = ''): boolean => ports.includes(Number.parseInt(end.split(':')[1] ?? '', 16));
-  return new Set(
-    rows
-      .map((row) => row.trim().split(/ +/))
-      .flatMap((fields) => (hasPort(fields[1]) || hasPort(fields[2]) ? `socket:[${fields[9]}]` : [])),
-  );
+  const found = tcpSockets().filter(({ local, remote }) => ports.includes(local) || ports.includes(remote));
+  return new Set(found.map(({ name }) => name));
 }
 
 /** Leaves no connection open, which would count in the next scrape. */
 async function scrape(endpoint: string): Promise<Scrape> {
-  const response = await fetch(`http://${endpoint}/metrics`, { headers: { connection: 'close' } });
-  if (!response.ok) throw new Error(`/metrics answered ${response.status}`);
-  return new Scrape(await response.text());
+  const { status, text } = await sendHttp(endpoint, '/metrics');
+  if (status !== 200) throw new Error(`/metrics answered ${status}`);
+  return new Scrape(text);
 }

@@ -1,8 +1,7 @@
 /** What a load is: one call, made through one API by many callers. The tables of loads use these types. */
-import type { ClusterClient } from '../../../../src/client/cluster/cluster_client.ts';
-import type { CallByName } from '../../../../src/client/types/channel.ts';
 import type { Store } from '../../../../src/client/types/store_types.ts';
-import type { Input } from '../largest/route_drivers.ts';
+import type { StoreClient } from '../clients/store.ts';
+import type { Input } from '../requests/rest.ts';
 
 /** Each API, and the column of `Recipe` that drives it. */
 export const APIS = {
@@ -42,11 +41,6 @@ export interface Caller {
   received(): Promise<void>;
 }
 
-export interface StoreClient {
-  readonly store: Store;
-  readonly call: CallByName;
-  readonly cluster: ClusterClient;
-}
 /** The fields of an answer, if it is small. */
 export type Fields = Readonly<Record<string, unknown>>;
 /** Calls a method such as `KV/Put`, and reads all its answers. */

@@ -12,12 +12,12 @@ import { monitorEventLoopDelay } from 'node:perf_hooks';
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 import type { Store } from '../../../../src/client/types/store_types.ts';
 import { parseConfig } from '../../../../src/foundation/settings/config.ts';
+import { type Destination, openStore, TIMEOUT_MS } from '../clients/store.ts';
 import { RECIPES } from './call_loads.ts';
-import { describeError, open, openStore, type Target, TIMEOUT_MS } from './clients.ts';
+import { describeError, open } from './clients.ts';
 import type { Round } from './draw.ts';
-import { type LimitedCluster, valueOfSize } from './limited_cluster.ts';
-import { IS_VERBOSE } from './limited_node.ts';
-import type { Caller, Load } from './load.ts';
+import { IS_VERBOSE, type LimitedCluster, valueOfSize } from './limited_cluster.ts';
+import { type Caller, type Load, OWN_PREFIX } from './load.ts';
 
 export interface Outcome {
   /** Of the node that took most. */
@@ -93,15 +93,13 @@ class RoundRun {
     });
     // These connect first: a node that is out of descriptors may turn new clients away.
     const connect = async (node: number): Promise<Store> => (await openStore(this.#target(node))).store;
-    const addresses = cluster.endpoints.map((endpoint) => ({
-      endpoint,
-      nats: cluster.nats.address,
-      token: this.token,
+    const nodes = cluster.nodes.map(({ command }, at) => ({
+      endpoint: cluster.endpoints[at]!,
+      pid: command.pid,
     }));
     const pauseMs = seconds === 0 ? 0 : POLL_MS;
-    const probed = await cluster.probes.start(
-      addresses,
-      pauseMs,
+    const { counts: probed } = await cluster.probe.start(
+      { nodes, pauseMs, key: `${OWN_PREFIX}probe`, token: this.token },
       this.#newSignal(),
       ({ session, problem }) => {
         if (session !== undefined) cluster.sessions.add(session);
@@ -197,7 +195,7 @@ class RoundRun {
     return end.signal;
   }
 
-  #target(node: number): Target {
+  #target(node: number): Destination {
     const { endpoints, nats, sessions } = this.#cluster;
     const { token } = this;
     return {

@@ -6,12 +6,12 @@ import { randomBytes } from 'node:crypto';
 import { signToken } from '../../../../src/security/tokens.ts';
 import { killAll } from '../../../support/processes.ts';
 import { test } from '../../../support/suite.ts';
+import { basic, logIn, sendHttp } from '../clients/http.ts';
 import { buildRequest, sendRawHttp } from '../clients/http_bytes.ts';
 import { checkRows, type Row } from '../rows.ts';
 import { ROOT, SECRET, Target } from '../target.ts';
 
 const ANN = { user: 'ann', password: `${SECRET}-ann` } as const;
-const basic = (pair: string): string => `Basic ${Buffer.from(pair).toString('base64')}`;
 const AUTH_FAILED = '401 AUTH_FAILED';
 const NO_TOKEN = '401 UNAUTHENTICATED';
 const DENIED = '403 PERMISSION_DENIED';
@@ -161,17 +161,6 @@ const sendRequest = (head: string, authorization: string, body?: string, field?:
   return sendRawHttp(target.clients, buildRequest(target.clients, head, { fields, body }));
 };
 
-/** Sends a POST as the given user and returns one field of the JSON response. */
-async function postForField(
-  path: string,
-  field: string,
-  { user, password }: { readonly user: string; readonly password: string },
-): Promise<string> {
-  const headers = { authorization: basic(`${user}:${password}`), connection: 'close' };
-  const response = await fetch(`http://${target.clients}/v1/${path}`, { method: 'POST', headers });
-  return String(JSON.parse(await response.text())[field]);
-}
-
 test.before(async () => {
   target = await Target.start({ rights: true });
   await using store = await target.connect();
@@ -184,9 +173,10 @@ test.before(async () => {
   }
   await auth.addUser('robot', undefined);
   const [ann, changed, deleted] = await Promise.all(
-    [ANN.user, 'changed', 'deleted'].map((user) => postForField('login', 'token', { ...ANN, user })),
+    [ANN.user, 'changed', 'deleted'].map((user) => logIn(target.clients, { ...ANN, user })),
   );
-  session = await postForField('sessions', 'session', ROOT);
+  const asRoot = { method: 'POST', headers: { authorization: basic(`${ROOT.user}:${ROOT.password}`) } };
+  session = String(JSON.parse((await sendHttp(target.clients, '/v1/sessions', asRoot)).text).session);
   tokens = { ann: ann!, changed: changed!, deleted: deleted! };
   await auth.changePassword('changed', `${SECRET}-other`);
   await auth.deleteUser('deleted');

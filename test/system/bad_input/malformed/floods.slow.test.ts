@@ -25,7 +25,7 @@ import { codeOf } from '../../../support/outcomes.ts';
 import { killAll, temporaryDirectory } from '../../../support/processes.ts';
 import { test } from '../../../support/suite.ts';
 import { eventually, until } from '../../../support/waiting.ts';
-import { sendHttp } from '../clients/http.ts';
+import { logIn, sendHttp } from '../clients/http.ts';
 import { ROOT, Target } from '../target.ts';
 
 const MIB = 1024 * 1024;
@@ -108,11 +108,7 @@ async function overTcp(payload: Buffer, asRoot: boolean): Promise<string> {
   return decodeError(refusal.reader).code;
 }
 
-async function heldBytes(): Promise<number> {
-  return Number(
-    /^kvorum_requests_held_bytes (\d+)/m.exec((await sendHttp(target.clients, '/metrics')).text)?.[1],
-  );
-}
+const heldBytes = async (): Promise<number> => (await target.metrics()).get('kvorum_requests_held_bytes')!;
 
 /** Opens a connection that sends the start of a request and then waits. */
 function begin(head: string, body: Buffer) {
@@ -129,12 +125,14 @@ const putHead = (fields: string): string =>
 if (binaries !== undefined) {
   test.before(async () => {
     nats = await NatsServer.start(binaries['nats-server'], `max_payload: ${8 * MIB}`);
-    const env = { NODE_OPTIONS: '--max-old-space-size=256', KVORUM_NODE_MAX_PENDING_BYTES: '16MiB' };
-    target = await Target.start({ rights: true, env, args: ['--nats', nats.address, '--audit-dir', audit] });
-    const basic = { authorization: `Basic ${btoa(`${ROOT.user}:${ROOT.password}`)}` };
-    token = JSON.parse(
-      (await sendHttp(target.clients, '/v1/login', { method: 'POST', headers: basic })).text,
-    ).token;
+    const env = { KVORUM_NODE_MAX_PENDING_BYTES: '16MiB' };
+    target = await Target.start({
+      rights: true,
+      heapMib: 256,
+      env,
+      args: ['--nats', nats.address, '--audit-dir', audit],
+    });
+    token = await logIn(target.clients, ROOT);
     await eventually('the node to serve NATS', async () => (await overNats('status', '', false)) ?? true);
   });
   test.after(async () => {
@@ -249,12 +247,11 @@ if (binaries !== undefined) {
 
   test('ends pipelined watches when their connection closes', async () => {
     const request = `GET /v1/watch?prefix=a HTTP/1.1\r\nhost: ${target.clients}\r\nauthorization: Bearer ${token}\r\n\r\n`;
-    const watches = async (): Promise<string | undefined> =>
-      /^kvorum_watches (\d+)/m.exec((await sendHttp(target.clients, '/metrics')).text)?.[1];
+    const watches = async (): Promise<number> => (await target.metrics()).get('kvorum_watches')!;
     const { socket } = begin(request.repeat(5), Buffer.alloc(0));
-    await eventually('the watches to open', async () => ((await watches()) === '5' ? true : undefined));
+    await eventually('the watches to open', async () => ((await watches()) === 5 ? true : undefined));
     socket.destroy();
-    await eventually('the watches to end', async () => ((await watches()) === '0' ? true : undefined));
+    await eventually('the watches to end', async () => ((await watches()) === 0 ? true : undefined));
   });
 
   test('answers 1,000 pipelined requests in order', async () => {

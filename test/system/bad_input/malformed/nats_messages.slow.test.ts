@@ -147,7 +147,7 @@ if (binaries !== undefined) {
   test('handles malformed byte-stream packets over NATS', () => checkRows(PACKETS, ask));
 
   test('logs only a few lines for 1,000 invalid NATS packets', async () => {
-    const loggedLines = (): number => target.command.stderr.split('\n').length;
+    const loggedLines = (): number => target.node.command.stderr.split('\n').length;
     const before = loggedLines();
     for (let i = 0; i < 1_000; i++) client.publish(SUBJECTS.call('stream'), `${i}`, { reply: createInbox() });
     // The node takes the packets of a subject in order, so this answer follows all of them.
@@ -155,7 +155,7 @@ if (binaries !== undefined) {
     assert.is(await ask(packet, answer), answer);
     // The round trip lets the node's log arrive.
     await sendHttp(target.clients, '/livez');
-    assert.ok(loggedLines() - before <= 5, target.command.stderr);
+    assert.ok(loggedLines() - before <= 5, target.node.command.stderr);
   });
 
   test('keeps its data and serves other clients after malformed NATS messages', () => target.checkUnharmed());
