@@ -1,6 +1,7 @@
 /** Sends raw HTTP/1.1 bytes, including requests that no library would produce. */
-import { connect } from 'node:net';
+
 import { flagLeakedSecret } from '../rows.ts';
+import { RawConnection } from './connection.ts';
 
 /**
  * Sends bytes and waits until the node closes the connection. Returns all response statuses, followed by the
@@ -8,18 +9,12 @@ import { flagLeakedSecret } from '../rows.ts';
  * @param half half-closes the socket, like a client that dies in the middle of a request
  */
 export function sendRawHttp(address: string, bytes: string | Uint8Array, half = false): Promise<string> {
-  return new Promise((resolve) => {
-    const [host, port] = address.split(':') as [string, string];
-    const socket = connect(Number(port), host);
-    const parts: Buffer[] = [];
-    socket.on('data', (part: Buffer) => parts.push(part));
-    // A reset is expected: the OS rejects bytes that the node no longer reads.
-    socket.on('error', () => undefined);
-    socket.on('close', () => resolve(summarizeResponse(Buffer.concat(parts).toString('latin1'))));
-    const sent = typeof bytes === 'string' ? Buffer.from(bytes, 'latin1') : bytes;
-    if (half) socket.end(sent);
-    else socket.write(sent);
-  });
+  const connection = new RawConnection(address);
+  const { socket } = connection;
+  const sent = typeof bytes === 'string' ? Buffer.from(bytes, 'latin1') : bytes;
+  if (half) socket.end(sent);
+  else socket.write(sent);
+  return new Promise((resolve) => socket.on('close', () => resolve(summarizeResponse(connection.received))));
 }
 
 function summarizeResponse(answer: string): string {

@@ -2,7 +2,6 @@
  * Sends generated requests over each protocol, as raw bytes wherever a library would refuse them. A sender
  * returns what came back, and hangs up on a request that is still waiting.
  */
-import { connect, type Socket } from 'node:net';
 import { gzipSync } from 'node:zlib';
 import { GATEWAY_PATHS } from '../../../../src/api/etcd/gateway.ts';
 import { fromJson } from '../../../../src/api/etcd/protobuf/json.ts';
@@ -10,19 +9,20 @@ import { ByteOutput } from '../../../../src/api/http2/byte_output.ts';
 import { OPCODE_BY_CALL } from '../../../../src/api/nats/call.ts';
 import { ROUTE_BY_CALL } from '../../../../src/api/nats/json_calls.ts';
 import { ROUTES } from '../../../../src/api/rest/routes.ts';
-import { subjectsOf } from '../../../../src/foundation/nats/subjects.ts';
 import { ByteReader } from '../../../../src/wire/bytes/varint.ts';
 import { writeCredentials } from '../../../../src/wire/client/client_auth_codec.ts';
-import { writeHello } from '../../../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../../../src/wire/client/client_frames.ts';
 import { decodeError } from '../../../../src/wire/error_codec.ts';
 import { literalBlock, rawFrame, rawPreface, u32 } from '../../../api/etcd/h2_server.ts';
-import { frame } from '../../../api/raw_client.ts';
+import { frame, helloFrame } from '../../../api/raw_client.ts';
+import { RawConnection } from '../clients/connection.ts';
+import { grpcMessage, requestFrames } from '../clients/http2.ts';
+import { SUBJECTS } from '../clients/nats.ts';
 import { hello } from '../clients/peer_bytes.ts';
+import { binaryPayload, KEY_OPCODES } from '../requests/binary.ts';
 import { ETCD_METHODS, etcdMessage, protobufFlood } from '../requests/etcd.ts';
 import { type Inputs, MIB, PREFIX, repeated } from '../requests/inputs.ts';
 import { jsonBytes, jsonFlood, routeBody, routeParameters } from '../requests/rest.ts';
-import { binaryPayload } from './requests.ts';
 
 export interface Addresses {
   readonly clients: string;
@@ -44,10 +44,7 @@ interface HttpMessage {
 type Step = readonly [bytes: Uint8Array, until?: RegExp];
 
 export const NATS_PAYLOAD_BYTES = 8 * MIB;
-const SUBJECTS = subjectsOf('main');
 const OPCODES = Object.values(OPCODE);
-const KEY_OPCODES = [OPCODE.WRITE, OPCODE.WRITE, OPCODE.GET, OPCODE.RANGE, OPCODE.SCAN, OPCODE.WATCH];
-const [DATA, HEADERS, CONTINUATION, END_STREAM, END_HEADERS, FRAME_BYTES] = [0, 1, 9, 1, 4, 16_384];
 // biome-ignore lint/suspicious/noControlCharactersInRegex: a RESULT frame for request 1
 const LOGIN_RESULT = /\x81\x01\0\0\0/;
 /** Length, opcode and request id. */
@@ -55,23 +52,17 @@ const FRAME_HEAD_BYTES = 9;
 const KEPT_BYTES = 256 * 1024;
 
 export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) => Promise<string>>> = {
-  kvorum(inputs, to) {
-    const greeting = frame(OPCODE.HELLO, 0, (out) =>
-      writeHello(out, {
-        minVersion: 1,
-        maxVersion: 1,
-        maxFrameBytes: inputs.pick([1_024, 32 * MIB]),
-        name: '',
-      }),
-    );
+  async kvorum(inputs, to) {
+    const greeting = helloFrame({ maxFrameBytes: inputs.pick([1_024, 32 * MIB]) });
     const login = frame(OPCODE.AUTHENTICATE, 1, (out) =>
       writeCredentials(out.varint(0), { token: to.token }),
     );
-    const requests = Array.from({ length: inputs.isFlood ? 1 : 8 }, () => {
+    const requests: Uint8Array[] = [];
+    while (requests.length < (inputs.isFlood ? 1 : 8)) {
       const opcode = inputs.pick(inputs.chance(0.6) ? KEY_OPCODES : OPCODES);
-      const payload = binaryPayload(inputs, opcode, 16 * MIB);
-      return frame(opcode, 2 + inputs.below(8), (out) => void out.raw(payload));
-    });
+      const payload = await binaryPayload(inputs, opcode, 16 * MIB);
+      requests.push(frame(opcode, 2 + inputs.below(8), (out) => void out.raw(payload)));
+    }
     const all = inputs.mutateBytes(Buffer.concat(requests), 0.05);
     return exchange(inputs, to.clients, [
       [inputs.mutateBytes(greeting, 0.03)],
@@ -104,8 +95,7 @@ export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) 
       const plain = inputs.isFlood
         ? protobufFlood(inputs, inputs.pick([150_000, 16 * MIB]))
         : inputs.mutateBytes(out.view());
-      const bytes = gzip ? gzipSync(plain, { level: 3 }) : plain;
-      return Buffer.concat([Uint8Array.of(gzip ? 1 : 0), u32(bytes.length), bytes]);
+      return gzip ? grpcMessage(gzipSync(plain, { level: 3 }), 1) : grpcMessage(plain);
     };
     const first = message();
     const body =
@@ -117,7 +107,7 @@ export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) 
     fields.push(['grpc-timeout', inputs.pick(['50m', '50m', '1S', '1n', inputs.text().slice(0, 20)])]);
     return overHttp2(inputs, to, { method: 'POST', path, fields, body: inputs.mutateBytes(body, 0.03) });
   },
-  nats(inputs, to) {
+  async nats(inputs, to) {
     const fields = commonFields(inputs, to);
     const maxBytes = NATS_PAYLOAD_BYTES - 200_000;
     let [subject, body] = [
@@ -128,7 +118,7 @@ export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) 
       const [name, opcode] = inputs.chance(0.4)
         ? (['write', OPCODE.WRITE] as const)
         : inputs.pick([...OPCODE_BY_CALL]);
-      [subject, body] = [SUBJECTS.call(name), binaryPayload(inputs, opcode, maxBytes)];
+      [subject, body] = [SUBJECTS.call(name), await binaryPayload(inputs, opcode, maxBytes)];
     } else if (inputs.chance(0.9)) {
       const [name, route] = inputs.chance(0.3)
         ? (['txn', ROUTE_BY_CALL.get('txn')!] as const)
@@ -259,20 +249,10 @@ function overHttp2(
     ]),
     0.05,
   );
-  const split = (bytes: Buffer, id: number, first: number, others: number, lastFlag: number): Buffer[] =>
-    Array.from({ length: Math.max(1, Math.ceil(bytes.length / FRAME_BYTES)) }, (_, at) =>
-      rawFrame(
-        at === 0 ? first : others,
-        (at + 1) * FRAME_BYTES >= bytes.length ? lastFlag : 0,
-        id,
-        bytes.subarray(at * FRAME_BYTES, (at + 1) * FRAME_BYTES),
-      ),
-    );
-  const endFlag = inputs.chance(0.9) ? END_STREAM : 0;
-  const frames = Array.from({ length: copies(inputs, block.length + body.length) }, (_, at) => [
-    ...split(block, 2 * at + 1, HEADERS, CONTINUATION, END_HEADERS),
-    ...split(body, 2 * at + 1, DATA, DATA, endFlag),
-  ]).flat();
+  const ends = inputs.chance(0.9);
+  const frames = Array.from({ length: copies(inputs, block.length + body.length) }, (_, at) =>
+    requestFrames(2 * at + 1, block, body, ends),
+  ).flat();
   if (inputs.chance(0.1))
     frames.splice(
       inputs.below(frames.length + 1),
@@ -294,25 +274,21 @@ function copies(inputs: Inputs, sizeBytes: number): number {
 }
 
 async function exchange(inputs: Inputs, address: string, steps: readonly Step[]): Promise<string> {
-  const [host, port] = address.split(':') as [string, string];
-  const socket = connect({ host, port: Number(port), noDelay: true });
-  let received = '';
-  socket.on('data', (chunk) => {
-    if (received.length < KEPT_BYTES) received += chunk.toString('latin1');
-  });
-  // The node resets a connection whose bytes it no longer reads.
-  socket.on('error', () => undefined);
+  const connection = new RawConnection(address, KEPT_BYTES);
+  const { socket } = connection;
   const patienceMs = inputs.isFlood ? 500 : inputs.pick([0, 15, 15, 15, 15]);
   for (const [index, [bytes, until]] of steps.entries()) {
     await new Promise((resolve) => socket.write(bytes, resolve));
     const isLast = index === steps.length - 1;
-    if (isLast || until !== undefined)
-      await settled(socket, isLast ? patienceMs : 200, () => until?.test(received) === true);
+    if (isLast || until !== undefined) await connection.settled(isLast ? patienceMs : 200, until);
   }
   // Usually wait until the node has read everything, or requests would pile up faster than it works.
-  if (inputs.chance(0.95)) await settled(socket.end(), 10_000, () => false);
+  if (inputs.chance(0.95)) {
+    socket.end();
+    await connection.settled(10_000);
+  }
   socket.destroy();
-  return received;
+  return connection.received;
 }
 
 /** Decodes the error frames of our protocol: a search in the bytes would also match stored data. */
@@ -328,17 +304,4 @@ export function errorsAsJson(received: string): string {
     errors.push({ code, message });
   }
   return JSON.stringify(errors);
-}
-
-/** Resolves when `isDone`, when the socket closes, or after `waitMs`. */
-function settled(socket: Socket, waitMs: number, isDone: () => boolean): Promise<void> {
-  return new Promise((resolve) => {
-    if (socket.destroyed || isDone()) return resolve();
-    const timer = setTimeout(resolve, waitMs);
-    const finish = (): void => {
-      clearTimeout(timer);
-      resolve();
-    };
-    socket.on('close', finish).on('data', () => isDone() && finish());
-  });
 }

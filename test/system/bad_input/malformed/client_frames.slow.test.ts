@@ -6,7 +6,7 @@ import type { Command, Operation } from '../../../../src/kv/model/command.ts';
 import { storedKey } from '../../../../src/kv/model/keyspace.ts';
 import type { ByteWriter } from '../../../../src/wire/bytes/varint.ts';
 import { writeCredentials } from '../../../../src/wire/client/client_auth_codec.ts';
-import { writeHello, writeWatch } from '../../../../src/wire/client/client_codec.ts';
+import { writeWatch } from '../../../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../../../src/wire/client/client_frames.ts';
 import { writeLease } from '../../../../src/wire/client/client_lease_codec.ts';
 import {
@@ -18,7 +18,7 @@ import { encodeAsUser } from '../../../../src/wire/commands/as_user.ts';
 import { encodeCommand, encodePut } from '../../../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../../../src/wire/error_codec.ts';
-import { type Frame, frame, RawClient, toStoredKey } from '../../../api/raw_client.ts';
+import { type Frame, frame, helloFrame as hello, RawClient, toStoredKey } from '../../../api/raw_client.ts';
 import { NO_ID, put, range, remove, txn, write } from '../../../kv/commands.ts';
 import { killAll } from '../../../support/processes.ts';
 import { test } from '../../../support/suite.ts';
@@ -32,10 +32,6 @@ const IGNORED = 'ignored';
 /** Includes PING, which a node sends while it receives a large request. */
 const IGNORED_OPCODES: ReadonlySet<number> = new Set([OPCODE.WELCOME, OPCODE.PONG, OPCODE.PING]);
 
-const hello = (more: object = {}): Uint8Array =>
-  frame(OPCODE.HELLO, 0, (w) =>
-    writeHello(w, { minVersion: 1, maxVersion: 1, maxFrameBytes: 1 << 20, name: 'x', ...more }),
-  );
 const raw = (opcode: number, ...payload: number[]): Uint8Array =>
   frame(opcode, REQUEST_ID, (w) => void w.raw(Uint8Array.from(payload)));
 const lengthPrefixed = (value: number, ...rest: number[]): Uint8Array => {

@@ -5,19 +5,16 @@
 // needs: nats-server
 import { readFileSync } from 'node:fs';
 import { connect as connectHttp2 } from 'node:http2';
-import { createConnection } from 'node:net';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
-import { connect as connectNats, headers } from '@nats-io/transport-node';
+import { connect as connectNats } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
-import { subjectsOf } from '../../../../src/foundation/nats/subjects.ts';
 import { connect } from '../../../../src/index.ts';
 import { ByteWriter } from '../../../../src/wire/bytes/varint.ts';
 import { writeCredentials } from '../../../../src/wire/client/client_auth_codec.ts';
 import { writeWatch } from '../../../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../../../src/wire/client/client_frames.ts';
 import { decodeError } from '../../../../src/wire/error_codec.ts';
-import { u32 } from '../../../api/etcd/h2_server.ts';
 import { getFields, RawClient, toStoredKey } from '../../../api/raw_client.ts';
 import { requireBinaries } from '../../../support/binaries.ts';
 import { NatsServer } from '../../../support/nats_server.ts';
@@ -25,7 +22,10 @@ import { codeOf } from '../../../support/outcomes.ts';
 import { killAll, temporaryDirectory } from '../../../support/processes.ts';
 import { test } from '../../../support/suite.ts';
 import { eventually, until } from '../../../support/waiting.ts';
+import { RawConnection } from '../clients/connection.ts';
 import { logIn, sendHttp } from '../clients/http.ts';
+import { grpcMessage } from '../clients/http2.ts';
+import { sendNats } from '../clients/nats.ts';
 import { ROOT, Target } from '../target.ts';
 
 const MIB = 1024 * 1024;
@@ -72,7 +72,7 @@ function overGrpc(message: Buffer, asRoot: boolean, gzip = false): Promise<strin
     ...login(asRoot),
     'grpc-encoding': gzip ? 'gzip' : 'identity',
   });
-  stream.end(Buffer.concat([Uint8Array.of(gzip ? 1 : 0), u32(bytes.length), bytes]));
+  stream.end(grpcMessage(bytes, gzip ? 1 : 0));
   return new Promise<string>((resolve, reject) => {
     session.on('error', reject);
     stream.on('error', reject).on('response', (head) => resolve(String(head['grpc-message'])));
@@ -85,21 +85,27 @@ async function overNats(
   asRoot: boolean,
 ): Promise<string | undefined> {
   const client = await connectNats({ servers: nats.address });
-  const fields = headers();
-  for (const [name, value] of Object.entries(login(asRoot))) fields.set(name, value);
-  if (typeof data === 'string') fields.set('Content-Type', 'application/json');
-  const answer = client.request(subjectsOf('main').call(call), data, { headers: fields, timeout: 30_000 });
+  const fields = {
+    ...login(asRoot),
+    ...(typeof data === 'string' && { 'Content-Type': 'application/json' }),
+  };
+  const answer = sendNats(client, { call, data, fields }, 30_000);
   return (await answer.finally(() => client.close())).headers?.get('Kvorum-Code');
 }
 
-/** Returns the error of a write, after checking that the connection still serves a get. */
-async function overTcp(payload: Buffer, asRoot: boolean): Promise<string> {
+async function dial(asRoot: boolean): Promise<RawClient> {
   const client = new RawClient(target.clients);
   await client.hello();
   if (asRoot) {
     client.send(OPCODE.AUTHENTICATE, 1, (out) => writeCredentials(out.varint(0), { token }));
     await client.next(1);
   }
+  return client;
+}
+
+/** Returns the error of a write, after checking that the connection still serves a get. */
+async function overTcp(payload: Buffer, asRoot: boolean): Promise<string> {
+  const client = await dial(asRoot);
   client.send(OPCODE.WRITE, 2, (out) => void out.raw(payload));
   client.send(OPCODE.GET, 3, getFields('a'));
   const [refusal, get] = [await client.next(2), await client.next(3)];
@@ -111,12 +117,9 @@ async function overTcp(payload: Buffer, asRoot: boolean): Promise<string> {
 const heldBytes = async (): Promise<number> => (await target.metrics()).get('kvorum_requests_held_bytes')!;
 
 /** Opens a connection that sends the start of a request and then waits. */
-function begin(head: string, body: Buffer) {
-  const [host, port] = target.clients.split(':');
-  const socket = createConnection({ host, port: Number(port) });
-  const upload = { socket, answer: '' };
-  socket.on('data', (chunk) => (upload.answer += chunk)).on('error', () => socket.destroy());
-  socket.write(Buffer.concat([Buffer.from(head), body]));
+function begin(head: string, body: Buffer): RawConnection {
+  const upload = new RawConnection(target.clients);
+  upload.socket.write(Buffer.concat([Buffer.from(head), body]));
   return upload;
 }
 const putHead = (fields: string): string =>
@@ -176,7 +179,7 @@ if (binaries !== undefined) {
 
   test('rejects an unauthenticated upload before it ends, and buffers none of it', async () => {
     const upload = begin(putHead(''), Buffer.alloc(MIB));
-    await until(() => upload.answer.startsWith('HTTP/1.1 401'), 'the refusal');
+    await until(() => upload.received.startsWith('HTTP/1.1 401'), 'the refusal');
     assert.is(await heldBytes(), 0);
     upload.socket.destroy();
   });
@@ -204,11 +207,11 @@ if (binaries !== undefined) {
       (await heldBytes()) >= 54 * MIB ? true : undefined,
     );
     const third = begin(head, Buffer.alloc(3 * MIB));
-    await until(() => third.answer.startsWith('HTTP/1.1 429'), 'the refusal');
+    await until(() => third.received.startsWith('HTTP/1.1 429'), 'the refusal');
     // A client that is still sending would see a reset instead of the refusal.
     assert.not.ok(await new Promise((resolve) => third.socket.write(Buffer.alloc(29 * MIB), resolve)));
     third.socket.write(`GET /v1/kv/big HTTP/1.1\r\nhost: ${target.clients}\r\n\r\n`);
-    await until(() => third.answer.includes('HTTP/1.1 401'), 'the next response');
+    await until(() => third.received.includes('HTTP/1.1 401'), 'the next response');
     assert.is(await overTcp(binaryTxn(5_000_000), true), 'OVERLOADED');
     assert.match(await overGrpc(filled([0x12, 0], 16 * MIB), true), 'too many requests');
     assert.is(await overTcp(binaryTxn(1_000_000), true), 'TOO_MANY_OPERATIONS', 'one that still fits');
@@ -227,10 +230,7 @@ if (binaries !== undefined) {
   });
 
   test('rejects a watch from a past revision when its range bound exceeds the key size limit', async () => {
-    const client = new RawClient(target.clients);
-    await client.hello();
-    client.send(OPCODE.AUTHENTICATE, 1, (out) => writeCredentials(out.varint(0), { token }));
-    await client.next(1);
+    const client = await dial(true);
     const [short, long] = [toStoredKey('a'), toStoredKey('a'.repeat(70_000))];
     for (const [start, end] of [
       [long, undefined],
@@ -258,8 +258,8 @@ if (binaries !== undefined) {
     const numbers = Array.from({ length: 1_000 }, (_, at) => `n${at}`);
     const requests = numbers.map((id) => `GET /livez HTTP/1.1\r\nhost: a\r\nx-request-id: ${id}\r\n\r\n`);
     const client = begin(requests.join(''), Buffer.alloc(0));
-    await until(() => client.answer.includes('n999'), 'the last answer');
-    assert.equal(client.answer.match(/(?<=x-request-id: )n\d+/g), numbers);
+    await until(() => client.received.includes('n999'), 'the last answer');
+    assert.equal(client.received.match(/(?<=x-request-id: )n\d+/g), numbers);
     client.socket.destroy();
   });
 

@@ -4,25 +4,13 @@
  * test/api/etcd/http2_attacks.test.ts.
  */
 import { gzipSync } from 'node:zlib';
-import { type Code, goNameOf } from '../../../../src/api/etcd/status.ts';
-import { HeaderDecoder } from '../../../../src/api/http2/hpack.ts';
-import { literalBlock, RawClient, rawFrame, rawPreface } from '../../../api/etcd/h2_server.ts';
+import { FLAG, FRAME } from '../../../../src/api/http2/frames.ts';
+import { literalBlock, rawFrame } from '../../../api/etcd/h2_server.ts';
 import { killAll } from '../../../support/processes.ts';
 import { test } from '../../../support/suite.ts';
-import { checkRows, flagLeakedSecret, type Row } from '../rows.ts';
+import { grpcMessage as message, requestFrames, sendFrames } from '../clients/http2.ts';
+import { checkRows, type Row } from '../rows.ts';
 import { SECRET, Target } from '../target.ts';
-
-const DATA = 0;
-const HEADERS = 1;
-const RESET = 3;
-const GOAWAY = 7;
-const END_STREAM = 1;
-const END_HEADERS = 4;
-const ERROR_NAMES: Readonly<Record<number, string>> = {
-  1: 'PROTOCOL_ERROR',
-  9: 'COMPRESSION_ERROR',
-  11: 'ENHANCE_YOUR_CALM',
-};
 
 type Fields = readonly (readonly [string, string])[];
 const POST: Fields = [
@@ -32,7 +20,8 @@ const POST: Fields = [
   [':authority', 'a'],
 ];
 const withoutHeader = (name: string): Fields => POST.filter(([one]) => one !== name);
-const headersFrame = (block: Uint8Array): Buffer => rawFrame(HEADERS, END_HEADERS | END_STREAM, 1, block);
+const headersFrame = (block: Uint8Array): Buffer =>
+  rawFrame(FRAME.HEADERS, FLAG.END_HEADERS | FLAG.END_STREAM, 1, block);
 const request = (fields: Fields): Buffer => headersFrame(literalBlock(fields));
 const bytes = (...list: number[]): Uint8Array => Uint8Array.from(list);
 
@@ -94,12 +83,6 @@ interface Call {
 
 const PUT = '/etcdserverpb.KV/Put';
 const KEY = bytes(0x0a, 1, 0x6e);
-function message(content: Uint8Array, flag = 0, length = content.length): Buffer {
-  const prefix = Buffer.alloc(5);
-  prefix[0] = flag;
-  prefix.writeUInt32BE(length, 1);
-  return Buffer.concat([prefix, content]);
-}
 const grpcCall = (path: string, ...content: number[]): Call => ({ path, body: message(bytes(...content)) });
 const put = (...content: number[]): Call => grpcCall(PUT, ...content);
 const gzip = (content: Uint8Array): Call => ({
@@ -170,56 +153,12 @@ const MESSAGES: readonly Row<Call>[] = [
 ];
 
 let target: Target;
-
-/**
- * Sends frames. Returns the error that ended the stream or connection, or else the gRPC status, or else the
- * HTTP status.
- */
-async function sendFrames(...frames: Uint8Array[]): Promise<string> {
-  const client = new RawClient(Number(target.clients.split(':')[1]));
-  try {
-    client.send(rawPreface, ...frames);
-    const end = await client.until(() =>
-      client.frames.find(
-        ({ type, flags }) =>
-          type === RESET || type === GOAWAY || (type <= HEADERS && (flags & END_STREAM) !== 0),
-      ),
-    );
-    if (end?.type === GOAWAY) {
-      await client.until(() => undefined);
-      return `${ERROR_NAMES[end.payload.readUInt32BE(4)]}, closed`;
-    }
-    if (end?.type === RESET) return ERROR_NAMES[end.payload.readUInt32BE(0)] ?? end.payload.toString('hex');
-    const decoder = new HeaderDecoder({ maxTableBytes: 4_096, maxListBytes: 65_536 });
-    const fields = new Map<string, string>();
-    for (const { type, payload } of client.frames) {
-      const list = type === HEADERS ? (decoder.decode(payload) ?? []) : [];
-      for (let i = 0; i < list.length; i += 2) fields.set(list[i]!, list[i + 1]!);
-    }
-    const said = flagLeakedSecret(fields.get('grpc-message') ?? '');
-    if (said.includes(SECRET)) return said;
-    const status = fields.get('grpc-status');
-    return status === undefined ? (fields.get(':status') ?? 'closed') : goNameOf(Number(status) as Code);
-  } finally {
-    client.close();
-  }
-}
-
-/** Splits a body into DATA frames of the largest size that a node accepts. */
-function dataFrames(body: Uint8Array): Buffer[] {
-  const frames: Buffer[] = [];
-  for (let at = 0; at + 16_384 < body.length; at += 16_384)
-    frames.push(rawFrame(DATA, 0, 1, body.subarray(at, at + 16_384)));
-  const rest = body.subarray(frames.length * 16_384);
-  return [...frames, rawFrame(DATA, END_STREAM, 1, rest)];
-}
-
 test.before(async () => {
   target = await Target.start();
 });
 
 test('rejects malformed HTTP/2 header blocks and requests', () =>
-  checkRows(BLOCKS, (frame) => sendFrames(frame)));
+  checkRows(BLOCKS, (frame) => sendFrames(target.clients, frame)));
 
 test('rejects malformed gRPC messages', () =>
   checkRows(MESSAGES, ({ path = PUT, fields = [], body }) => {
@@ -230,7 +169,7 @@ test('rejects malformed gRPC messages', () =>
       ['te', 'trailers'],
       ...fields,
     ];
-    return sendFrames(rawFrame(HEADERS, END_HEADERS, 1, literalBlock(head)), ...dataFrames(body));
+    return sendFrames(target.clients, ...requestFrames(1, literalBlock(head), body));
   }));
 
 test('keeps its data and serves other clients after malformed HTTP/2 requests', () => target.checkUnharmed());

@@ -3,19 +3,18 @@
  * headers and payloads, and byte stream packets.
  */
 // needs: nats-server
-import { connect, createInbox, headers, type NatsConnection } from '@nats-io/transport-node';
+import { connect, createInbox, type NatsConnection } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
-import { subjectsOf } from '../../../../src/foundation/nats/subjects.ts';
 import { requireBinaries } from '../../../support/binaries.ts';
 import { NatsServer } from '../../../support/nats_server.ts';
 import { killAll } from '../../../support/processes.ts';
 import { test } from '../../../support/suite.ts';
 import { eventually } from '../../../support/waiting.ts';
 import { sendHttp } from '../clients/http.ts';
+import { type NatsRequest, SUBJECTS, sendNats } from '../clients/nats.ts';
 import { checkRows, flagLeakedSecret, type Row } from '../rows.ts';
 import { SECRET, Target } from '../target.ts';
 
-const SUBJECTS = subjectsOf('main');
 const USERS = `authorization { users: [
   { user: node, password: ${SECRET} }
   { user: app, password: app, permissions: { publish: ["kvorum.main.>", "$SRV.>"], subscribe: ["_INBOX.>"] } }
@@ -23,21 +22,15 @@ const USERS = `authorization { users: [
 const NO_RESPONSE_WAIT_MS = 300;
 const NO_RESPONSE = 'nothing';
 
-interface TestRequest {
-  readonly call: string;
-  readonly data?: string | Uint8Array;
-  readonly fields?: Readonly<Record<string, string>>;
-}
-
 const JSON_TYPE = { 'Content-Type': 'application/json' };
-const json = (call: string, data: string, fields: TestRequest['fields'] = {}): TestRequest => ({
+const json = (call: string, data: string, fields: NatsRequest['fields'] = {}): NatsRequest => ({
   call,
   data,
   fields: { ...JSON_TYPE, ...fields },
 });
-const bytes = (call: string, ...list: number[]): TestRequest => ({ call, data: Uint8Array.from(list) });
+const bytes = (call: string, ...list: number[]): NatsRequest => ({ call, data: Uint8Array.from(list) });
 
-const CALLS: readonly Row<TestRequest>[] = [
+const CALLS: readonly Row<NatsRequest>[] = [
   ['a call that does not exist', json('rename', '{}'), 'no responders'],
   ['a call whose name goes on', json('get.a', '{}'), 'no responders'],
   ['a body that is no JSON', json('put', 'key=n'), 'INVALID_ARGUMENT'],
@@ -91,7 +84,7 @@ const CALLS: readonly Row<TestRequest>[] = [
   ['a watch with unknown flags', bytes('watch', 0, 9, 0xf0), 'PROTOCOL'],
 ];
 
-const PACKETS: readonly Row<TestRequest>[] = [
+const PACKETS: readonly Row<NatsRequest>[] = [
   ['no packet', bytes('stream'), NO_RESPONSE],
   ['a packet of three bytes', bytes('stream', 1, 2, 3), NO_RESPONSE],
   ['a packet of an unknown kind', bytes('stream', 99, 1, 0, 0, 0, 0, 0), NO_RESPONSE],
@@ -118,12 +111,10 @@ if (binaries !== undefined) {
   let client: NatsConnection;
 
   /** Sends a request and returns the code of the first response. */
-  const ask = async ({ call, data = '', fields = {} }: TestRequest, expected: string): Promise<string> => {
-    const given = headers();
-    for (const [name, value] of Object.entries(fields)) given.set(name, value);
+  const ask = async (request: NatsRequest, expected: string): Promise<string> => {
     try {
       const timeout = expected === NO_RESPONSE ? NO_RESPONSE_WAIT_MS : 10_000;
-      const answer = await client.request(SUBJECTS.call(call), data, { timeout, headers: given });
+      const answer = await sendNats(client, request, timeout);
       const said = flagLeakedSecret(answer.string());
       if (said.includes(SECRET)) return said;
       const code = answer.headers?.get('Kvorum-Code') || answer.headers?.get('Nats-Service-Error-Code');

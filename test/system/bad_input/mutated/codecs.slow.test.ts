@@ -81,8 +81,6 @@ import {
   safeInteger,
   someBytes,
 } from '../../../wire/command_arbitraries.ts';
-import { edgeParameters, edgeRuns, formatHex, guarded, report, tallyOf } from './edge_guard.ts';
-import { mutate, noise, steps } from './mutations.ts';
 import {
   clusterId,
   commandBytes,
@@ -100,7 +98,9 @@ import {
   status,
   text,
   writeLeaseResponses,
-} from './valid_inputs.ts';
+} from '../requests/valid_inputs.ts';
+import { edgeParameters, edgeRuns, formatHex, guarded, report, tallyOf } from './edge_guard.ts';
+import { mutate, noise, steps } from './mutations.ts';
 
 const RUNS = edgeRuns(400);
 

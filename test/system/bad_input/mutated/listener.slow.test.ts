@@ -9,25 +9,16 @@ import { startTcpListener, type TcpListener } from '../../../../src/api/tcp/list
 import { KvError } from '../../../../src/foundation/errors.ts';
 import { realPorts } from '../../../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../../../src/foundation/settings/config.ts';
-import type { Operation } from '../../../../src/kv/model/command.ts';
 import { USER_SPACE_END } from '../../../../src/kv/model/keyspace.ts';
 import { Waiters } from '../../../../src/node/waiters.ts';
-import type { ByteWriter } from '../../../../src/wire/bytes/varint.ts';
-import { writeCredentials } from '../../../../src/wire/client/client_auth_codec.ts';
 import {
   MAX_TIMEOUT_MS,
   readGetResponse,
   readPage,
-  writeGet,
-  writeHello,
-  writeRange,
   writeScan,
   writeWatch,
 } from '../../../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../../../src/wire/client/client_frames.ts';
-import { writeLease } from '../../../../src/wire/client/client_lease_codec.ts';
-import { writeCompact, writeQuotaRequest } from '../../../../src/wire/client/client_maintenance_codec.ts';
-import { writeLogPageRequest } from '../../../../src/wire/client/log_page_codec.ts';
 import { encodeCommand } from '../../../../src/wire/commands/command_codec.ts';
 import { decodeResult } from '../../../../src/wire/commands/result_codec.ts';
 import { decodeError } from '../../../../src/wire/error_codec.ts';
@@ -35,19 +26,20 @@ import {
   type Frame,
   frame,
   getFields,
+  helloFrame,
   putFields,
   RawClient,
   toStoredKey,
   withListener,
 } from '../../../api/raw_client.ts';
-import { key, NO_ID, put, range, remove, Store, touch, txn, write } from '../../../kv/commands.ts';
+import { key, NO_ID, put, Store, write } from '../../../kv/commands.ts';
 import { ClusterLab } from '../../../node/cluster_lab.ts';
 import { test } from '../../../support/suite.ts';
 import { until } from '../../../support/waiting.ts';
-import { rangeSelection, safeInteger } from '../../../wire/command_arbitraries.ts';
+import { safeInteger } from '../../../wire/command_arbitraries.ts';
+import { binaryRequests, type RequestKind } from '../requests/binary.ts';
 import { countInput, edgeParameters, edgeRuns, report } from './edge_guard.ts';
 import { mutate, noise, steps } from './mutations.ts';
-import { encodedWith } from './valid_inputs.ts';
 
 const RUNS = edgeRuns(60);
 const MAX_FRAMES = 20;
@@ -57,178 +49,20 @@ interface Request {
   readonly payload: Uint8Array;
 }
 
-const shortKey = fc.constantFrom('a', 'b', 'c', 'key', 'k'.repeat(200));
-const shortValue = fc.constantFrom('', '1', 'v'.repeat(3_000));
-const timeoutMs = fc.oneof(fc.nat(40), safeInteger);
-const level = fc.constantFrom('linearizable' as const, 'sequential' as const, 'eventual' as const);
-const lease = fc.constantFrom(0n, 1n, 2n ** 63n - 1n, 2n ** 63n, 2n ** 64n - 1n);
-/** Lease ids, some of which exist. */
-const signedLease = fc.constantFrom(0n, 1n, 2n, -1n, 2n ** 63n - 1n, -(2n ** 63n));
-const operation = fc.oneof(
-  fc
-    .tuple(shortKey, shortValue, fc.nat(2_000), lease, fc.boolean())
-    .map(([k, v, ttlMs, one, prevKv]) => put(k, v, { ttlMs, lease: one, prevKv })),
-  fc.tuple(shortKey, fc.boolean()).map(([k, prevKv]) => ({ ...remove(k), prevKv })),
-  fc.constant({ ...remove('a', 'c'), prevKv: true }),
-  fc.tuple(shortKey, safeInteger).map(([k, ttlMs]) => touch(k, ttlMs)),
-);
-/** Request ids with sessions that may exist and with very small or very large sequence numbers. */
-const id = fc
-  .tuple(
-    fc.nat(4),
-    fc.oneof(fc.integer({ min: 1, max: 9 }), fc.constant(Number.MAX_SAFE_INTEGER)),
-    fc.nat(20),
-  )
-  .map(([session, sequence, outstanding]) => ({
-    session,
-    sequence,
-    acknowledgedBelow: Math.max(0, sequence - outstanding),
-  }));
-const command = fc.oneof(
-  operation.map((one) => write(one)),
-  fc.tuple(operation, id).map(([one, under]) => write(one, under)),
-  fc.array(operation, { maxLength: 4 }).map((all) => txn([...all, range('', 'z')])),
-  // Nested transactions, some beyond the depth limit.
-  fc.tuple(operation, fc.nat(30)).map(([one, depth]) => {
-    let inner: Operation = one;
-    for (let i = 0; i < depth; i++) inner = { type: 'txn', compares: [], success: [inner], failure: [] };
-    return txn([inner, range('', 'z')]);
-  }),
-  fc.constant({ type: 'openSession' as const }),
-  fc
-    .tuple(id, signedLease, fc.oneof(fc.nat(3_000), safeInteger))
-    .map(([under, one, ttlMs]) => ({ type: 'leaseGrant' as const, id: under, lease: one, ttlMs })),
-  signedLease.map((one) => ({ type: 'leaseRevoke' as const, id: NO_ID, lease: one })),
-  fc.record({ type: fc.constant('closeSession' as const), session: fc.nat(10) }),
-);
-const readOptions = {
-  level,
-  minRevision: fc.oneof(fc.nat(5), safeInteger),
+const { data, admin } = binaryRequests({
+  keys: fc.constantFrom('a', 'b', 'c', 'key', 'k'.repeat(200)),
+  values: fc.constantFrom('', '1', 'v'.repeat(3_000)),
+  end: fc.constantFrom(undefined, USER_SPACE_END, key('b')),
+  leases: fc.constantFrom(0n, 1n, 2n ** 63n - 1n, 2n ** 63n, 2n ** 64n - 1n),
   revision: fc.oneof(fc.nat(5), safeInteger),
-};
+  timeoutMs: fc.oneof(fc.nat(40), safeInteger),
+});
+const requestOf = ({ opcode, payloads }: RequestKind): fc.Arbitrary<Request> =>
+  payloads.map((payload) => ({ opcode, payload }));
+const dataRequest = fc.oneof(...data.map(requestOf));
+const adminRequest = fc.oneof(dataRequest, ...admin.map(requestOf));
 
-function request<T>(
-  opcode: number,
-  values: fc.Arbitrary<T>,
-  fields: (writer: ByteWriter, value: T) => void,
-): fc.Arbitrary<Request> {
-  return encodedWith(fc.tuple(timeoutMs, values), (writer, [limitMs, value]) =>
-    fields(writer.varint(limitMs), value),
-  ).map((payload) => ({ opcode, payload }));
-}
-
-/** Requests that do not change the membership. */
-const dataRequest: fc.Arbitrary<Request> = fc.oneof(
-  request(OPCODE.WRITE, command, (writer, one) => void writer.raw(encodeCommand(one))),
-  request(OPCODE.WRITE, command, (writer, one) => void writer.raw(encodeCommand(one))),
-  request(OPCODE.GET, fc.record({ ...readOptions, key: shortKey.map(key) }), writeGet),
-  request(
-    OPCODE.SCAN,
-    fc.record({
-      credit: fc.oneof(fc.constant(0), safeInteger),
-      ...readOptions,
-      start: shortKey.map(key),
-      end: fc.constantFrom(undefined, USER_SPACE_END, key('b')),
-      reverse: fc.boolean(),
-      limit: safeInteger,
-      maxBytes: safeInteger,
-      keysOnly: fc.boolean(),
-    }),
-    (writer, one) => writeScan(writer.varint(one.credit), one),
-  ),
-  request(
-    OPCODE.RANGE,
-    fc
-      .tuple(
-        fc.record(readOptions),
-        rangeSelection,
-        fc.constantFrom(undefined, USER_SPACE_END, key('b')),
-        safeInteger,
-      )
-      .map(([options, shown, end, maxBytes]) => ({ ...options, ...shown, key: key('a'), end, maxBytes })),
-    writeRange,
-  ),
-  request(OPCODE.ALARMS, fc.constant(0), () => undefined),
-  request(
-    OPCODE.COMPACT,
-    fc.record({ revision: fc.oneof(fc.nat(20), safeInteger), physical: fc.boolean() }),
-    writeCompact,
-  ),
-  request(
-    OPCODE.WATCH,
-    fc.record({
-      credit: safeInteger,
-      start: shortKey.map(key),
-      end: fc.constantFrom(undefined, USER_SPACE_END),
-      fromRevision: fc.oneof(fc.nat(20), safeInteger),
-      prevKv: fc.boolean(),
-    }),
-    (writer, one) => writeWatch(writer.varint(one.credit), one),
-  ),
-  request(
-    OPCODE.SNAPSHOT,
-    fc.oneof(fc.constantFrom(0, 1, 1_000, 1 << 24), safeInteger),
-    (writer, credit) => void writer.varint(credit),
-  ),
-  request(
-    OPCODE.ARCHIVE_LOG,
-    fc.record({
-      ...{ from: safeInteger, archived: safeInteger, maxBytes: safeInteger },
-      ...{ waitMs: fc.constant(0), reader: fc.string({ maxLength: 70 }) },
-    }),
-    (writer, one) => writeLogPageRequest(writer, one),
-  ),
-  request(OPCODE.LEASE_KEEP_ALIVE, signedLease, (writer, one) => void writeLease(writer, one)),
-  request(
-    OPCODE.LEASE_TIME_TO_LIVE,
-    fc.tuple(signedLease, fc.boolean()),
-    (writer, [one, keys]) => void writeLease(writer, one).bool(keys),
-  ),
-  request(OPCODE.LEASES, fc.constant(0), () => undefined),
-  request(OPCODE.QUOTAS, fc.constant(0), () => undefined),
-  request(
-    OPCODE.QUOTA,
-    fc.record({
-      prefix: fc.oneof(shortKey.map(key), fc.uint8Array({ maxLength: 300 })),
-      limits: fc.option(
-        fc.record({ maxBytes: safeInteger, maxKeys: safeInteger, maxRequestsPerSecond: safeInteger }),
-        { nil: undefined },
-      ),
-    }),
-    writeQuotaRequest,
-  ),
-  request(OPCODE.STATUS, fc.constant(0), () => undefined),
-  request(OPCODE.MEMBERS, fc.constant(0), () => undefined),
-  safeInteger.map((credit) => ({
-    opcode: OPCODE.CREDIT,
-    payload: frame(0, 0, (w) => void w.varint(credit)).slice(9),
-  })),
-  fc
-    .constantFrom(OPCODE.CANCEL, OPCODE.PING, OPCODE.PONG)
-    .map((opcode) => ({ opcode, payload: new Uint8Array(0) })),
-);
-const adminRequest: fc.Arbitrary<Request> = fc.oneof(
-  dataRequest,
-  request(
-    OPCODE.MEMBER_ADD,
-    fc.tuple(fc.string({ maxLength: 20 }), fc.string({ maxLength: 20 })),
-    (writer, [peer, client]) => void writer.string(peer).string(client),
-  ),
-  request(OPCODE.MEMBER_PROMOTE, safeInteger, (writer, id) => void writer.varint(id)),
-  request(OPCODE.MEMBER_REMOVE, safeInteger, (writer, id) => void writer.varint(id)),
-  request(OPCODE.MOVE_LEADER, safeInteger, (writer, id) => void writer.varint(id)),
-  request(OPCODE.CLUSTER_STATUS, fc.constant(0), () => undefined),
-  request(
-    OPCODE.AUTHENTICATE,
-    fc.record({ user: fc.string({ maxLength: 20 }), password: fc.string({ maxLength: 20 }) }),
-    (writer, one) => void writeCredentials(writer, one),
-  ),
-  request(OPCODE.USER_GET, fc.string({ maxLength: 20 }), (writer, name) => void writer.string(name)),
-);
-
-const HELLO = frame(OPCODE.HELLO, 0, (writer) =>
-  writeHello(writer, { minVersion: 1, maxVersion: 1, maxFrameBytes: 1 << 24, name: 'edge' }),
-);
+const HELLO = helloFrame({ maxFrameBytes: 1 << 24 });
 const LAST_PING = 0xffff_ff00;
 
 /** Throws if a response carries an error code that client input must never cause. */

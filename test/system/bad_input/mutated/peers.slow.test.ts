@@ -43,9 +43,9 @@ import { useVirtualTime } from '../../../support/virtual_time.ts';
 import { until } from '../../../support/waiting.ts';
 import { assertStillServes, framed, Lab } from '../../../transports/tcp_lab.ts';
 import { safeInteger } from '../../../wire/command_arbitraries.ts';
+import { commandBytes, kvError, raftBytes } from '../requests/valid_inputs.ts';
 import { countInput, edgeParameters, edgeRuns, report } from './edge_guard.ts';
 import { mutate, noise, steps } from './mutations.ts';
-import { commandBytes, kvError, raftBytes } from './valid_inputs.ts';
 
 useVirtualTime();
 
