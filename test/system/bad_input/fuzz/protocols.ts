@@ -10,7 +10,7 @@ import { OPCODE_BY_CALL } from '../../../../src/api/nats/call.ts';
 import { ROUTE_BY_CALL } from '../../../../src/api/nats/json_calls.ts';
 import { ROUTES } from '../../../../src/api/rest/routes.ts';
 import { ByteReader } from '../../../../src/wire/bytes/varint.ts';
-import { writeCredentials } from '../../../../src/wire/client/client_auth_codec.ts';
+import { CREDENTIALS } from '../../../../src/wire/client/call_layouts.ts';
 import { OPCODE } from '../../../../src/wire/client/client_frames.ts';
 import { decodeError } from '../../../../src/wire/error_codec.ts';
 import { literalBlock, rawFrame, rawPreface, u32 } from '../../../api/etcd/h2_server.ts';
@@ -55,7 +55,7 @@ export const PROTOCOLS: Readonly<Record<string, (inputs: Inputs, to: Addresses) 
   async kvorum(inputs, to) {
     const greeting = helloFrame({ maxFrameBytes: inputs.pick([1_024, 32 * MIB]) });
     const login = frame(OPCODE.AUTHENTICATE, 1, (out) =>
-      writeCredentials(out.varint(0), { token: to.token }),
+      CREDENTIALS.write(out.varint(0), { token: to.token }),
     );
     const requests: Uint8Array[] = [];
     while (requests.length < (inputs.isFlood ? 1 : 8)) {

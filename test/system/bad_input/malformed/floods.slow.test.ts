@@ -11,7 +11,7 @@ import { connect as connectNats } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../../src/index.ts';
 import { ByteWriter } from '../../../../src/wire/bytes/varint.ts';
-import { writeCredentials } from '../../../../src/wire/client/client_auth_codec.ts';
+import { CREDENTIALS } from '../../../../src/wire/client/call_layouts.ts';
 import { writeWatch } from '../../../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../../../src/wire/client/client_frames.ts';
 import { decodeError } from '../../../../src/wire/error_codec.ts';
@@ -97,7 +97,7 @@ async function dial(asRoot: boolean): Promise<RawClient> {
   const client = new RawClient(target.clients);
   await client.hello();
   if (asRoot) {
-    client.send(OPCODE.AUTHENTICATE, 1, (out) => writeCredentials(out.varint(0), { token }));
+    client.send(OPCODE.AUTHENTICATE, 1, (out) => CREDENTIALS.write(out.varint(0), { token }));
     await client.next(1);
   }
   return client;
