@@ -10,7 +10,9 @@
  * - the node ends, stalls or logs an error
  */
 import { rmSync } from 'node:fs';
+import { connectAdmin } from '../../../../src/client/cluster/admin.ts';
 import { connect } from '../../../../src/client/connect.ts';
+import { realPorts } from '../../../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../../../src/foundation/settings/config.ts';
 import { MAX_WRITE_AMPLIFICATION_BYTES } from '../../../../src/kv/model/limits.ts';
 import { temporaryDirectory } from '../../../support/processes.ts';
@@ -102,6 +104,7 @@ export class Round {
     const { seed, kinds, stepsUnwatched, goesOn } = this.#options;
     try {
       await this.#start();
+      await this.#raiseLevel();
       await this.#fill(this.#requests.fill());
       for (let step = 0; goesOn(step); step++) {
         const [pass, at] = [Math.floor(step / kinds.length), step % kinds.length];
@@ -123,6 +126,14 @@ export class Round {
       await this.#stop();
       rmSync(this.#nodeOptions.data, { recursive: true, force: true });
     }
+  }
+
+  /** Otherwise the first flush raises the feature level, which takes a revision at a moment of its own. */
+  async #raiseLevel(): Promise<void> {
+    const endpoints = [this.#node.addresses.clients];
+    await using admin = connectAdmin({ endpoints, ports: realPorts(), timeoutMs: TIMEOUT_MS });
+    await admin.finishUpgrade();
+    this.#model.revision += (await this.#node.takeWork()).systemWrites;
   }
 
   async #step(kind: Kind, protocol: Protocol): Promise<void> {
@@ -172,7 +183,6 @@ export class Round {
     const answer = await node.watchOver(orCode(this.#clients.get(protocol)!.send(request, key)));
     const answeredMs = node.busyMs;
     const work = await node.takeWork();
-    model.revision += work.systemWrites;
     const isRefused = typeof answer === 'string';
     if (answer === 'SESSION_EXPIRED' && work.submissions > 1) {
       // The client resent a slow write, whose result was too large for its session to keep.
