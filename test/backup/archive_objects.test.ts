@@ -1,6 +1,6 @@
 /** Tests the naming and encoding of archive objects. */
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import {
@@ -24,6 +24,7 @@ import { decodeSegment, encodeSegment } from '../../src/backup/archive/segment_c
 import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { Entry } from '../../src/raft/types.ts';
+import { temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 
 const { random } = realPorts();
@@ -95,37 +96,33 @@ test('rejects a backup object that is corrupt, renamed, of another kind or under
 });
 
 test('reads a 32-byte encryption key from a file in the common encodings', () => {
-  const directory = mkdtempSync(join(tmpdir(), 'kvorum-key-'));
-  try {
-    const bytes = Buffer.from(Array.from({ length: 32 }, (_, at) => at * 5));
-    const file = join(directory, 'key');
-    const hex = bytes.toString('hex');
-    const utf16 = Buffer.concat([Buffer.from([0xff, 0xfe]), Buffer.from(`${hex}\r\n`, 'utf16le')]);
-    for (const saved of [
-      hex,
-      `${hex.toUpperCase()}\r\n`,
-      `\ufeff${hex}\n`,
-      bytes.toString('base64'),
-      bytes,
-      utf16,
-    ]) {
-      writeFileSync(file, saved, { mode: 0o600 });
-      assert.equal(Buffer.from(readEncryptionKey(file).bytes), bytes);
-    }
-    for (const wrong of ['', 'password', hex.slice(1)]) {
-      writeFileSync(file, wrong);
-      assert.throws(
-        () => readEncryptionKey(file),
-        (error: unknown) =>
-          error instanceof KvError &&
-          error.message.includes('openssl rand -hex 32') &&
-          !error.message.includes('passw'),
-      );
-    }
-    assert.throws(() => readEncryptionKey(join(directory, 'none')), /can't be read/);
-  } finally {
-    rmSync(directory, { recursive: true });
+  const directory = temporaryDirectory();
+  const bytes = Buffer.from(Array.from({ length: 32 }, (_, at) => at * 5));
+  const file = join(directory, 'key');
+  const hex = bytes.toString('hex');
+  const utf16 = Buffer.concat([Buffer.from([0xff, 0xfe]), Buffer.from(`${hex}\r\n`, 'utf16le')]);
+  for (const saved of [
+    hex,
+    `${hex.toUpperCase()}\r\n`,
+    `\ufeff${hex}\n`,
+    bytes.toString('base64'),
+    bytes,
+    utf16,
+  ]) {
+    writeFileSync(file, saved, { mode: 0o600 });
+    assert.equal(Buffer.from(readEncryptionKey(file).bytes), bytes);
   }
+  for (const wrong of ['', 'password', hex.slice(1)]) {
+    writeFileSync(file, wrong);
+    assert.throws(
+      () => readEncryptionKey(file),
+      (error: unknown) =>
+        error instanceof KvError &&
+        error.message.includes('openssl rand -hex 32') &&
+        !error.message.includes('passw'),
+    );
+  }
+  assert.throws(() => readEncryptionKey(join(directory, 'none')), /can't be read/);
 });
 
 test('rejects an archived log segment whose entries do not match its name', () => {

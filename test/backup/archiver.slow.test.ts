@@ -185,37 +185,33 @@ test("renews the archiver's lease when old lease objects cannot be deleted", asy
 
 test('reports a gap and takes a new snapshot when the log is truncated before it is archived', async () => {
   const storage = { logRetainBytes: 0, segmentSizeBytes: 64 * 1024, checkpointLogBytes: 1024 * 1024 };
-  const lab = await ClusterLab.start(1, { storage, backup: { retainLogBytes: 0 } }, new Map(), 50);
-  try {
-    const target = new MemoryTarget();
-    const running = startArchiver(target, new LabSource(lab));
-    await waitForCatchUp(lab, running, target);
-    await running.stop();
-    const { log } = lab.node(1).node.parts.storage;
-    const archived = (await readArchiveStatus(target))?.progress?.index ?? 0;
-    await until(
-      async () => {
-        await put(lab, keyNames(0, 20), 'v'.repeat(10_000));
-        return log.firstIndex() > archived + 1;
-      },
-      'the log to be cut',
-      WAIT_MS,
-    );
-    const again = startArchiver(target, new LabSource(lab));
-    await waitForCatchUp(lab, again, target);
-    const coverage = await new ArchiveReader(target).coverage();
-    assert.equal([coverage.stretches.length, coverage.gaps.length], [2, 1]);
-    assert.is(coverage.gaps[0]!.after.index, archived);
-    const health = healthOf(coverage, await readArchiveStatus(target), {
-      nowMs: testPorts.clock.wallMs(),
-      maxLagMs: 60_000,
-    });
-    assert.equal(health.problems, ['there is 1 gap']);
-    assert.ok(again.logger.messagesAt('warn').some((line) => line.includes('the backup has a gap')));
-    await again.stop();
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(1, { storage, backup: { retainLogBytes: 0 } }, new Map(), 50);
+  const target = new MemoryTarget();
+  const running = startArchiver(target, new LabSource(lab));
+  await waitForCatchUp(lab, running, target);
+  await running.stop();
+  const { log } = lab.node(1).node.parts.storage;
+  const archived = (await readArchiveStatus(target))?.progress?.index ?? 0;
+  await until(
+    async () => {
+      await put(lab, keyNames(0, 20), 'v'.repeat(10_000));
+      return log.firstIndex() > archived + 1;
+    },
+    'the log to be cut',
+    WAIT_MS,
+  );
+  const again = startArchiver(target, new LabSource(lab));
+  await waitForCatchUp(lab, again, target);
+  const coverage = await new ArchiveReader(target).coverage();
+  assert.equal([coverage.stretches.length, coverage.gaps.length], [2, 1]);
+  assert.is(coverage.gaps[0]!.after.index, archived);
+  const health = healthOf(coverage, await readArchiveStatus(target), {
+    nowMs: testPorts.clock.wallMs(),
+    maxLagMs: 60_000,
+  });
+  assert.equal(health.problems, ['there is 1 gap']);
+  assert.ok(again.logger.messagesAt('warn').some((line) => line.includes('the backup has a gap')));
+  await again.stop();
 });
 
 test('exits with an error and releases the lease when the archiver lacks the encryption key', async () => {

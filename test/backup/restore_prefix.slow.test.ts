@@ -19,12 +19,8 @@ useVirtualTime();
 const { clock } = testPorts;
 
 async function withStore(use: (store: Store) => Promise<void>): Promise<void> {
-  const lab = await ClusterLab.start(1);
-  try {
-    await use(lab.node(1).store);
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(1);
+  await use(lab.node(1).store);
 }
 
 async function contentOf(store: Store): Promise<Record<string, string>> {

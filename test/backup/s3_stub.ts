@@ -94,6 +94,10 @@ export class S3Stub {
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
   #respond(request: IncomingMessage, body: Buffer, response: ServerResponse): void {
     const url = new URL(request.url ?? '/', 'http://stub');
     const [, bucket = '', ...path] = url.pathname.split('/');

@@ -1,9 +1,9 @@
 /** Tests the archive targets: a local directory, and S3 against a strict stub. */
-import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+
+import { readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { type FileHandle, open as openFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
@@ -13,6 +13,7 @@ import { openTarget, parseS3Url } from '../../src/backup/targets/open_target.ts'
 import { issueCertificate, makeAuthority } from '../../src/cli/certificates/authority.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { failureOf } from '../support/outcomes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
 import { skipOnWindows } from '../support/skip.ts';
 import { test } from '../support/suite.ts';
 import { ACCESS_KEY, portsWithoutBackoff, S3Stub, SECRET_KEY } from './s3_stub.ts';
@@ -21,24 +22,16 @@ import { checkTarget, listNames } from './target_conformance.ts';
 const bytes = Buffer.from('content');
 
 async function withTempDirectory(use: (path: string) => Promise<void>): Promise<void> {
-  const path = mkdtempSync(join(tmpdir(), 'kvorum-archive-'));
-  try {
-    await use(path);
-  } finally {
-    rmSync(path, { recursive: true, force: true });
-  }
+  const path = temporaryDirectory();
+  await use(path);
 }
 
 async function withStub(use: (stub: S3Stub, target: ArchiveTarget) => Promise<void>): Promise<void> {
-  const stub = await S3Stub.start();
-  try {
-    await use(
-      stub,
-      await openTarget('s3://bucket/some/place', { ports: portsWithoutBackoff(), env: stub.env }),
-    );
-  } finally {
-    await stub.stop();
-  }
+  await using stub = await S3Stub.start();
+  await use(
+    stub,
+    await openTarget('s3://bucket/some/place', { ports: portsWithoutBackoff(), env: stub.env }),
+  );
 }
 
 test('a directory passes the conformance checks for backup targets, with owner-only access', async () =>
@@ -219,24 +212,20 @@ test('trusts only the certificate authorities in AWS_CA_BUNDLE or ca_bundle when
     writeFileSync(join(home, 'ca'), ca.certificatePem);
     writeFileSync(join(home, 'other'), (await makeAuthority({ name: 'other', nowMs })).certificatePem);
     writeFileSync(join(home, 'config'), `[default]\nca_bundle = ${join(home, 'ca')}\n`);
-    const stub = await S3Stub.start({ cert: own.certificatePem, key: own.keyPem });
+    await using stub = await S3Stub.start({ cert: own.certificatePem, key: own.keyPem });
     const put = async (env: Record<string, string>): Promise<void> =>
       (await openTarget('s3://bucket', { ports: portsWithoutBackoff(), env: { ...stub.env, ...env } })).put(
         'a',
         bytes,
       );
-    try {
-      await put({ AWS_CA_BUNDLE: join(home, 'ca') });
-      await put({ AWS_CONFIG_FILE: join(home, 'config') });
-      for (const env of [
-        {},
-        ...['other', 'config', 'missing'].map((name) => ({ AWS_CA_BUNDLE: join(home, name) })),
-      ])
-        assert.match((await failureOf(put(env))).message, /AWS_CA_BUNDLE/);
-      assert.is(stub.requests.length, 2);
-    } finally {
-      await stub.stop();
-    }
+    await put({ AWS_CA_BUNDLE: join(home, 'ca') });
+    await put({ AWS_CONFIG_FILE: join(home, 'config') });
+    for (const env of [
+      {},
+      ...['other', 'config', 'missing'].map((name) => ({ AWS_CA_BUNDLE: join(home, name) })),
+    ])
+      assert.match((await failureOf(put(env))).message, /AWS_CA_BUNDLE/);
+    assert.is(stub.requests.length, 2);
   }));
 
 test('fails at once without leaking secrets when the S3 keys, bucket or token are wrong', async () =>

@@ -26,36 +26,32 @@ async function du(...args: string[]): Promise<Usage> {
 const namesOf = ({ items }: Usage): string[] => items.map(({ kind, key }) => `${kind} ${key}`);
 
 test('lists collections, queues, logs, folders and keys by size when keys are tuples', async () => {
-  const server = await startTestServer();
-  try {
-    const store = server.embedded();
-    const text = (length: number): string => 'x'.repeat(length);
-    await collection(store, 'log', { indexes: { n: {} } }).put(1, { n: 1, text: text(9_000) });
-    await queue(store, 'mail').enqueue(text(7_000));
-    await log(store, 'events', { keepMs: 600_000 }).append(text(5_000));
-    await collection(store.withPrefix(['tenant', 7]), 'users').put(1, text(3_000));
-    for (const part of ['a', 'z', 5]) await store.put(['log', part], text(500));
-    await store.put(['alone'], '');
-    const at = ['--endpoints', server.tcp];
-    const all = await du(...at, '--tuple');
-    assert.equal(namesOf(all), [
-      'collection ["collection", "log"]',
-      'queue ["queue", "mail"]',
-      'log ["log", "events"]',
-      'folder ["tenant"]',
-      'folder ["log"]',
-      'key ["alone"]',
-    ]);
-    assert.equal([all.keys, all.others], [await store.count(), { bytes: 0, keys: 0 }]);
-    const below = async (prefix: string): Promise<string[]> => namesOf(await du(...at, '--tuple', prefix));
-    assert.equal(await below('["tenant", 7]'), ['collection ["tenant", 7, "collection", "users"]']);
-    assert.equal(await below('["collection"]'), ['collection ["collection", "log"]']);
-    assert.is((await below('["collection", "log"]'))[0], 'folder ["collection", "log", "record"]');
-    const { stdout } = await kvorum([...at, 'du', '["queue"]']);
-    assert.match(stdout, /^size +keys +kind +name\n[\d.]+ KiB +\d+ +queue +\["queue", "mail"\]\n.* total\n$/);
-  } finally {
-    await server.stop();
-  }
+  await using server = await startTestServer();
+  const store = server.embedded();
+  const text = (length: number): string => 'x'.repeat(length);
+  await collection(store, 'log', { indexes: { n: {} } }).put(1, { n: 1, text: text(9_000) });
+  await queue(store, 'mail').enqueue(text(7_000));
+  await log(store, 'events', { keepMs: 600_000 }).append(text(5_000));
+  await collection(store.withPrefix(['tenant', 7]), 'users').put(1, text(3_000));
+  for (const part of ['a', 'z', 5]) await store.put(['log', part], text(500));
+  await store.put(['alone'], '');
+  const at = ['--endpoints', server.tcp];
+  const all = await du(...at, '--tuple');
+  assert.equal(namesOf(all), [
+    'collection ["collection", "log"]',
+    'queue ["queue", "mail"]',
+    'log ["log", "events"]',
+    'folder ["tenant"]',
+    'folder ["log"]',
+    'key ["alone"]',
+  ]);
+  assert.equal([all.keys, all.others], [await store.count(), { bytes: 0, keys: 0 }]);
+  const below = async (prefix: string): Promise<string[]> => namesOf(await du(...at, '--tuple', prefix));
+  assert.equal(await below('["tenant", 7]'), ['collection ["tenant", 7, "collection", "users"]']);
+  assert.equal(await below('["collection"]'), ['collection ["collection", "log"]']);
+  assert.is((await below('["collection", "log"]'))[0], 'folder ["collection", "log", "record"]');
+  const { stdout } = await kvorum([...at, 'du', '["queue"]']);
+  assert.match(stdout, /^size +keys +kind +name\n[\d.]+ KiB +\d+ +queue +\["queue", "mail"\]\n.* total\n$/);
 });
 
 test('counts keys and values exactly, and sums the rows beyond the limit, when it reads a directory', async () => {

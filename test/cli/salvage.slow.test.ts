@@ -41,12 +41,8 @@ test('salvage applies a put over a corrupt block, and names the affected key', a
   assert.match(stderr, 'key "k" has its newest value');
   assert.match(stdout, /^lost: \{"start":.*no damage is left/s);
   assert.is(status, 0);
-  const store = await open({ path, logger: silentLogger });
-  try {
-    assert.is(text(await store.get('k')), 'new');
-  } finally {
-    await store.close();
-  }
+  await using store = await open({ path, logger: silentLogger });
+  assert.is(text(await store.get('k')), 'new');
 });
 
 test('salvage lists the corruption and reports when only a backup can help', async () => {

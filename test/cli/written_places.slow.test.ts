@@ -32,41 +32,32 @@ function setAccess(path: string, mode: number): void {
 
 test("snapshot save follows a symlink, keeps the file's permissions, and rejects a pipe", async () => {
   const server = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' };
-  const node = await startServer({ path: at('node'), logger: silentLogger, config: { server } });
-  try {
-    const run = (...args: string[]) => kvorum([...args, '--endpoints', node.clientAddress]);
-    await run('put', 'key', 'value');
-    fs.writeFileSync(at('backup'), 'old');
-    setAccess(at('backup'), 0o640);
-    fs.symlinkSync('backup', at('latest'));
-    assert.is((await run('snapshot', 'save', at('latest'))).status, 0);
-    assert.ok(fs.lstatSync(at('latest')).isSymbolicLink());
-    assert.ok(fs.statSync(at('backup')).size > 100);
-    assert.equal(accessOf(at('backup')), [0o640, OWNER]);
-    execFileSync('mkfifo', [at('pipe')]);
-    assert.match((await run('snapshot', 'save', at('pipe'))).stderr, 'not a regular file');
-    assert.ok(fs.statSync(at('pipe')).isFIFO());
-  } finally {
-    await node.stop();
-  }
+  await using node = await startServer({ path: at('node'), logger: silentLogger, config: { server } });
+  const run = (...args: string[]) => kvorum([...args, '--endpoints', node.clientAddress]);
+  await run('put', 'key', 'value');
+  fs.writeFileSync(at('backup'), 'old');
+  setAccess(at('backup'), 0o640);
+  fs.symlinkSync('backup', at('latest'));
+  assert.is((await run('snapshot', 'save', at('latest'))).status, 0);
+  assert.ok(fs.lstatSync(at('latest')).isSymbolicLink());
+  assert.ok(fs.statSync(at('backup')).size > 100);
+  assert.equal(accessOf(at('backup')), [0o640, OWNER]);
+  execFileSync('mkfifo', [at('pipe')]);
+  assert.match((await run('snapshot', 'save', at('pipe'))).stderr, 'not a regular file');
+  assert.ok(fs.statSync(at('pipe')).isFIFO());
 });
 
 test('snapshot save keeps the temporary file of another run unless it was abandoned', async () => {
   const server = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' };
-  const node = await startServer({ path: at('node'), logger: silentLogger, config: { server } });
-  try {
-    fs.mkdirSync(at('saved'));
-    const kept = ['daily.0123456789ab.part', 'daily.part', 'daily.x.part', 'other.0123456789ab.part'];
-    for (const name of [...kept, 'daily.ba9876543210.part']) fs.writeFileSync(at(`saved/${name}`), name);
-    for (const name of [...kept.slice(2), 'daily.ba9876543210.part'])
-      fs.utimesSync(at(`saved/${name}`), 1, 1);
-    const save = () => kvorum(['snapshot', 'save', at('saved/daily'), '--endpoints', node.clientAddress]);
-    for (const { status, stderr } of await Promise.all([save(), save()])) assert.is(status, 0, stderr);
-    assert.equal(fs.readdirSync(at('saved')).sort(), ['daily', ...kept]);
-    for (const name of kept) assert.is(fs.readFileSync(at(`saved/${name}`), 'utf8'), name);
-  } finally {
-    await node.stop();
-  }
+  await using node = await startServer({ path: at('node'), logger: silentLogger, config: { server } });
+  fs.mkdirSync(at('saved'));
+  const kept = ['daily.0123456789ab.part', 'daily.part', 'daily.x.part', 'other.0123456789ab.part'];
+  for (const name of [...kept, 'daily.ba9876543210.part']) fs.writeFileSync(at(`saved/${name}`), name);
+  for (const name of [...kept.slice(2), 'daily.ba9876543210.part']) fs.utimesSync(at(`saved/${name}`), 1, 1);
+  const save = () => kvorum(['snapshot', 'save', at('saved/daily'), '--endpoints', node.clientAddress]);
+  for (const { status, stderr } of await Promise.all([save(), save()])) assert.is(status, 0, stderr);
+  assert.equal(fs.readdirSync(at('saved')).sort(), ['daily', ...kept]);
+  for (const name of kept) assert.is(fs.readFileSync(at(`saved/${name}`), 'utf8'), name);
 });
 
 test('picks a temporary file name in a directory that is writable but not listable', () => {

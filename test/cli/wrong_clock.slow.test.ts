@@ -36,13 +36,9 @@ async function withServer(
   name: string,
   use: (store: Store, address: string) => Promise<unknown>,
 ): Promise<void> {
-  const server = await startServer({ path: `${data}/${name}`, logger: silentLogger, config });
-  try {
-    const store = await connect({ endpoints: [server.clientAddress] });
-    await use(store, server.clientAddress).finally(() => store.close());
-  } finally {
-    await server.stop();
-  }
+  await using server = await startServer({ path: `${data}/${name}`, logger: silentLogger, config });
+  const store = await connect({ endpoints: [server.clientAddress] });
+  await use(store, server.clientAddress).finally(() => store.close());
 }
 
 /** Leaves a store whose clock is two hours ahead. */

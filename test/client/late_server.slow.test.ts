@@ -72,16 +72,12 @@ test('logs in once the server is there, and names a wrong password in every call
 test('reaches a cluster through a NATS server that starts later', async () => {
   const found = requireBinaries(['nats-server']);
   if (found === undefined) return;
-  const lab = await NatsLab.start(found['nats-server']);
-  try {
-    await lab.nats.kill();
-    await using store = await connect({ nats: { servers: [lab.nats.address] }, wait: false });
-    await rejects(store.get('n', { timeoutMs: 300 }), 'UNAVAILABLE');
-    await lab.nats.start();
-    assert.is(await store.increment('n', PATIENT), 1);
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await NatsLab.start(found['nats-server']);
+  await lab.nats.kill();
+  await using store = await connect({ nats: { servers: [lab.nats.address] }, wait: false });
+  await rejects(store.get('n', { timeoutMs: 300 }), 'UNAVAILABLE');
+  await lab.nats.start();
+  assert.is(await store.increment('n', PATIENT), 1);
 });
 
 test('still refuses wrong options at once, and lets a program end that never reaches its server', async () => {

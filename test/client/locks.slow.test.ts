@@ -18,12 +18,8 @@ useVirtualTime();
 const CONFIG = { ...LAB_CONFIG, limits: { minLeaseTtlMs: 50 } };
 
 async function withLab(run: (lab: ClusterLab) => Promise<void>, nodes = 1): Promise<void> {
-  const lab = await ClusterLab.start(nodes, CONFIG);
-  try {
-    await run(lab);
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(nodes, CONFIG);
+  await run(lab);
 }
 
 function abortCodeOf(signal: AbortSignal): ErrorCode | undefined {

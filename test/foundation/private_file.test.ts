@@ -2,13 +2,14 @@
  * Tests that a private key that other users can read or modify is rejected, with a command to fix its
  * permissions. Secrets mounted by Kubernetes are accepted.
  */
-import { chmodSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+
+import { chmodSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { checkPrivateFile, privateFileProblem } from '../../src/foundation/private_file.ts';
 import { failureOf } from '../support/outcomes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
 import { skipOnWindows } from '../support/skip.ts';
 import { test } from '../support/suite.ts';
 
@@ -34,22 +35,18 @@ test('accepts a secret file readable only by its owner, or by our group when roo
 
 if (!skipOnWindows('file modes')) {
   test('checks secret file permissions through symlinks, and quotes the path in the suggested fix', async () => {
-    const directory = mkdtempSync(join(tmpdir(), 'kvorum-private-'));
-    try {
-      const file = join(directory, 'key of mine.pem');
-      const link = join(directory, 'link.pem');
-      writeFileSync(file, 'key', { mode: 0o600 });
-      symlinkSync(file, link);
-      checkPrivateFile(link);
-      chmodSync(file, 0o644);
-      const refusal = await rejectionFor(file);
-      assert.is(refusal.code, 'CONFIG_INVALID');
-      assert.match(refusal.message, `chmod 600 '${file}'`);
-      assert.match((await rejectionFor(link)).message, 'mode 0644');
-      assert.match((await rejectionFor(join(directory, 'none'))).message, "can't be read");
-    } finally {
-      rmSync(directory, { recursive: true });
-    }
+    const directory = temporaryDirectory();
+    const file = join(directory, 'key of mine.pem');
+    const link = join(directory, 'link.pem');
+    writeFileSync(file, 'key', { mode: 0o600 });
+    symlinkSync(file, link);
+    checkPrivateFile(link);
+    chmodSync(file, 0o644);
+    const refusal = await rejectionFor(file);
+    assert.is(refusal.code, 'CONFIG_INVALID');
+    assert.match(refusal.message, `chmod 600 '${file}'`);
+    assert.match((await rejectionFor(link)).message, 'mode 0644');
+    assert.match((await rejectionFor(join(directory, 'none'))).message, "can't be read");
   });
 }
 

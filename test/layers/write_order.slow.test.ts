@@ -120,15 +120,11 @@ everywhere('finishes pending writes and refuses new ones when it closes', async 
 });
 
 test('gives up pending writes when it closes without a cluster', async () => {
-  const cluster = await startTestCluster({ nodes: 1 });
-  try {
-    const store = await cluster.connect({ timeoutMs: 600_000 });
-    await cluster.stop(await cluster.leader());
-    const calls = [1, 2, 3].map((n) => rejects(collection(store, 'docs').put('a', n), 'CLOSED'));
-    await Promise.all([...calls, store.close()]);
-  } finally {
-    await cluster.close();
-  }
+  await using cluster = await startTestCluster({ nodes: 1 });
+  const store = await cluster.connect({ timeoutMs: 600_000 });
+  await cluster.stop(await cluster.leader());
+  const calls = [1, 2, 3].map((n) => rejects(collection(store, 'docs').put('a', n), 'CLOSED'));
+  await Promise.all([...calls, store.close()]);
 });
 
 test('runs each of 10,000 overlapping updates once', async () => {

@@ -26,13 +26,9 @@ export function everywhere(title: string, body: Body): void {
     }
   });
   test(`${title}, over TCP`, async () => {
-    const cluster = await startTestCluster({ nodes: 1 });
+    await using cluster = await startTestCluster({ nodes: 1 });
     const connect = (): Promise<JsonStore> => cluster.connect({ codec, timeoutMs: 30_000 });
-    try {
-      await body(await connect(), connect);
-    } finally {
-      await cluster.close();
-    }
+    await body(await connect(), connect);
   });
 }
 

@@ -83,85 +83,77 @@ const sendCommand = async (service: Service, command: Command, options: CallOpti
 };
 
 test('allows only the calls that a granted admin permission covers, on every node', async () => {
-  const lab = await ClusterLab.start(3);
-  try {
-    const leader = await lab.leader();
-    const follower = lab.node((leader.id % 3) + 1);
-    const all = { kind: 'readwrite', key: Uint8Array.of(1), end: Uint8Array.of(2) } as const;
-    await applyAuthChanges(leader.node.service, { type: 'roleAdd', role: 'plain' }, ...userWith('keys'));
-    await applyAuthChanges(leader.node.service, { type: 'roleGrant', role: 'keys', grant: all });
-    for (const action of ACTIONS) await applyAuthChanges(leader.node.service, ...userWith(action, action));
-    await applyAuthChanges(leader.node.service, ...ENABLE_AUTH_REQUESTS);
-    for (const user of [...ACTIONS, 'keys']) {
-      const { identity } = await follower.node.service.auth.authenticate(user, 'p');
-      for (const { id, node } of [leader, follower]) {
-        const about = (what: string): string => `${what} by ${user} at node ${id}, led by ${leader.id}`;
-        for (const [call, run] of Object.entries(SAMPLES)) {
-          const refused = (await codeOf(() => run(node.service, { identity }))) === 'PERMISSION_DENIED';
-          const { needs } = CALLS[call as AdministrationCall];
-          assert.is(refused, needs !== user && !(user === 'replica' && call === 'snapshot'), about(call));
-        }
-        for (const [action, command] of COMMANDS) {
-          const refused = (await codeOf(() => sendCommand(node.service, command, { identity }))) !== 'fine';
-          assert.is(refused, action !== user, about(command.type));
-        }
-        const own = await codeOf(() => sendCommand(node.service, write(put('k', 'v')), { identity }));
-        assert.is(own, user === 'keys' ? 'fine' : 'PERMISSION_DENIED', about('a write'));
-        assert.equal((await node.service.auth.role(user, { identity })).name, user, 'their own role');
+  await using lab = await ClusterLab.start(3);
+  const leader = await lab.leader();
+  const follower = lab.node((leader.id % 3) + 1);
+  const all = { kind: 'readwrite', key: Uint8Array.of(1), end: Uint8Array.of(2) } as const;
+  await applyAuthChanges(leader.node.service, { type: 'roleAdd', role: 'plain' }, ...userWith('keys'));
+  await applyAuthChanges(leader.node.service, { type: 'roleGrant', role: 'keys', grant: all });
+  for (const action of ACTIONS) await applyAuthChanges(leader.node.service, ...userWith(action, action));
+  await applyAuthChanges(leader.node.service, ...ENABLE_AUTH_REQUESTS);
+  for (const user of [...ACTIONS, 'keys']) {
+    const { identity } = await follower.node.service.auth.authenticate(user, 'p');
+    for (const { id, node } of [leader, follower]) {
+      const about = (what: string): string => `${what} by ${user} at node ${id}, led by ${leader.id}`;
+      for (const [call, run] of Object.entries(SAMPLES)) {
+        const refused = (await codeOf(() => run(node.service, { identity }))) === 'PERMISSION_DENIED';
+        const { needs } = CALLS[call as AdministrationCall];
+        assert.is(refused, needs !== user && !(user === 'replica' && call === 'snapshot'), about(call));
       }
+      for (const [action, command] of COMMANDS) {
+        const refused = (await codeOf(() => sendCommand(node.service, command, { identity }))) !== 'fine';
+        assert.is(refused, action !== user, about(command.type));
+      }
+      const own = await codeOf(() => sendCommand(node.service, write(put('k', 'v')), { identity }));
+      assert.is(own, user === 'keys' ? 'fine' : 'PERMISSION_DENIED', about('a write'));
+      assert.equal((await node.service.auth.role(user, { identity })).name, user, 'their own role');
     }
-    for (const run of Object.values(SAMPLES))
-      assert.is(await codeOf(() => run(follower.node.service, {})), 'USER_EMPTY');
-  } finally {
-    await lab.stop();
   }
+  for (const run of Object.values(SAMPLES))
+    assert.is(await codeOf(() => run(follower.node.service, {})), 'USER_EMPTY');
 });
 
 test('enforces an admin permission on every node from grant to revocation, without escalation', async () => {
-  const lab = await ClusterLab.start(3);
-  try {
-    const serviceOf = (id: number): Service => lab.node(id).node.service;
-    const [one, two, three] = [serviceOf(1), serviceOf(2), serviceOf(3)];
-    await applyAuthChanges(one, ...userWith('eve', 'users'), ...userWith('ops'), ...ENABLE_AUTH_REQUESTS);
-    const { identity: eve } = await one.auth.authenticate('eve', 'p');
-    const { identity: ops } = await one.auth.authenticate('ops', 'p');
-    for (let round = 0; round < 5; round++) {
-      assert.is(
-        await codeOf(() => two.compact({ revision: 0, physical: false }, { identity: ops })),
-        'PERMISSION_DENIED',
-      );
-      await applyAuthChanges(one, { type: 'roleGrant', role: 'ops', grant: actionGrant('compaction') });
-      for (const service of [three, two, one])
-        assert.is(
-          await codeOf(() => service.compact({ revision: 0, physical: false }, { identity: ops })),
-          'fine',
-        );
-      const revoked = { key: actionKey('compaction'), end: undefined };
-      // A user may revoke an action from others without holding it.
-      await two.auth.change({ type: 'roleRevoke', role: 'ops', ...revoked }, { identity: eve });
-    }
-    const asEve = { identity: eve };
-    const refused: AuthRequest[] = [
-      { type: 'disable' },
-      { type: 'userGrantRole', user: 'eve', role: 'root' },
-      { type: 'userChangePassword', user: 'root', password: 'mine' },
-      { type: 'userDelete', user: 'root' },
-      { type: 'roleGrant', role: 'eve', grant: actionGrant('members') },
-    ];
-    for (const request of refused)
-      assert.is(await codeOf(() => two.auth.change(request, asEve)), 'PERMISSION_DENIED', request.type);
-    await three.auth.change({ type: 'userAdd', user: 'new', password: 'n' }, asEve);
-    const all = { kind: 'readwrite', key: Uint8Array.of(1), end: Uint8Array.of(2) } as const;
-    await three.auth.change({ type: 'roleGrant', role: 'eve', grant: all }, asEve);
+  await using lab = await ClusterLab.start(3);
+  const serviceOf = (id: number): Service => lab.node(id).node.service;
+  const [one, two, three] = [serviceOf(1), serviceOf(2), serviceOf(3)];
+  await applyAuthChanges(one, ...userWith('eve', 'users'), ...userWith('ops'), ...ENABLE_AUTH_REQUESTS);
+  const { identity: eve } = await one.auth.authenticate('eve', 'p');
+  const { identity: ops } = await one.auth.authenticate('ops', 'p');
+  for (let round = 0; round < 5; round++) {
     assert.is(
-      await codeOf(() => sendCommand(one, write(put('k', 'v')), asEve)),
-      'fine',
-      'keys are theirs to give',
+      await codeOf(() => two.compact({ revision: 0, physical: false }, { identity: ops })),
+      'PERMISSION_DENIED',
     );
-    assert.is(await codeOf(() => one.memberRemove(UNKNOWN_MEMBER_ID, asEve)), 'PERMISSION_DENIED');
-  } finally {
-    await lab.stop();
+    await applyAuthChanges(one, { type: 'roleGrant', role: 'ops', grant: actionGrant('compaction') });
+    for (const service of [three, two, one])
+      assert.is(
+        await codeOf(() => service.compact({ revision: 0, physical: false }, { identity: ops })),
+        'fine',
+      );
+    const revoked = { key: actionKey('compaction'), end: undefined };
+    // A user may revoke an action from others without holding it.
+    await two.auth.change({ type: 'roleRevoke', role: 'ops', ...revoked }, { identity: eve });
   }
+  const asEve = { identity: eve };
+  const refused: AuthRequest[] = [
+    { type: 'disable' },
+    { type: 'userGrantRole', user: 'eve', role: 'root' },
+    { type: 'userChangePassword', user: 'root', password: 'mine' },
+    { type: 'userDelete', user: 'root' },
+    { type: 'roleGrant', role: 'eve', grant: actionGrant('members') },
+  ];
+  for (const request of refused)
+    assert.is(await codeOf(() => two.auth.change(request, asEve)), 'PERMISSION_DENIED', request.type);
+  await three.auth.change({ type: 'userAdd', user: 'new', password: 'n' }, asEve);
+  const all = { kind: 'readwrite', key: Uint8Array.of(1), end: Uint8Array.of(2) } as const;
+  await three.auth.change({ type: 'roleGrant', role: 'eve', grant: all }, asEve);
+  assert.is(
+    await codeOf(() => sendCommand(one, write(put('k', 'v')), asEve)),
+    'fine',
+    'keys are theirs to give',
+  );
+  assert.is(await codeOf(() => one.memberRemove(UNKNOWN_MEMBER_ID, asEve)), 'PERMISSION_DENIED');
 });
 
 test.run();

@@ -224,6 +224,10 @@ export class ClusterLab {
     // forever.
     for (const disk of this.disks.values()) disk.crash('none', () => 0);
   }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
 }
 
 export const health = ({ node }: LabNode): string => node.service.status().health;
@@ -269,10 +273,6 @@ export async function putWithRetry(
 }
 
 export async function withLab(count: number, work: (lab: ClusterLab) => Promise<void>): Promise<void> {
-  const lab = await ClusterLab.start(count);
-  try {
-    await work(lab);
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(count);
+  await work(lab);
 }

@@ -233,7 +233,7 @@ test('loses no acknowledged write when the power fails at any disk operation', a
 
 test('the power cut workload covers flushes, log truncation and compaction', async () => {
   const disk = new MemoryDisk();
-  const lab = ClusterLab.create(1, CONFIG, SPEEDUP);
+  await using lab = ClusterLab.create(1, CONFIG, SPEEDUP);
   lab.disks.set(1, disk);
   let removedTables = 0;
   disk.observer = {
@@ -241,23 +241,19 @@ test('the power cut workload covers flushes, log truncation and compaction', asy
       if (operation === 'remove' && path.endsWith('.kvt')) removedTables++;
     },
   };
-  try {
-    await tryStart(lab, disk);
-    await runWorkload(lab);
-    const { compactRevision } = lab.node(1).node.service.status();
-    assert.ok(compactRevision > 0, 'history was compacted');
-    const segmentNumbers = async (): Promise<number[]> =>
-      (await disk.list('node-1/log')).map((name) => Number.parseInt(name, 16));
-    await until(async () => Math.min(...(await segmentNumbers())) > 1, 'the log to be cut', WAIT_MS);
-    await until(
-      () => (disk.counts.get('rename') ?? 0) >= 2,
-      'a checkpoint or a table beside the identity',
-      WAIT_MS,
-    );
-    await until(() => removedTables > 0, 'tables to be merged, and removed', WAIT_MS);
-  } finally {
-    await lab.stop();
-  }
+  await tryStart(lab, disk);
+  await runWorkload(lab);
+  const { compactRevision } = lab.node(1).node.service.status();
+  assert.ok(compactRevision > 0, 'history was compacted');
+  const segmentNumbers = async (): Promise<number[]> =>
+    (await disk.list('node-1/log')).map((name) => Number.parseInt(name, 16));
+  await until(async () => Math.min(...(await segmentNumbers())) > 1, 'the log to be cut', WAIT_MS);
+  await until(
+    () => (disk.counts.get('rename') ?? 0) >= 2,
+    'a checkpoint or a table beside the identity',
+    WAIT_MS,
+  );
+  await until(() => removedTables > 0, 'tables to be merged, and removed', WAIT_MS);
 });
 
 test.run();

@@ -109,114 +109,95 @@ async function filesBelow(disk: MemoryDisk, path: string): Promise<string[]> {
 
 for (const [what, harm] of Object.entries(CORRUPTIONS)) {
   test(`restores a member from a peer when it starts with corrupt data (${what})`, async () => {
-    const lab = await startWithData(3);
-    try {
-      const node = lab.follower(await lab.leader());
-      const disk = lab.disks.get(node.id)!;
-      await lab.stopNode(node.id);
-      const before = (await filesBelow(disk, `node-${node.id}/tree`)).length;
-      await harm(disk, node.id);
-      // Stop one of the two healthy nodes, so that nothing commits without the damaged node.
-      const third = [...lab.nodes.values()].find(
-        ({ id }) => id !== node.id && id !== lab.nodes.get(id)!.node.service.status().leader,
-      )!;
-      await lab.stopNode(third.id);
-      const again = await lab.startNode(node.id);
-      assert.is(health(again), 'CORRUPT');
-      await putWithRetry(lab, 'decided', 'with it');
-      await until(() => health(again) === 'ok', 'the tree to be filled');
-      assert.is(again.ended.is, false);
-      await until(
-        async () => text(await again.store.get('decided', { level: 'eventual' })) === 'with it',
-        'the put',
-      );
-      await assertAllKeys(again);
-      assert.is(
-        (await filesBelow(disk, `node-${node.id}/tree.damaged-1`)).length,
-        before - (what.endsWith('gone') ? 1 : 0),
-        'nothing was deleted',
-      );
-      disk.observer = undefined;
-      await lab.stopNode(node.id);
-      assert.equal((await checkDirectory(disk, `node-${node.id}`, () => undefined)).damages, []);
-      await assertAllKeys(await lab.startNode(node.id));
-    } finally {
-      await lab.stop();
-    }
+    await using lab = await startWithData(3);
+    const node = lab.follower(await lab.leader());
+    const disk = lab.disks.get(node.id)!;
+    await lab.stopNode(node.id);
+    const before = (await filesBelow(disk, `node-${node.id}/tree`)).length;
+    await harm(disk, node.id);
+    // Stop one of the two healthy nodes, so that nothing commits without the damaged node.
+    const third = [...lab.nodes.values()].find(
+      ({ id }) => id !== node.id && id !== lab.nodes.get(id)!.node.service.status().leader,
+    )!;
+    await lab.stopNode(third.id);
+    const again = await lab.startNode(node.id);
+    assert.is(health(again), 'CORRUPT');
+    await putWithRetry(lab, 'decided', 'with it');
+    await until(() => health(again) === 'ok', 'the tree to be filled');
+    assert.is(again.ended.is, false);
+    await until(
+      async () => text(await again.store.get('decided', { level: 'eventual' })) === 'with it',
+      'the put',
+    );
+    await assertAllKeys(again);
+    assert.is(
+      (await filesBelow(disk, `node-${node.id}/tree.damaged-1`)).length,
+      before - (what.endsWith('gone') ? 1 : 0),
+      'nothing was deleted',
+    );
+    disk.observer = undefined;
+    await lab.stopNode(node.id);
+    assert.equal((await checkDirectory(disk, `node-${node.id}`, () => undefined)).damages, []);
+    await assertAllKeys(await lab.startNode(node.id));
   });
 
   test(`refuses to start a corrupt single node, names the file and changes nothing (${what})`, async () => {
-    const lab = await startWithData(1);
-    try {
-      const disk = lab.disks.get(1)!;
-      await lab.stopNode(1);
-      await harm(disk, 1);
-      const files = await filesBelow(disk, 'node-1');
-      for (let attempt = 0; attempt < 2; attempt++) {
-        const failure = await failureOf(lab.startNode(1));
-        assert.is(failure.code, 'CORRUPT', failure.message);
-        assert.match(
-          String(failure.details['file']),
-          what.includes('manifest') ? 'MANIFEST' : 'node-1/tree/tables/t-',
-        );
-        assert.type(failure.details['offset'], 'number');
-      }
-      assert.equal(await filesBelow(disk, 'node-1'), files);
-    } finally {
-      await lab.stop();
+    await using lab = await startWithData(1);
+    const disk = lab.disks.get(1)!;
+    await lab.stopNode(1);
+    await harm(disk, 1);
+    const files = await filesBelow(disk, 'node-1');
+    for (let attempt = 0; attempt < 2; attempt++) {
+      const failure = await failureOf(lab.startNode(1));
+      assert.is(failure.code, 'CORRUPT', failure.message);
+      assert.match(
+        String(failure.details['file']),
+        what.includes('manifest') ? 'MANIFEST' : 'node-1/tree/tables/t-',
+      );
+      assert.type(failure.details['offset'], 'number');
     }
+    assert.equal(await filesBelow(disk, 'node-1'), files);
   });
 }
 
 test('resumes restoring corrupt data from a peer after a power loss', async () => {
-  const lab = await startWithData(3);
-  try {
-    const node = lab.follower(await lab.leader());
-    const disk = lab.disks.get(node.id)!;
-    await lab.stopNode(node.id);
-    await CORRUPTIONS['an index']!(disk, node.id);
-    for (const at of [1, 2, 3, 5, 8, 13, 21]) {
-      disk.crashAt(at);
-      try {
-        await lab.startNode(node.id);
-        await until(() => disk.down, `operation ${at}`);
-      } catch (error) {
-        if (!disk.down) throw error;
-      }
-      if (lab.nodes.has(node.id)) lab.crash(node.id);
-      else disk.crash('all', () => 0);
+  await using lab = await startWithData(3);
+  const node = lab.follower(await lab.leader());
+  const disk = lab.disks.get(node.id)!;
+  await lab.stopNode(node.id);
+  await CORRUPTIONS['an index']!(disk, node.id);
+  for (const at of [1, 2, 3, 5, 8, 13, 21]) {
+    disk.crashAt(at);
+    try {
+      await lab.startNode(node.id);
+      await until(() => disk.down, `operation ${at}`);
+    } catch (error) {
+      if (!disk.down) throw error;
     }
-    const again = await lab.startNode(node.id);
-    await until(() => health(again) === 'ok', 'the tree to be filled');
-    await until(
-      async () => (await again.store.get(keyOf(0), { level: 'eventual' })) !== undefined,
-      'the data',
-    );
-    await assertAllKeys(again);
-  } finally {
-    await lab.stop();
+    if (lab.nodes.has(node.id)) lab.crash(node.id);
+    else disk.crash('all', () => 0);
   }
+  const again = await lab.startNode(node.id);
+  await until(() => health(again) === 'ok', 'the tree to be filled');
+  await until(async () => (await again.store.get(keyOf(0), { level: 'eventual' })) !== undefined, 'the data');
+  await assertAllKeys(again);
 });
 
 test('replays the whole Raft log when the manifest is corrupt and the log was never truncated', async () => {
-  const lab = await ClusterLab.start(3, {
+  await using lab = await ClusterLab.start(3, {
     ...CONFIG,
     storage: { ...CONFIG.storage, logRetainBytes: 64 * 1024 * KIB },
   });
-  try {
-    const leader = await lab.leader();
-    for (let i = 0; i < KEYS; i++) await leader.store.put(keyOf(i), contentOf(i));
-    const { id } = lab.follower(leader);
-    const disk = lab.disks.get(id)!;
-    await until(async () => (await disk.list(`node-${id}/tree/tables`)).length > 0, 'a flush');
-    await lab.stopNode(id);
-    disk.damage(`node-${id}/tree/MANIFEST`, 40, 0x10);
-    const again = await lab.startNode(id);
-    assert.is(health(again), 'ok');
-    await assertAllKeys(again);
-  } finally {
-    await lab.stop();
-  }
+  const leader = await lab.leader();
+  for (let i = 0; i < KEYS; i++) await leader.store.put(keyOf(i), contentOf(i));
+  const { id } = lab.follower(leader);
+  const disk = lab.disks.get(id)!;
+  await until(async () => (await disk.list(`node-${id}/tree/tables`)).length > 0, 'a flush');
+  await lab.stopNode(id);
+  disk.damage(`node-${id}/tree/MANIFEST`, 40, 0x10);
+  const again = await lab.startNode(id);
+  assert.is(health(again), 'ok');
+  await assertAllKeys(again);
 });
 
 test.run();

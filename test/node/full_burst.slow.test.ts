@@ -40,38 +40,29 @@ async function load(lab: ClusterLab, valueBytes: number): Promise<void> {
 
 async function recoversFrom({ diskMiB, valueBytes = MIB, crashes }: Burst): Promise<void> {
   const disks = new Map(diskMiB.map((size, i) => [i + 1, new MemoryDisk({ capacityBytes: size * MIB })]));
-  const lab = await ClusterLab.start(diskMiB.length, {}, disks);
-  try {
-    const first = await lab.leader();
-    await first.store.put('kept', 'value');
-    if (first.id !== 1) await first.node.service.moveLeader(1);
-    await load(lab, valueBytes);
+  await using lab = await ClusterLab.start(diskMiB.length, {}, disks);
+  const first = await lab.leader();
+  await first.store.put('kept', 'value');
+  if (first.id !== 1) await first.node.service.moveLeader(1);
+  await load(lab, valueBytes);
 
-    const down =
-      crashes === 'all' ? [...disks.keys()] : crashes === 'leader' ? [(await lab.leader()).id] : [];
-    for (const id of down) lab.crash(id);
-    if (crashes === 'all') await Promise.all(down.map((id) => lab.startNode(id)));
-    await (await lab.leader()).store.deleteRange({ prefix: 'load/', timeoutMs: 10_000 });
-    if (crashes === 'leader') await lab.startNode(down[0]!);
+  const down = crashes === 'all' ? [...disks.keys()] : crashes === 'leader' ? [(await lab.leader()).id] : [];
+  for (const id of down) lab.crash(id);
+  if (crashes === 'all') await Promise.all(down.map((id) => lab.startNode(id)));
+  await (await lab.leader()).store.deleteRange({ prefix: 'load/', timeoutMs: 10_000 });
+  if (crashes === 'leader') await lab.startNode(down[0]!);
 
-    const smallest = Math.min(...diskMiB) * MIB;
-    const { revision } = (await lab.leader()).node.service.status();
-    for (const [id, disk] of disks) {
-      const node = lab.node(id);
-      const hasSpace = (): boolean => disk.capacityBytes - disk.usedBytes() > smallest / 2;
-      const follows = (): boolean => node.node.service.status().revision >= revision;
-      await until(
-        () => hasSpace() && follows() && health(node) === 'ok',
-        `node ${id} to recover`,
-        RECOVERY_MS,
-      );
-      assert.equal(
-        [await node.store.count({ prefix: 'load/' }), await node.store.count({ prefix: 'kept' })],
-        [0, 1],
-      );
-    }
-  } finally {
-    await lab.stop();
+  const smallest = Math.min(...diskMiB) * MIB;
+  const { revision } = (await lab.leader()).node.service.status();
+  for (const [id, disk] of disks) {
+    const node = lab.node(id);
+    const hasSpace = (): boolean => disk.capacityBytes - disk.usedBytes() > smallest / 2;
+    const follows = (): boolean => node.node.service.status().revision >= revision;
+    await until(() => hasSpace() && follows() && health(node) === 'ok', `node ${id} to recover`, RECOVERY_MS);
+    assert.equal(
+      [await node.store.count({ prefix: 'load/' }), await node.store.count({ prefix: 'kept' })],
+      [0, 1],
+    );
   }
 }
 
@@ -92,50 +83,42 @@ for (const [when, burst] of Object.entries(BURSTS))
 
 test('frees a nearly full disk within seconds when an unread snapshot pins the deleted tables', async () => {
   const disk = new MemoryDisk({ capacityBytes: 32 * MIB });
-  const lab = await ClusterLab.start(1, {}, new Map([[1, disk]]));
-  try {
-    const { store, node } = lab.node(1);
-    const { snapshots, health: own } = node.parts.replication;
-    for (let n = 0; own.condition.space === 'ample'; n++) {
-      await store.put(`load/${n}`, NOISE.subarray(0, MIB / 2));
-      await sleep(1_100);
-    }
-    snapshots.createInBackground();
-    await until(() => snapshots.latest() !== undefined, 'the snapshot');
-    const usedBytes = disk.usedBytes();
-    await store.maintenance.compact((await store.deleteRange({ prefix: 'load/' })).revision, {
-      physical: true,
-    });
-    await until(() => disk.usedBytes() < usedBytes / 2, 'the space', 8_000);
-  } finally {
-    await lab.stop();
+  await using lab = await ClusterLab.start(1, {}, new Map([[1, disk]]));
+  const { store, node } = lab.node(1);
+  const { snapshots, health: own } = node.parts.replication;
+  for (let n = 0; own.condition.space === 'ample'; n++) {
+    await store.put(`load/${n}`, NOISE.subarray(0, MIB / 2));
+    await sleep(1_100);
   }
+  snapshots.createInBackground();
+  await until(() => snapshots.latest() !== undefined, 'the snapshot');
+  const usedBytes = disk.usedBytes();
+  await store.maintenance.compact((await store.deleteRange({ prefix: 'load/' })).revision, {
+    physical: true,
+  });
+  await until(() => disk.usedBytes() < usedBytes / 2, 'the space', 8_000);
 });
 
 test('rejects a value that would fit into the log but not also into a table, and accepts a smaller one', async () => {
-  const lab = await ClusterLab.start(1, {}, new Map([[1, new MemoryDisk({ capacityBytes: 12 * MIB })]]));
-  try {
-    const { store } = lab.node(1);
-    assert.is(await codeOf(store.put('large', NOISE)), 'NO_SPACE');
-    await store.put('small', NOISE.subarray(0, MIB));
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(
+    1,
+    {},
+    new Map([[1, new MemoryDisk({ capacityBytes: 12 * MIB })]]),
+  );
+  const { store } = lab.node(1);
+  assert.is(await codeOf(store.put('large', NOISE)), 'NO_SPACE');
+  await store.put('small', NOISE.subarray(0, MIB));
 });
 
 test('reports a timeout and no full disk when a write only waits behind writes that do not commit', async () => {
   const disks = new Map([1, 2, 3].map((id) => [id, new MemoryDisk({ capacityBytes: 16 * MIB })]));
-  const lab = await ClusterLab.start(3, { raft: { electionTicks: 200 } }, disks);
-  try {
-    const leader = await lab.leader();
-    await leader.store.put('first', NOISE.subarray(0, MIB));
-    for (const id of disks.keys()) if (id !== leader.id) lab.sleep(id);
-    const put = (i: number) => leader.store.put(`load/${i}`, NOISE.subarray(0, MIB), { timeoutMs: 500 });
-    const codes = await Promise.all(Array.from({ length: 8 }, (_, i) => codeOf(put(i))));
-    assert.equal([...new Set(codes)], ['TIMEOUT']);
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(3, { raft: { electionTicks: 200 } }, disks);
+  const leader = await lab.leader();
+  await leader.store.put('first', NOISE.subarray(0, MIB));
+  for (const id of disks.keys()) if (id !== leader.id) lab.sleep(id);
+  const put = (i: number) => leader.store.put(`load/${i}`, NOISE.subarray(0, MIB), { timeoutMs: 500 });
+  const codes = await Promise.all(Array.from({ length: 8 }, (_, i) => codeOf(put(i))));
+  assert.equal([...new Set(codes)], ['TIMEOUT']);
 });
 
 test.run();

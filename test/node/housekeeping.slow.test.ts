@@ -33,52 +33,44 @@ async function logBytes(lab: ClusterLab): Promise<number> {
 }
 
 test('keeps the Raft log short by flushing regularly when the store only grows', async () => {
-  const lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), SPEEDUP);
-  try {
-    const { store } = await lab.leader();
-    const value = 'v'.repeat(40 * KIB);
-    const flushed = new Set<string>();
-    for (let i = 0; i < 600; i++) {
-      await store.put(`insert/${i}`, value);
-      if (i % 20 !== 0) continue;
-      for (const table of await lab.disks.get(1)!.list('node-1/tree/tables')) flushed.add(table);
-      await new Promise((resolve) => setImmediate(resolve));
-    }
-    assert.ok(flushed.size >= 3, `${flushed.size} tables of 24 MiB`);
-    await until(async () => (await logBytes(lab)) < 4 * MIB, 'the log to be cut');
-  } finally {
-    await lab.stop();
+  await using lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), SPEEDUP);
+  const { store } = await lab.leader();
+  const value = 'v'.repeat(40 * KIB);
+  const flushed = new Set<string>();
+  for (let i = 0; i < 600; i++) {
+    await store.put(`insert/${i}`, value);
+    if (i % 20 !== 0) continue;
+    for (const table of await lab.disks.get(1)!.list('node-1/tree/tables')) flushed.add(table);
+    await new Promise((resolve) => setImmediate(resolve));
   }
+  assert.ok(flushed.size >= 3, `${flushed.size} tables of 24 MiB`);
+  await until(async () => (await logBytes(lab)) < 4 * MIB, 'the log to be cut');
 });
 
 test('retries a flush when disk space becomes free, even without new writes', async () => {
-  const lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), SPEEDUP);
-  try {
-    const { store, node } = await lab.leader();
-    const disk = lab.disks.get(1)!;
-    const put = (i: number) => store.put(`k/${i}`, 'v'.repeat(30 * KIB));
-    // These writes make a checkpoint due. Then another program takes the space that its table needs.
-    await Promise.all(Array.from({ length: 40 }, (_, i) => put(i)));
-    disk.capacityBytes = disk.usedBytes();
-    await until(() => node.parts.storage.engine.noSpace, 'the flush to fail');
-    let code = 'fine';
-    for (let i = 40; i < 400 && code === 'fine'; i++) code = await codeOf(put(i));
-    assert.is(code, 'NO_SPACE');
-    const firstSegment = async (): Promise<string> => (await disk.list('node-1/log'))[0]!;
-    const before = await firstSegment();
-    disk.capacityBytes = Number.POSITIVE_INFINITY;
-    await until(async () => (await firstSegment()) !== before, 'the log to be cut');
-    await until(
-      () =>
-        store.put('again', '1').then(
-          () => true,
-          () => false,
-        ),
-      'writes to go on',
-    );
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), SPEEDUP);
+  const { store, node } = await lab.leader();
+  const disk = lab.disks.get(1)!;
+  const put = (i: number) => store.put(`k/${i}`, 'v'.repeat(30 * KIB));
+  // These writes make a checkpoint due. Then another program takes the space that its table needs.
+  await Promise.all(Array.from({ length: 40 }, (_, i) => put(i)));
+  disk.capacityBytes = disk.usedBytes();
+  await until(() => node.parts.storage.engine.noSpace, 'the flush to fail');
+  let code = 'fine';
+  for (let i = 40; i < 400 && code === 'fine'; i++) code = await codeOf(put(i));
+  assert.is(code, 'NO_SPACE');
+  const firstSegment = async (): Promise<string> => (await disk.list('node-1/log'))[0]!;
+  const before = await firstSegment();
+  disk.capacityBytes = Number.POSITIVE_INFINITY;
+  await until(async () => (await firstSegment()) !== before, 'the log to be cut');
+  await until(
+    () =>
+      store.put('again', '1').then(
+        () => true,
+        () => false,
+      ),
+    'writes to go on',
+  );
 });
 
 test('retains log entries for a briefly silent follower, but not for a long-silent one', () => {

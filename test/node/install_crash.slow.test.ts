@@ -58,60 +58,56 @@ async function writeUntilTruncated(lab: ClusterLab, leader: LabNode, round: numb
 }
 
 test('a follower catches up after a power cut at any step of a snapshot installation', async () => {
-  const lab = await ClusterLab.start(3, CONFIG, new Map(), 20);
-  try {
-    const leader = await lab.leader();
-    const { id } = lab.follower(leader);
-    const started = performance.now();
-    let operations = 0;
-    let cuts = 0;
-    let installed = 0;
-    // Give a slow machine more time, but cap the attempts in case no snapshot is ever installed.
-    const tooFew = (): boolean => installed < MIN_INSTALLS && cuts < MAX_INSTALL_ATTEMPTS;
-    for (let at = 1; tooFew() || performance.now() - started < BUDGET_MS; at++) {
-      if (operations > 0 && at > operations) at = 1;
-      const rule = LOSS_RULES[cuts % LOSS_RULES.length]!;
-      const random = seeded(cuts);
-      lab.crash(id);
-      await writeUntilTruncated(lab, leader, cuts);
-      const disk = lab.disks.get(id)!;
-      const before = disk.operations;
-      disk.crashAt(at + 1);
-      // The node may crash during startup or installation, or not at all if it never reaches the operation.
-      await lab.startNode(id).catch((error) => {
-        if (!disk.down) throw error;
-      });
-      const caughtUp = (): boolean =>
-        lab.nodes.get(id)?.node.service.status().appliedIndex ===
-        lab.nodes.get(leader.id)!.node.service.status().appliedIndex;
-      await until(() => disk.down || caughtUp(), 'the power cut or the end of the installation', WAIT_MS);
-      if (!disk.down) operations = Math.max(operations, at - 1, disk.operations - before);
-      const installs = (): number => lab.nodes.get(id)?.node.parts.replication.snapshots.installedCount ?? 0;
-      const installedBefore = installs();
-      if (lab.nodes.has(id)) lab.crash(id, rule, random);
-      else disk.crash(rule, random);
-      await lab.startNode(id);
-      try {
-        await assertSameState(lab, [leader.id, id]);
-      } catch (error) {
-        console.error(`power cut at operation ${at}, rule ${rule}`);
-        throw error;
-      }
-      if (installedBefore + installs() > 0) installed++;
-      await lab.stopNode(id);
-      const { damages } = await checkDirectory(disk, `node-${id}`, () => undefined);
-      assert.equal(damages, []);
-      await lab.startNode(id);
-      cuts++;
+  await using lab = await ClusterLab.start(3, CONFIG, new Map(), 20);
+  const leader = await lab.leader();
+  const { id } = lab.follower(leader);
+  const started = performance.now();
+  let operations = 0;
+  let cuts = 0;
+  let installed = 0;
+  // Give a slow machine more time, but cap the attempts in case no snapshot is ever installed.
+  const tooFew = (): boolean => installed < MIN_INSTALLS && cuts < MAX_INSTALL_ATTEMPTS;
+  for (let at = 1; tooFew() || performance.now() - started < BUDGET_MS; at++) {
+    if (operations > 0 && at > operations) at = 1;
+    const rule = LOSS_RULES[cuts % LOSS_RULES.length]!;
+    const random = seeded(cuts);
+    lab.crash(id);
+    await writeUntilTruncated(lab, leader, cuts);
+    const disk = lab.disks.get(id)!;
+    const before = disk.operations;
+    disk.crashAt(at + 1);
+    // The node may crash during startup or installation, or not at all if it never reaches the operation.
+    await lab.startNode(id).catch((error) => {
+      if (!disk.down) throw error;
+    });
+    const caughtUp = (): boolean =>
+      lab.nodes.get(id)?.node.service.status().appliedIndex ===
+      lab.nodes.get(leader.id)!.node.service.status().appliedIndex;
+    await until(() => disk.down || caughtUp(), 'the power cut or the end of the installation', WAIT_MS);
+    if (!disk.down) operations = Math.max(operations, at - 1, disk.operations - before);
+    const installs = (): number => lab.nodes.get(id)?.node.parts.replication.snapshots.installedCount ?? 0;
+    const installedBefore = installs();
+    if (lab.nodes.has(id)) lab.crash(id, rule, random);
+    else disk.crash(rule, random);
+    await lab.startNode(id);
+    try {
+      await assertSameState(lab, [leader.id, id]);
+    } catch (error) {
+      console.error(`power cut at operation ${at}, rule ${rule}`);
+      throw error;
     }
-    if (process.env['KVORUM_VERBOSE'] !== undefined)
-      console.log(
-        `${cuts} power cuts, ${installed} installations, ${operations} operations in one that was left alone`,
-      );
-    assert.ok(installed >= MIN_INSTALLS, `only ${installed} snapshots were installed`);
-  } finally {
-    await lab.stop();
+    if (installedBefore + installs() > 0) installed++;
+    await lab.stopNode(id);
+    const { damages } = await checkDirectory(disk, `node-${id}`, () => undefined);
+    assert.equal(damages, []);
+    await lab.startNode(id);
+    cuts++;
   }
+  if (process.env['KVORUM_VERBOSE'] !== undefined)
+    console.log(
+      `${cuts} power cuts, ${installed} installations, ${operations} operations in one that was left alone`,
+    );
+  assert.ok(installed >= MIN_INSTALLS, `only ${installed} snapshots were installed`);
 });
 
 test.run();

@@ -49,46 +49,42 @@ async function collectRejections({ store }: LabNode): Promise<string[]> {
 }
 
 test('rejects an oversized range request with the same error on every node, also after restarts', async () => {
-  const lab = await ClusterLab.start(3, {
+  await using lab = await ClusterLab.start(3, {
     limits: { maxDeleteRangeKeys: 200, maxCommandBytes: 64 * KIB, maxValueBytes: 16 * KIB, maxKeyBytes: KIB },
     storage: { memtableSizeBytes: 1024 * KIB },
     // Otherwise the first flush takes a revision.
     upgrade: { finish: 'manual' },
   });
-  try {
-    const first = await lab.leader();
-    const value = 'v'.repeat(10 * KIB);
-    for (let n = 0; n < KEYS; n++) await first.store.put(`k${String(n).padStart(3, '0')}`, value);
-    const words = await collectRejections(first);
-    assert.equal(
-      words.map((one) => one.split(' ')[0]),
-      words.map(() => 'REQUEST_TOO_LARGE'),
-    );
-    for (const node of lab.nodes.values())
-      assert.equal(await collectRejections(node), words, `node ${node.id}`);
-    const revision = await assertSameState(lab, [1, 2, 3]);
-    assert.is(revision, KEYS + 1, 'nothing of them took effect');
+  const first = await lab.leader();
+  const value = 'v'.repeat(10 * KIB);
+  for (let n = 0; n < KEYS; n++) await first.store.put(`k${String(n).padStart(3, '0')}`, value);
+  const words = await collectRejections(first);
+  assert.equal(
+    words.map((one) => one.split(' ')[0]),
+    words.map(() => 'REQUEST_TOO_LARGE'),
+  );
+  for (const node of lab.nodes.values())
+    assert.equal(await collectRejections(node), words, `node ${node.id}`);
+  const revision = await assertSameState(lab, [1, 2, 3]);
+  assert.is(revision, KEYS + 1, 'nothing of them took effect');
 
-    // Restart all nodes, so that they replay their logs with cold caches.
-    for (const id of [1, 2, 3]) await lab.stopNode(id);
-    await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
-    const second = await lab.leader();
-    assert.equal(await collectRejections(second), words);
-    assert.is(await assertSameState(lab, [1, 2, 3]), revision);
-    assert.equal((await second.node.service.clusterHash()).differing, []);
+  // Restart all nodes, so that they replay their logs with cold caches.
+  for (const id of [1, 2, 3]) await lab.stopNode(id);
+  await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
+  const second = await lab.leader();
+  assert.equal(await collectRejections(second), words);
+  assert.is(await assertSameState(lab, [1, 2, 3]), revision);
+  assert.equal((await second.node.service.clusterHash()).differing, []);
 
-    // A request within the limits has the same effect on all nodes, including after another restart.
-    const { results } = await second.store.txn({ then: [{ type: 'deleteRange', prefix: 'k0' }] });
-    assert.is(results[0]?.type === 'delete' && results[0].deleted, 100);
-    assert.is(await assertSameState(lab, [1, 2, 3]), revision + 1);
-    const { id } = lab.follower(second);
-    await lab.stopNode(id);
-    await lab.startNode(id);
-    await assertSameState(lab, [1, 2, 3]);
-    assert.equal((await (await lab.leader()).node.service.clusterHash()).differing, []);
-  } finally {
-    await lab.stop();
-  }
+  // A request within the limits has the same effect on all nodes, including after another restart.
+  const { results } = await second.store.txn({ then: [{ type: 'deleteRange', prefix: 'k0' }] });
+  assert.is(results[0]?.type === 'delete' && results[0].deleted, 100);
+  assert.is(await assertSameState(lab, [1, 2, 3]), revision + 1);
+  const { id } = lab.follower(second);
+  await lab.stopNode(id);
+  await lab.startNode(id);
+  await assertSameState(lab, [1, 2, 3]);
+  assert.equal((await (await lab.leader()).node.service.clusterHash()).differing, []);
 });
 
 test.run();

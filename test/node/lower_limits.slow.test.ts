@@ -100,58 +100,50 @@ async function assertLimitsEnforced(store: Store): Promise<void> {
 }
 
 test('keeps existing data and rejects new excess when restarted with lower limits', async () => {
-  const lab = await ClusterLab.start(1);
-  try {
-    const before = await lab.leader();
-    await fill(before);
-    const [keys, state] = [await keysOf(before), stateOf(before)];
-    await lab.stopNode(1);
+  await using lab = await ClusterLab.start(1);
+  const before = await lab.leader();
+  await fill(before);
+  const [keys, state] = [await keysOf(before), stateOf(before)];
+  await lab.stopNode(1);
 
-    setLimits(lab, LOWEST_LIMITS);
-    const { node, store } = await lab.startNode(1);
-    await node.whenApplied(20_000);
-    assert.equal(await keysOf(lab.node(1)), keys);
-    assert.equal(stateOf(lab.node(1)), state);
-    await assertLimitsEnforced(store);
-    assert.equal(await keysOf(lab.node(1)), keys);
+  setLimits(lab, LOWEST_LIMITS);
+  const { node, store } = await lab.startNode(1);
+  await node.whenApplied(20_000);
+  assert.equal(await keysOf(lab.node(1)), keys);
+  assert.equal(stateOf(lab.node(1)), state);
+  await assertLimitsEnforced(store);
+  assert.equal(await keysOf(lab.node(1)), keys);
 
-    // The flushed state survives a restart as well.
-    await lab.stopNode(1);
-    await lab.startNode(1);
-    await lab.node(1).node.whenApplied(20_000);
-    assert.equal(await keysOf(lab.node(1)), keys);
-  } finally {
-    await lab.stop();
-  }
+  // The flushed state survives a restart as well.
+  await lab.stopNode(1);
+  await lab.startNode(1);
+  await lab.node(1).node.whenApplied(20_000);
+  assert.equal(await keysOf(lab.node(1)), keys);
 });
 
 test("applies the leader's limits on every node when the nodes have different limits", async () => {
-  const lab = ClusterLab.create(3, {}, 1);
-  try {
-    const settings = [
-      {},
-      LOWEST_LIMITS,
-      { ...LOWEST_LIMITS, maxDeleteRangeKeys: 5, maxLeaseKeys: 2, maxSessions: 3 },
-    ];
-    for (const [at, limits] of settings.entries()) {
-      setLimits(lab, limits);
-      await lab.startNode(at + 1);
-    }
-    for (const id of [1, 2, 3]) {
-      await until(async () => {
-        const leader = await lab.leader();
-        if (leader.id !== id) await leader.node.service.moveLeader(id).catch(() => 0);
-        return leader.id === id;
-      }, `node ${id} to lead`);
-      const leader = lab.node(id);
-      if (id === 1) await fill(leader);
-      else await assertLimitsEnforced(leader.store);
-      await assertSameState(lab, [1, 2, 3]);
-      assert.equal(stateOf(lab.node(2)), stateOf(lab.node(1)));
-      assert.equal(stateOf(lab.node(3)), stateOf(lab.node(1)));
-    }
-  } finally {
-    await lab.stop();
+  await using lab = ClusterLab.create(3, {}, 1);
+  const settings = [
+    {},
+    LOWEST_LIMITS,
+    { ...LOWEST_LIMITS, maxDeleteRangeKeys: 5, maxLeaseKeys: 2, maxSessions: 3 },
+  ];
+  for (const [at, limits] of settings.entries()) {
+    setLimits(lab, limits);
+    await lab.startNode(at + 1);
+  }
+  for (const id of [1, 2, 3]) {
+    await until(async () => {
+      const leader = await lab.leader();
+      if (leader.id !== id) await leader.node.service.moveLeader(id).catch(() => 0);
+      return leader.id === id;
+    }, `node ${id} to lead`);
+    const leader = lab.node(id);
+    if (id === 1) await fill(leader);
+    else await assertLimitsEnforced(leader.store);
+    await assertSameState(lab, [1, 2, 3]);
+    assert.equal(stateOf(lab.node(2)), stateOf(lab.node(1)));
+    assert.equal(stateOf(lab.node(3)), stateOf(lab.node(1)));
   }
 });
 

@@ -10,21 +10,17 @@ import { ClusterLab } from './cluster_lab.ts';
 useVirtualTime();
 
 test('reads its own write on a follower at every consistency level', async () => {
-  const lab = await ClusterLab.start(3);
-  try {
-    const leader = await lab.leader();
-    const follower = [...lab.nodes.values()].find(({ id }) => id !== leader.id)!;
-    for (let i = 0; i < 100; i++) {
-      await follower.store.put('key', `${i}`);
-      const seen = await follower.store.get('key', { level: 'eventual' });
-      assert.is(Buffer.from(seen!).toString(), `${i}`);
-    }
-    for (const id of [...lab.nodes.keys()]) if (id !== follower.id) await lab.stopNode(id);
+  await using lab = await ClusterLab.start(3);
+  const leader = await lab.leader();
+  const follower = [...lab.nodes.values()].find(({ id }) => id !== leader.id)!;
+  for (let i = 0; i < 100; i++) {
+    await follower.store.put('key', `${i}`);
     const seen = await follower.store.get('key', { level: 'eventual' });
-    assert.is(Buffer.from(seen!).toString(), '99', 'without a majority');
-  } finally {
-    await lab.stop();
+    assert.is(Buffer.from(seen!).toString(), `${i}`);
   }
+  for (const id of [...lab.nodes.keys()]) if (id !== follower.id) await lab.stopNode(id);
+  const seen = await follower.store.get('key', { level: 'eventual' });
+  assert.is(Buffer.from(seen!).toString(), '99', 'without a majority');
 });
 
 test.run();

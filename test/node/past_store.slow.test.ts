@@ -159,7 +159,7 @@ test('forms one cluster from members restored to the same point in time', async 
   const { contents } = await history;
   const revision = [...contents.keys()].at(-9)!;
   const members = [1, 2].map((id) => ({ id, peerAddress: `memory:${id}`, clientAddress: `client:${id}` }));
-  const lab = ClusterLab.create(2, {}, 1);
+  await using lab = ClusterLab.create(2, {}, 1);
   const ids = new Set<string>();
   for (const { id } of members) {
     const disk = new MemoryDisk();
@@ -172,17 +172,13 @@ test('forms one cluster from members restored to the same point in time', async 
   }
   assert.is(ids.size, 1);
   await Promise.all(members.map(({ id }) => lab.startNode(id)));
-  try {
-    const { store, node } = await lab.leader();
-    const content: Content = {};
-    for await (const { key, value } of store.scan()) content[text(key)!] = text(value)!;
-    assert.equal(content, contents.get(revision));
-    assert.is((await store.put('new', '1')).revision, revision + 1_001);
-    assert.equal((await node.service.clusterHash()).differing, []);
-    assert.is(await codeOf(store.put('new', '2', { keepTtl: true })), 'fine');
-  } finally {
-    await lab.stop();
-  }
+  const { store, node } = await lab.leader();
+  const content: Content = {};
+  for await (const { key, value } of store.scan()) content[text(key)!] = text(value)!;
+  assert.equal(content, contents.get(revision));
+  assert.is((await store.put('new', '1')).revision, revision + 1_001);
+  assert.equal((await node.service.clusterHash()).differing, []);
+  assert.is(await codeOf(store.put('new', '2', { keepTtl: true })), 'fine');
 });
 
 test('aborts a point-in-time restore and leaves no file when the disk fills at any step', async () => {

@@ -79,22 +79,18 @@ function startOn(disk: MemoryDisk, path: string, network: MemoryNetwork): Promis
  * revision.
  */
 async function backup(): Promise<{ plain: Buffer; padded: Buffer; revision: number; clusterId: string }> {
-  const lab = await ClusterLab.start(3);
-  try {
-    const { store, node } = await lab.leader();
-    await node.service.write(encodeCommand({ type: 'openSession' }));
-    for (let i = 0; i < 200; i++) await store.put(`k${i % 50}`, `value ${i}`);
-    for (let i = 0; i < 10; i++) await store.delete(`k${i}`);
-    await node.service.changeAlarm('raise', { type: 'corrupt', member: 2, byNode: false });
-    const { revision, sizeBytes, chunks } = await node.service.snapshot();
-    const plain = await concatChunks(chunks);
-    assert.is(plain.length, sizeBytes);
-    assert.is(revision, 211);
-    const padded = await concatChunks(withTrailer((await node.service.snapshot()).chunks));
-    return { plain, padded, revision, clusterId: node.identity.clusterId };
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(3);
+  const { store, node } = await lab.leader();
+  await node.service.write(encodeCommand({ type: 'openSession' }));
+  for (let i = 0; i < 200; i++) await store.put(`k${i % 50}`, `value ${i}`);
+  for (let i = 0; i < 10; i++) await store.delete(`k${i}`);
+  await node.service.changeAlarm('raise', { type: 'corrupt', member: 2, byNode: false });
+  const { revision, sizeBytes, chunks } = await node.service.snapshot();
+  const plain = await concatChunks(chunks);
+  assert.is(plain.length, sizeBytes);
+  assert.is(revision, 211);
+  const padded = await concatChunks(withTrailer((await node.service.snapshot()).chunks));
+  return { plain, padded, revision, clusterId: node.identity.clusterId };
 }
 
 const sharedBackup = backup();

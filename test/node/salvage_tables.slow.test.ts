@@ -41,14 +41,10 @@ async function run(
   use: (node: LabNode) => Promise<unknown>,
   config: ConfigInput = {},
 ): Promise<MemoryDisk> {
-  const lab = ClusterLab.create(1, config, 1);
+  await using lab = ClusterLab.create(1, config, 1);
   if (disk !== undefined) lab.disks.set(1, disk.fork());
-  try {
-    await use(await lab.startNode(1));
-    return lab.disks.get(1)!.fork();
-  } finally {
-    await lab.stop();
-  }
+  await use(await lab.startNode(1));
+  return lab.disks.get(1)!.fork();
 }
 
 /** Each key has an old and a new version, in two value tables. `write` is only in the log. */

@@ -65,13 +65,9 @@ async function salvage(disk: MemoryDisk, named: string[] = []): Promise<string[]
 }
 
 async function withNode<T>(disk: MemoryDisk, use: (store: Store) => Promise<T>): Promise<T> {
-  const lab = ClusterLab.create(1, {}, 1);
+  await using lab = ClusterLab.create(1, {}, 1);
   lab.disks.set(1, disk);
-  try {
-    return await use((await lab.startNode(1)).store);
-  } finally {
-    await lab.stop();
-  }
+  return await use((await lab.startNode(1)).store);
 }
 
 /** Starts the node and returns the value and version of three keys. */

@@ -69,61 +69,56 @@ test('commits without a follower whose disk hangs, and catches it up afterwards'
 });
 
 test('rejects writes instead of buffering them without bound when all followers stall', async () => {
-  const lab = await ClusterLab.start(3, {
+  await using lab = await ClusterLab.start(3, {
     node: { maxPendingBytes: 4 * MIB, requestTimeoutMs: 300 },
     raft: { maxUncommittedBytes: 2 * MIB, maxInflightBytes: MIB, electionTicks: 12 },
   });
-  try {
-    const leader = await lab.leader();
-    for (const id of lab.nodes.keys())
-      if (id !== leader.id) lab.network.setLink(leader.id, id, { held: true });
-    const value = 'v'.repeat(64 * KIB);
-    const codes = new Map<string, number>();
-    let pending = 0;
-    let mostPending = 0;
-    const before = process.memoryUsage().arrayBuffers + process.memoryUsage().external;
-    for (let i = 0; i < 3_000; i++) {
-      pending++;
-      mostPending = Math.max(mostPending, pending);
-      leader.store
-        .put(`k${i}`, value)
-        .then(
-          () => 'ok',
-          (error: unknown) => (error instanceof KvError ? error.code : 'other'),
-        )
-        .then((code) => {
-          pending--;
-          codes.set(code, (codes.get(code) ?? 0) + 1);
-        });
-      if (i % 10 === 0) await new Promise((resolve) => setImmediate(resolve));
-    }
-    await until(() => pending === 0, 'every write to be answered', WAIT_MS);
-    // The number of OVERLOADED errors depends on when the leader detects that it has lost its quorum. Later
-    // writes fail for that reason instead.
-    assert.ok((codes.get('OVERLOADED') ?? 0) > 0, JSON.stringify([...codes]));
-    assert.is(codes.get('other'), undefined);
-    // This node queues up to 4 MiB. After a leader change, the connection to the new leader may buffer
-    // another 64 MiB.
-    assert.ok(mostPending < 1_200, `${mostPending} writes of 64 KiB were waiting at once`);
-    const grown = process.memoryUsage().arrayBuffers + process.memoryUsage().external - before;
-    assert.ok(grown < 500 * MIB, `${Math.round(grown / MIB)} MiB more`);
-    lab.network.heal();
-    await until(
-      () =>
-        leader.store.put('after', '1').then(
-          () => true,
-          () => false,
-        ),
-      'writes to go on',
-      WAIT_MS,
-    );
-  } finally {
-    await lab.stop();
+  const leader = await lab.leader();
+  for (const id of lab.nodes.keys()) if (id !== leader.id) lab.network.setLink(leader.id, id, { held: true });
+  const value = 'v'.repeat(64 * KIB);
+  const codes = new Map<string, number>();
+  let pending = 0;
+  let mostPending = 0;
+  const before = process.memoryUsage().arrayBuffers + process.memoryUsage().external;
+  for (let i = 0; i < 3_000; i++) {
+    pending++;
+    mostPending = Math.max(mostPending, pending);
+    leader.store
+      .put(`k${i}`, value)
+      .then(
+        () => 'ok',
+        (error: unknown) => (error instanceof KvError ? error.code : 'other'),
+      )
+      .then((code) => {
+        pending--;
+        codes.set(code, (codes.get(code) ?? 0) + 1);
+      });
+    if (i % 10 === 0) await new Promise((resolve) => setImmediate(resolve));
   }
+  await until(() => pending === 0, 'every write to be answered', WAIT_MS);
+  // The number of OVERLOADED errors depends on when the leader detects that it has lost its quorum. Later
+  // writes fail for that reason instead.
+  assert.ok((codes.get('OVERLOADED') ?? 0) > 0, JSON.stringify([...codes]));
+  assert.is(codes.get('other'), undefined);
+  // This node queues up to 4 MiB. After a leader change, the connection to the new leader may buffer
+  // another 64 MiB.
+  assert.ok(mostPending < 1_200, `${mostPending} writes of 64 KiB were waiting at once`);
+  const grown = process.memoryUsage().arrayBuffers + process.memoryUsage().external - before;
+  assert.ok(grown < 500 * MIB, `${Math.round(grown / MIB)} MiB more`);
+  lab.network.heal();
+  await until(
+    () =>
+      leader.store.put('after', '1').then(
+        () => true,
+        () => false,
+      ),
+    'writes to go on',
+    WAIT_MS,
+  );
 });
 
 test("bounds the leader's queue and retained data when a follower stalls", async () => {
-  const lab = await ClusterLab.start(
+  await using lab = await ClusterLab.start(
     3,
     {
       storage: { checkpointLogBytes: MIB, logRetainBytes: 0, logCacheBytes: MIB },
@@ -133,30 +128,26 @@ test("bounds the leader's queue and retained data when a follower stalls", async
     new Map(),
     10,
   );
-  try {
-    const leader = await lab.leader();
-    const slow = lab.follower(leader);
-    lab.network.setLink(leader.id, slow.id, { held: true });
-    const value = new Uint8Array(256 * KIB).fill(7);
-    const memory = (): number => process.memoryUsage().arrayBuffers + process.memoryUsage().external;
-    const before = memory();
-    for (let i = 0; i < 1_200; i++) {
-      await leader.store.put(`k${i % 4}`, value);
-      await sleep(value.length / WRITE_BYTES_PER_MS);
-    }
-    const grown = memory() - before;
-    // The disks are in memory, so untruncated log data counts too. Two logs may temporarily retain all of it
-    // for the follower, but the send queue must not hold another copy.
-    assert.ok(grown < 700 * MIB, `300 MiB were written, memory grew by ${Math.round(grown / MIB)} MiB`);
-    lab.network.heal();
-    await until(
-      () => slow.node.service.status().appliedIndex === leader.node.service.status().appliedIndex,
-      'the follower to catch up',
-      WAIT_MS,
-    );
-  } finally {
-    await lab.stop();
+  const leader = await lab.leader();
+  const slow = lab.follower(leader);
+  lab.network.setLink(leader.id, slow.id, { held: true });
+  const value = new Uint8Array(256 * KIB).fill(7);
+  const memory = (): number => process.memoryUsage().arrayBuffers + process.memoryUsage().external;
+  const before = memory();
+  for (let i = 0; i < 1_200; i++) {
+    await leader.store.put(`k${i % 4}`, value);
+    await sleep(value.length / WRITE_BYTES_PER_MS);
   }
+  const grown = memory() - before;
+  // The disks are in memory, so untruncated log data counts too. Two logs may temporarily retain all of it
+  // for the follower, but the send queue must not hold another copy.
+  assert.ok(grown < 700 * MIB, `300 MiB were written, memory grew by ${Math.round(grown / MIB)} MiB`);
+  lab.network.heal();
+  await until(
+    () => slow.node.service.status().appliedIndex === leader.node.service.status().appliedIndex,
+    'the follower to catch up',
+    WAIT_MS,
+  );
 });
 
 test.run();

@@ -24,12 +24,8 @@ const statusOf = ({ node }: LabNode) => node.service.status();
 async function withCluster(work: (lab: ClusterLab, leader: LabNode, disks: HangingDisk[]) => Promise<void>) {
   const disks = [1, 2, 3].map(() => new HangingDisk());
   const raft = { tickMs: 50, electionTicks: 20 };
-  const lab = await ClusterLab.start(3, { raft }, new Map(disks.map(({ disk }, i) => [i + 1, disk])));
-  try {
-    await work(lab, await lab.leader(), disks);
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(3, { raft }, new Map(disks.map(({ disk }, i) => [i + 1, disk])));
+  await work(lab, await lab.leader(), disks);
 }
 
 /** Writes through a node for a while, and returns the longest time that a write took, or Infinity. */

@@ -13,24 +13,20 @@ useVirtualTime();
 const STALL_MS = 1_000;
 
 test('finishes a replay that takes much longer than the stall limit', async () => {
-  const lab = await ClusterLab.start(1);
-  try {
-    for (let count = 0; count < 400; count++) await lab.node(1).store.put('key', String(count));
-    lab.crash(1);
-    const { node, store } = await lab.startNode(1);
-    const { stateMachine } = node.parts.replication;
-    const apply = stateMachine.apply.bind(stateMachine);
-    stateMachine.apply = (...call) => {
-      blockFor(STALL_MS / 10);
-      return apply(...call);
-    };
-    const startMs = testPorts.clock.monotonicMs();
-    await node.whenApplied(STALL_MS);
-    assert.ok(testPorts.clock.monotonicMs() - startMs > 10 * STALL_MS, 'the replay was not slowed down');
-    assert.is(text(await store.get('key')), '399');
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(1);
+  for (let count = 0; count < 400; count++) await lab.node(1).store.put('key', String(count));
+  lab.crash(1);
+  const { node, store } = await lab.startNode(1);
+  const { stateMachine } = node.parts.replication;
+  const apply = stateMachine.apply.bind(stateMachine);
+  stateMachine.apply = (...call) => {
+    blockFor(STALL_MS / 10);
+    return apply(...call);
+  };
+  const startMs = testPorts.clock.monotonicMs();
+  await node.whenApplied(STALL_MS);
+  assert.ok(testPorts.clock.monotonicMs() - startMs > 10 * STALL_MS, 'the replay was not slowed down');
+  assert.is(text(await store.get('key')), '399');
 });
 
 test('ends the wait for a replay when no leader is elected', async () => {

@@ -56,25 +56,21 @@ for (const copyOnWrite of [false, true]) {
     const run = async (at: number): Promise<number> => {
       const disk = new MemoryDisk();
       disk.copyOnWrite = copyOnWrite;
-      const lab = await ClusterLab.start(1, CONFIG, new Map([[1, disk]]), SPEEDUP);
+      await using lab = await ClusterLab.start(1, CONFIG, new Map([[1, disk]]), SPEEDUP);
+      const node = lab.node(1);
+      const before = disk.operations;
+      if (at > 0) disk.takeSpaceAt(at, (at % 7) * 10 * KIB);
+      const timer = testPorts.timers.every(60, () => disk.freeSpace());
       try {
-        const node = lab.node(1);
-        const before = disk.operations;
-        if (at > 0) disk.takeSpaceAt(at, (at % 7) * 10 * KIB);
-        const timer = testPorts.timers.every(60, () => disk.freeSpace());
-        try {
-          for (let i = 0; i < 60; i++) await putWithRetry(node, `k${i % 20}`, `${i}`.padEnd(60 * KIB, '.'));
-        } finally {
-          timer.cancel();
-        }
-        const operations = disk.operations - before;
-        for (let i = 40; i < 60; i++)
-          assert.is(text(await node.store.get(`k${i % 20}`))?.trimEnd(), `${i}`.padEnd(60 * KIB, '.'));
-        assert.is(node.ended.is, false);
-        return operations;
+        for (let i = 0; i < 60; i++) await putWithRetry(node, `k${i % 20}`, `${i}`.padEnd(60 * KIB, '.'));
       } finally {
-        await lab.stop();
+        timer.cancel();
       }
+      const operations = disk.operations - before;
+      for (let i = 40; i < 60; i++)
+        assert.is(text(await node.store.get(`k${i % 20}`))?.trimEnd(), `${i}`.padEnd(60 * KIB, '.'));
+      assert.is(node.ended.is, false);
+      return operations;
     };
     const total = await run(0);
     const started = performance.now();
@@ -90,49 +86,45 @@ for (const copyOnWrite of [false, true]) {
 }
 
 test('a follower catches up when its disk is briefly full at any step of a snapshot installation', async () => {
-  const lab = await ClusterLab.start(3, CONFIG, new Map(), SPEEDUP);
-  try {
-    const leader = await lab.leader();
-    const { id } = lab.follower(leader);
-    const disk = lab.disks.get(id)!;
-    const firstSegment = async (): Promise<number> =>
-      Math.min(
-        ...(await lab.disks.get(leader.id)!.list(`node-${leader.id}/log`)).map((name) =>
-          Number.parseInt(name, 16),
-        ),
-      );
-    const started = performance.now();
-    let runs = 0;
-    for (; runs < MIN_RUNS || performance.now() - started < BUDGET_MS; runs++) {
-      lab.crash(id);
-      const first = await firstSegment();
+  await using lab = await ClusterLab.start(3, CONFIG, new Map(), SPEEDUP);
+  const leader = await lab.leader();
+  const { id } = lab.follower(leader);
+  const disk = lab.disks.get(id)!;
+  const firstSegment = async (): Promise<number> =>
+    Math.min(
+      ...(await lab.disks.get(leader.id)!.list(`node-${leader.id}/log`)).map((name) =>
+        Number.parseInt(name, 16),
+      ),
+    );
+  const started = performance.now();
+  let runs = 0;
+  for (; runs < MIN_RUNS || performance.now() - started < BUDGET_MS; runs++) {
+    lab.crash(id);
+    const first = await firstSegment();
+    await until(
+      async () => {
+        for (let i = 0; i < 5; i++) await leader.store.put(`k/${i}`, `${runs}/${i}`.padEnd(60 * KIB, '.'));
+        return (await firstSegment()) > first + 3;
+      },
+      'the log to be cut',
+      WAIT_MS,
+    );
+    disk.copyOnWrite = runs % 2 === 0;
+    const node = await lab.startNode(id);
+    disk.takeSpaceAt(1 + ((runs * 7) % 60), (runs % 5) * 30 * KIB);
+    const timer = testPorts.timers.every(100, () => disk.freeSpace());
+    try {
+      const { appliedIndex } = leader.node.service.status();
       await until(
-        async () => {
-          for (let i = 0; i < 5; i++) await leader.store.put(`k/${i}`, `${runs}/${i}`.padEnd(60 * KIB, '.'));
-          return (await firstSegment()) > first + 3;
-        },
-        'the log to be cut',
+        () => node.ended.is || node.node.service.status().appliedIndex >= appliedIndex,
+        'the follower to catch up',
         WAIT_MS,
       );
-      disk.copyOnWrite = runs % 2 === 0;
-      const node = await lab.startNode(id);
-      disk.takeSpaceAt(1 + ((runs * 7) % 60), (runs % 5) * 30 * KIB);
-      const timer = testPorts.timers.every(100, () => disk.freeSpace());
-      try {
-        const { appliedIndex } = leader.node.service.status();
-        await until(
-          () => node.ended.is || node.node.service.status().appliedIndex >= appliedIndex,
-          'the follower to catch up',
-          WAIT_MS,
-        );
-        assert.is(node.ended.is, false, `run ${runs}: ${String(node.ended.reason)}`);
-      } finally {
-        timer.cancel();
-        disk.makeSpace();
-      }
+      assert.is(node.ended.is, false, `run ${runs}: ${String(node.ended.reason)}`);
+    } finally {
+      timer.cancel();
+      disk.makeSpace();
     }
-  } finally {
-    await lab.stop();
   }
 });
 

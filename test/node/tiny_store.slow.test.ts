@@ -25,27 +25,23 @@ for (const [nodes, durability, valueBytes, isFlushed] of [
   test(`deletes values of ${valueBytes} bytes from a disk that another program has filled (${nodes}, ${durability}, flushed: ${isFlushed})`, async () => {
     const disks = Array.from({ length: nodes }, () => new MemoryDisk({ capacityBytes: 4096 * MIB }));
     const config = { storage: { ...DEFAULT_SIZES, durability } };
-    const lab = await ClusterLab.start(nodes, config, new Map(disks.map((disk, at) => [at + 1, disk])));
-    try {
-      const first = await lab.leader();
-      for (let i = 0; i < 30; i++) await first.store.put(`k${i}`, randomBytes(valueBytes));
-      await sleep(2_500);
-      if (isFlushed) await first.store.maintenance.reclaim();
-      for (const disk of disks) disk.capacityBytes = disk.usedBytes();
-      await until(() => [...lab.nodes.values()].every((node) => health(node) === 'NO_SPACE'), 'full disks');
-      const { store } = await lab.leader();
-      assert.is(await codeOf(store.put('more', 'x')), 'NO_SPACE');
-      for (let i = 0; i < 30; i++) {
-        assert.is(await codeOf(store.delete(`k${i}`)), 'fine', `delete ${i}`);
-        await sleep(100);
-      }
-      assert.is(await store.count({ prefix: 'k' }), 0);
-      if (valueBytes <= KIB) return;
-      await until(() => disks.every((disk) => disk.freeBytes() > 2 * MIB), 'the space of the values');
-      await until(async () => (await codeOf(store.put('more', 'x'))) === 'fine', 'a put');
-    } finally {
-      await lab.stop();
+    await using lab = await ClusterLab.start(nodes, config, new Map(disks.map((disk, at) => [at + 1, disk])));
+    const first = await lab.leader();
+    for (let i = 0; i < 30; i++) await first.store.put(`k${i}`, randomBytes(valueBytes));
+    await sleep(2_500);
+    if (isFlushed) await first.store.maintenance.reclaim();
+    for (const disk of disks) disk.capacityBytes = disk.usedBytes();
+    await until(() => [...lab.nodes.values()].every((node) => health(node) === 'NO_SPACE'), 'full disks');
+    const { store } = await lab.leader();
+    assert.is(await codeOf(store.put('more', 'x')), 'NO_SPACE');
+    for (let i = 0; i < 30; i++) {
+      assert.is(await codeOf(store.delete(`k${i}`)), 'fine', `delete ${i}`);
+      await sleep(100);
     }
+    assert.is(await store.count({ prefix: 'k' }), 0);
+    if (valueBytes <= KIB) return;
+    await until(() => disks.every((disk) => disk.freeBytes() > 2 * MIB), 'the space of the values');
+    await until(async () => (await codeOf(store.put('more', 'x'))) === 'fine', 'a put');
   });
 
 test.run();

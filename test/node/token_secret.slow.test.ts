@@ -25,7 +25,7 @@ async function withServer<T>(
   config: ConfigInput,
   use: (server: Server) => Promise<T>,
 ): Promise<T> {
-  const server = await startServer({
+  await using server = await startServer({
     path,
     logger: silentLogger,
     config: {
@@ -34,12 +34,8 @@ async function withServer<T>(
       ...config,
     },
   });
-  try {
-    await server.whenLed(30_000);
-    return await use(server);
-  } finally {
-    await server.stop();
-  }
+  await server.whenLed(30_000);
+  return await use(server);
 }
 
 async function logIn({ clientAddress }: Server): Promise<string> {

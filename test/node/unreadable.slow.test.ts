@@ -222,40 +222,36 @@ for (const slow of [false, true]) {
 
 for (const met of ['a read', 'an entry that is applied', 'a watch from history'] as const) {
   test(`repairs a follower from its peers when ${met} hits an unreadable table`, async () => {
-    const lab = await startWithData(3);
-    try {
-      const leader = await lab.leader();
-      const { id, store, ended, node } = lab.follower(leader);
-      const disk = lab.disks.get(id)!;
-      const dead = new Set(await tables(disk));
-      disk.observer = {
-        read: (path) => {
-          if (dead.has(path)) throw new DiskError('IO', path, `${path}: EIO: i/o error, read`);
-        },
-      };
-      const changed = keyOf(5);
-      if (met === 'a read') {
-        const failure = await failureIfAny(() => store.get(changed, { level: 'eventual' }));
-        assert.is(failure?.code, 'CORRUPT', failure?.message);
-      } else if (met === 'a watch from history') {
-        const watch = store.watch({ key: changed, fromRevision: 1 })[Symbol.asyncIterator]();
-        const failure = await failureIfAny(() => watch.next());
-        assert.is(failure?.code, 'UNAVAILABLE', failure?.message);
-        assert.is(failure?.retryable, true);
-      }
-      await leader.store.put(changed, 'changed');
-      await until(() => node.service.status().health === 'CORRUPT', 'the node to notice', WAIT_MS);
-      await until(() => node.service.status().health === 'ok', 'the node to be whole', WAIT_MS);
-      await until(
-        async () => text(await store.get(changed, { level: 'eventual' })) === 'changed',
-        'the node to go on',
-        WAIT_MS,
-      );
-      assert.is((await scanKeys(store, false)).length, KEYS);
-      assert.is(ended.is, false);
-    } finally {
-      await lab.stop();
+    await using lab = await startWithData(3);
+    const leader = await lab.leader();
+    const { id, store, ended, node } = lab.follower(leader);
+    const disk = lab.disks.get(id)!;
+    const dead = new Set(await tables(disk));
+    disk.observer = {
+      read: (path) => {
+        if (dead.has(path)) throw new DiskError('IO', path, `${path}: EIO: i/o error, read`);
+      },
+    };
+    const changed = keyOf(5);
+    if (met === 'a read') {
+      const failure = await failureIfAny(() => store.get(changed, { level: 'eventual' }));
+      assert.is(failure?.code, 'CORRUPT', failure?.message);
+    } else if (met === 'a watch from history') {
+      const watch = store.watch({ key: changed, fromRevision: 1 })[Symbol.asyncIterator]();
+      const failure = await failureIfAny(() => watch.next());
+      assert.is(failure?.code, 'UNAVAILABLE', failure?.message);
+      assert.is(failure?.retryable, true);
     }
+    await leader.store.put(changed, 'changed');
+    await until(() => node.service.status().health === 'CORRUPT', 'the node to notice', WAIT_MS);
+    await until(() => node.service.status().health === 'ok', 'the node to be whole', WAIT_MS);
+    await until(
+      async () => text(await store.get(changed, { level: 'eventual' })) === 'changed',
+      'the node to go on',
+      WAIT_MS,
+    );
+    assert.is((await scanKeys(store, false)).length, KEYS);
+    assert.is(ended.is, false);
   });
 }
 
@@ -265,53 +261,44 @@ function positions(node: LabNode['node']): { revision: number; commitIndex: numb
 }
 
 test('keeps writes in order on a single node when one of them waits for a disk read', async () => {
-  const lab = await startWithData(1, { ...CONFIG, storage: { ...CONFIG.storage, durability: 'os' } });
-  try {
-    const { store } = await lab.leader();
-    // Slow reads make the store switch from synchronous to asynchronous reads.
-    lab.disks.get(1)!.observer = { read: () => blockFor(SLOW_READ_MS) };
-    const order = ['in memory 1', keyOf(3), 'in memory 2', keyOf(50), 'in memory 3', 'in memory 4', keyOf(3)];
-    for (let round = 0; round < 3; round++) {
-      for (let i = 60; i < 70; i++) await store.get(keyOf(i));
-      const answers = await Promise.all(order.map((key, at) => store.put(key, `${round}.${at}`)));
-      const first = answers[0]!.revision;
-      assert.equal(
-        answers.map(({ revision }) => revision - first),
-        order.map((_, at) => at),
-      );
-      assert.is(text(await store.get(keyOf(3))), `${round}.6`);
-    }
-  } finally {
-    await lab.stop();
+  await using lab = await startWithData(1, { ...CONFIG, storage: { ...CONFIG.storage, durability: 'os' } });
+  const { store } = await lab.leader();
+  // Slow reads make the store switch from synchronous to asynchronous reads.
+  lab.disks.get(1)!.observer = { read: () => blockFor(SLOW_READ_MS) };
+  const order = ['in memory 1', keyOf(3), 'in memory 2', keyOf(50), 'in memory 3', 'in memory 4', keyOf(3)];
+  for (let round = 0; round < 3; round++) {
+    for (let i = 60; i < 70; i++) await store.get(keyOf(i));
+    const answers = await Promise.all(order.map((key, at) => store.put(key, `${round}.${at}`)));
+    const first = answers[0]!.revision;
+    assert.equal(
+      answers.map(({ revision }) => revision - first),
+      order.map((_, at) => at),
+    );
+    assert.is(text(await store.get(keyOf(3))), `${round}.6`);
   }
 });
 
 test('reads no table for a repeated overwrite until the node has detected corruption', async () => {
-  const lab = await startWithData(1, {
+  await using lab = await startWithData(1, {
     ...CONFIG,
     storage: { ...CONFIG.storage, blockCacheBytes: 512 * KIB },
   });
-  try {
-    const { store } = await lab.leader();
-    const disk = lab.disks.get(1)!;
-    for (const key of [keyOf(3), keyOf(50), 'last'])
-      await store.put(key, `<value of ${key}>`.padEnd(8 * KIB));
-    for (let i = 0; i < 30; i++) await store.put(`more-${i}`, 'p'.repeat(40 * KIB));
-    await until(() => hasTable(disk, 'last'), 'the overwrites in a table', WAIT_MS);
-    await until(
-      () => lab.nodes.get(1)!.node.service.status().metrics['storage_frozen_memtables'] === 0,
-      'flushes',
-      WAIT_MS,
-    );
-    const faults = new ReadFaultInjector(disk, false);
-    assert.is(await faults.countReads(() => store.put(keyOf(3), 'third')), 0);
-    assert.is((await store.getEntry(keyOf(3)))?.version, 3);
-    assertUnreadable(await faults.during(1, () => failureIfAny(store.get(keyOf(90)))), 'a get');
-    assertUnreadable(await faults.during(1, () => failureIfAny(store.put(keyOf(50), 'third'))), 'a put');
-    faults.end();
-  } finally {
-    await lab.stop();
-  }
+  const { store } = await lab.leader();
+  const disk = lab.disks.get(1)!;
+  for (const key of [keyOf(3), keyOf(50), 'last']) await store.put(key, `<value of ${key}>`.padEnd(8 * KIB));
+  for (let i = 0; i < 30; i++) await store.put(`more-${i}`, 'p'.repeat(40 * KIB));
+  await until(() => hasTable(disk, 'last'), 'the overwrites in a table', WAIT_MS);
+  await until(
+    () => lab.nodes.get(1)!.node.service.status().metrics['storage_frozen_memtables'] === 0,
+    'flushes',
+    WAIT_MS,
+  );
+  const faults = new ReadFaultInjector(disk, false);
+  assert.is(await faults.countReads(() => store.put(keyOf(3), 'third')), 0);
+  assert.is((await store.getEntry(keyOf(3)))?.version, 3);
+  assertUnreadable(await faults.during(1, () => failureIfAny(store.get(keyOf(90)))), 'a get');
+  assertUnreadable(await faults.during(1, () => failureIfAny(store.put(keyOf(50), 'third'))), 'a put');
+  faults.end();
 });
 
 test.run();

@@ -108,47 +108,39 @@ test('times out a read at its own deadline when its ReadIndex rounds keep gettin
 });
 
 test('accepts a repeated join request after a lost response, until the new node has connected', async () => {
-  const lab = await ClusterLab.start(1);
-  try {
-    const leader = await lab.leader();
-    const addresses = { peerAddress: 'memory:2', clientAddress: 'client:2' };
-    const first = await leader.node.service.memberAdd(addresses);
-    const again = await leader.node.service.memberAdd(addresses);
-    assert.equal([again.id, again.clusterId, again.members.length], [first.id, first.clusterId, 2]);
-    const refused = (request: typeof addresses): Promise<string> =>
-      outcome(leader.node.service.memberAdd(request));
-    assert.is(await refused({ ...addresses, clientAddress: 'client:9' }), 'MEMBER_EXISTS');
-    assert.is(await refused({ peerAddress: 'memory:1', clientAddress: 'client:1' }), 'MEMBER_EXISTS');
-    await lab.startAddedNode(2, again);
-    await until(
-      async () =>
-        ((await leader.node.service.members()).members.find(({ id }) => id === 2)?.matchIndex ?? 0) > 0,
-      'the new node to be heard of',
-    );
-    assert.is(await refused(addresses), 'MEMBER_EXISTS');
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(1);
+  const leader = await lab.leader();
+  const addresses = { peerAddress: 'memory:2', clientAddress: 'client:2' };
+  const first = await leader.node.service.memberAdd(addresses);
+  const again = await leader.node.service.memberAdd(addresses);
+  assert.equal([again.id, again.clusterId, again.members.length], [first.id, first.clusterId, 2]);
+  const refused = (request: typeof addresses): Promise<string> =>
+    outcome(leader.node.service.memberAdd(request));
+  assert.is(await refused({ ...addresses, clientAddress: 'client:9' }), 'MEMBER_EXISTS');
+  assert.is(await refused({ peerAddress: 'memory:1', clientAddress: 'client:1' }), 'MEMBER_EXISTS');
+  await lab.startAddedNode(2, again);
+  await until(
+    async () =>
+      ((await leader.node.service.members()).members.find(({ id }) => id === 2)?.matchIndex ?? 0) > 0,
+    'the new node to be heard of',
+  );
+  assert.is(await refused(addresses), 'MEMBER_EXISTS');
 });
 
 test('registers the client address when a member added by peer address alone joins', async () => {
-  const lab = await ClusterLab.start(1);
-  try {
-    const { service } = (await lab.leader()).node;
-    const first = await service.memberAdd({ peerAddress: 'memory:2', clientAddress: 'memory:2' });
-    const addresses = { peerAddress: 'memory:2', clientAddress: 'client:2' };
-    const joined = await service.memberAdd(addresses);
-    assert.is(joined.id, first.id);
-    const member = joined.members.find(({ id }) => id === joined.id);
-    assert.equal(
-      [joined.members.length, member?.clientAddress, member?.peerAddress],
-      [2, 'client:2', 'memory:2'],
-    );
-    const other = service.memberAdd({ ...addresses, clientAddress: 'client:9' });
-    assert.is(await outcome(other), 'MEMBER_EXISTS');
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(1);
+  const { service } = (await lab.leader()).node;
+  const first = await service.memberAdd({ peerAddress: 'memory:2', clientAddress: 'memory:2' });
+  const addresses = { peerAddress: 'memory:2', clientAddress: 'client:2' };
+  const joined = await service.memberAdd(addresses);
+  assert.is(joined.id, first.id);
+  const member = joined.members.find(({ id }) => id === joined.id);
+  assert.equal(
+    [joined.members.length, member?.clientAddress, member?.peerAddress],
+    [2, 'client:2', 'memory:2'],
+  );
+  const other = service.memberAdd({ ...addresses, clientAddress: 'client:9' });
+  assert.is(await outcome(other), 'MEMBER_EXISTS');
 });
 
 test('stops cleanly during a snapshot installation and resumes after a restart', async () => {
@@ -159,52 +151,44 @@ test('stops cleanly during a snapshot installation and resumes after a restart',
     segmentSizeBytes: MIB / 4,
     preallocateBytes: MIB / 32,
   };
-  const lab = await ClusterLab.start(3, { storage, node: { historyRevisions: 5 } }, new Map(), 20);
-  try {
-    const leader = await lab.leader();
-    const { id } = lab.follower(leader);
+  await using lab = await ClusterLab.start(3, { storage, node: { historyRevisions: 5 } }, new Map(), 20);
+  const leader = await lab.leader();
+  const { id } = lab.follower(leader);
+  await lab.stopNode(id);
+  const first = async (): Promise<string | undefined> =>
+    (await lab.disks.get(leader.id)!.list(`node-${leader.id}/log`))[0];
+  const start = await first();
+  await until(async () => {
+    for (let i = 0; i < 10; i++) await leader.store.put(`k${i}`, 'v'.repeat(60_000));
+    return (await first()) !== start;
+  }, 'the log to be cut');
+  for (let i = 0; i < 12; i++) {
+    const { node, ended } = await lab.startNode(id);
+    // Stop the node slightly later in each iteration.
+    for (let turn = 0; turn < i * 6; turn++) await new Promise((resolve) => setImmediate(resolve));
     await lab.stopNode(id);
-    const first = async (): Promise<string | undefined> =>
-      (await lab.disks.get(leader.id)!.list(`node-${leader.id}/log`))[0];
-    const start = await first();
-    await until(async () => {
-      for (let i = 0; i < 10; i++) await leader.store.put(`k${i}`, 'v'.repeat(60_000));
-      return (await first()) !== start;
-    }, 'the log to be cut');
-    for (let i = 0; i < 12; i++) {
-      const { node, ended } = await lab.startNode(id);
-      // Stop the node slightly later in each iteration.
-      for (let turn = 0; turn < i * 6; turn++) await new Promise((resolve) => setImmediate(resolve));
-      await lab.stopNode(id);
-      assert.is(ended.is, false, `${ended.reason?.message}`);
-      assert.is(node.service.status().health, 'ok');
-    }
-    await lab.startNode(id);
-    await until(
-      () => lab.node(id).node.service.status().revision === leader.node.service.status().revision,
-      'it to catch up',
-    );
-  } finally {
-    await lab.stop();
+    assert.is(ended.is, false, `${ended.reason?.message}`);
+    assert.is(node.service.status().health, 'ok');
   }
+  await lab.startNode(id);
+  await until(
+    () => lab.node(id).node.service.status().revision === leader.node.service.status().revision,
+    'it to catch up',
+  );
 });
 
 test('stops a node whose disk is full while appends wait for space', async () => {
-  const lab = await ClusterLab.start(3);
-  try {
-    const leader = await lab.leader();
-    const { id } = lab.follower(leader);
-    const disk = lab.disks.get(id)!;
-    disk.capacityBytes = disk.usedBytes();
-    for (let i = 0; i < 100; i++) {
-      leader.store.put(`k${i}`, 'v'.repeat(10_000)).catch(() => undefined);
-      if (i % 10 === 0) await new Promise((resolve) => setImmediate(resolve));
-    }
-    const late = sleep(10_000).then(() => 'still stopping');
-    assert.is(await Promise.race([lab.stopNode(id).then(() => 'stopped'), late]), 'stopped');
-  } finally {
-    await lab.stop();
+  await using lab = await ClusterLab.start(3);
+  const leader = await lab.leader();
+  const { id } = lab.follower(leader);
+  const disk = lab.disks.get(id)!;
+  disk.capacityBytes = disk.usedBytes();
+  for (let i = 0; i < 100; i++) {
+    leader.store.put(`k${i}`, 'v'.repeat(10_000)).catch(() => undefined);
+    if (i % 10 === 0) await new Promise((resolve) => setImmediate(resolve));
   }
+  const late = sleep(10_000).then(() => 'still stopping');
+  assert.is(await Promise.race([lab.stopNode(id).then(() => 'stopped'), late]), 'stopped');
 });
 
 test.run();

@@ -22,12 +22,8 @@ async function withLab(
   config: ConfigInput = {},
 ): Promise<void> {
   const disks = new Map(diskMiB.map((size, i) => [i + 1, new MemoryDisk({ capacityBytes: size * MIB })]));
-  const lab = await ClusterLab.start(diskMiB.length, config, disks);
-  try {
-    await use(lab);
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(diskMiB.length, config, disks);
+  await use(lab);
 }
 
 /** Lets another process take the node's disk but for `leftBytes`, and waits until the node reclaims. */

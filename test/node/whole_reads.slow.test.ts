@@ -116,54 +116,46 @@ for (const [eventName, event] of Object.entries(EVENTS))
     [4, 3],
   ] as const)
     test(`reads all keys or fails when ${eventName} comes before round ${round}, with pages of ${pageRecords}`, async () => {
-      const lab = await ClusterLab.start(3);
-      try {
-        const leader = await lab.leader();
-        const reader = lab.follower(leader);
-        const { id: lease } = await leader.store.leases.grant({ ttlMs: 3_600_000 });
-        await writeAll(leader.store, lease, 'first');
-        const revision = await writeAll(leader.store, lease, 'second');
-        // The reads must find the keys in tables, because they pin the memtables.
-        await leader.store.maintenance.reclaim({ keepHistory: true });
-        const reads = holdReads(reader, round, pageRecords);
-        const running = [];
-        for (const [name, read] of Object.entries({ ...LATEST_READS, ...FIXED_READS }))
-          running.push({
-            name,
-            ...(await reads.start(() => read({ store: reader.store, revision, lease }))),
-          });
-        await event(lab, reader, () => writeAll(leader.store, lease, 'third'));
-        reads.release();
-        const wrong = [];
-        for (const { name, result } of running) {
-          const outcome = (await failureIfAny(result))?.code ?? (await result);
-          const mayFail = name in FIXED_READS && outcome === 'COMPACTED';
-          if (outcome !== KEYS.length && !mayFail) wrong.push(`${name}: ${outcome}`);
-        }
-        assert.equal(wrong, [], wrong.join(', '));
-      } finally {
-        await lab.stop();
+      await using lab = await ClusterLab.start(3);
+      const leader = await lab.leader();
+      const reader = lab.follower(leader);
+      const { id: lease } = await leader.store.leases.grant({ ttlMs: 3_600_000 });
+      await writeAll(leader.store, lease, 'first');
+      const revision = await writeAll(leader.store, lease, 'second');
+      // The reads must find the keys in tables, because they pin the memtables.
+      await leader.store.maintenance.reclaim({ keepHistory: true });
+      const reads = holdReads(reader, round, pageRecords);
+      const running = [];
+      for (const [name, read] of Object.entries({ ...LATEST_READS, ...FIXED_READS }))
+        running.push({
+          name,
+          ...(await reads.start(() => read({ store: reader.store, revision, lease }))),
+        });
+      await event(lab, reader, () => writeAll(leader.store, lease, 'third'));
+      reads.release();
+      const wrong = [];
+      for (const { name, result } of running) {
+        const outcome = (await failureIfAny(result))?.code ?? (await result);
+        const mayFail = name in FIXED_READS && outcome === 'COMPACTED';
+        if (outcome !== KEYS.length && !mayFail) wrong.push(`${name}: ${outcome}`);
       }
+      assert.equal(wrong, [], wrong.join(', '));
     });
 
 test('finishes a range of the latest state although a compaction comes between all its pages', async () => {
-  const lab = await ClusterLab.start(1);
-  try {
-    const { store, node } = await lab.leader();
-    const { revision } = await store.batch(KEYS.map((key) => ({ type: 'put', key, value: 'first' })));
-    const pause = async (): Promise<void> => {
-      await store.maintenance.compact((await store.put(KEYS[11]!, 'later')).revision);
-    };
-    node.parts.storage.engine.readPace = ({ start }) => ({
-      roundRecords: 8,
-      pageRecords: 2,
-      pause: start[0] === USER_SPACE_START[0] ? pause : undefined,
-    });
-    const range = await store.range({ prefix: 'k/' });
-    assert.equal([range.revision, range.entries.length], [revision, KEYS.length]);
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(1);
+  const { store, node } = await lab.leader();
+  const { revision } = await store.batch(KEYS.map((key) => ({ type: 'put', key, value: 'first' })));
+  const pause = async (): Promise<void> => {
+    await store.maintenance.compact((await store.put(KEYS[11]!, 'later')).revision);
+  };
+  node.parts.storage.engine.readPace = ({ start }) => ({
+    roundRecords: 8,
+    pageRecords: 2,
+    pause: start[0] === USER_SPACE_START[0] ? pause : undefined,
+  });
+  const range = await store.range({ prefix: 'k/' });
+  assert.equal([range.revision, range.entries.length], [revision, KEYS.length]);
 });
 
 test.run();

@@ -163,51 +163,43 @@ everywhere('applies a write only when its connection has memory for the result',
 });
 
 test('refuses a write that waits too long, and those of its session that would overtake it', async () => {
-  const lab = await ClusterLab.start(3, CONFIG);
-  try {
-    const { node, id: leader } = await lab.leader();
-    const opened = await send(node, { type: 'openSession' });
-    const session = opened.type === 'session' ? opened.session : 0;
-    await send(node, write(put('large', LARGE)));
-    const followers = [1, 2, 3].filter((id) => id !== leader);
-    for (const id of followers) lab.sleep(id);
-    const holding = Promise.all(times(2, () => send(node, write(touch('large', 60_000)), connection())));
-    const call = connection();
-    const id = (sequence: number) => ({ session, sequence, acknowledgedBelow: 1 });
-    const errors = await Promise.all(
-      [
-        send(node, write(touch('large', 60_000), id(1)), { ...call, timeoutMs: 20 }),
-        send(node, write(put('later', ''), id(2)), { ...call, timeoutMs: 1_000 }),
-      ].map((result) => result.catch((error: unknown) => error)),
-    );
-    for (const error of errors) {
-      assert.ok(error instanceof KvError);
-      assert.equal([error.code, error.maybeApplied], ['OVERLOADED', false]);
-      assert.match(error.message, 'node.maxPendingBytes');
-    }
-    for (const id of followers) lab.wake(id, 'frames');
-    await holding;
-    assert.is(pendingBytes(node), 0);
-  } finally {
-    await lab.stop();
+  await using lab = await ClusterLab.start(3, CONFIG);
+  const { node, id: leader } = await lab.leader();
+  const opened = await send(node, { type: 'openSession' });
+  const session = opened.type === 'session' ? opened.session : 0;
+  await send(node, write(put('large', LARGE)));
+  const followers = [1, 2, 3].filter((id) => id !== leader);
+  for (const id of followers) lab.sleep(id);
+  const holding = Promise.all(times(2, () => send(node, write(touch('large', 60_000)), connection())));
+  const call = connection();
+  const id = (sequence: number) => ({ session, sequence, acknowledgedBelow: 1 });
+  const errors = await Promise.all(
+    [
+      send(node, write(touch('large', 60_000), id(1)), { ...call, timeoutMs: 20 }),
+      send(node, write(put('later', ''), id(2)), { ...call, timeoutMs: 1_000 }),
+    ].map((result) => result.catch((error: unknown) => error)),
+  );
+  for (const error of errors) {
+    assert.ok(error instanceof KvError);
+    assert.equal([error.code, error.maybeApplied], ['OVERLOADED', false]);
+    assert.match(error.message, 'node.maxPendingBytes');
   }
+  for (const id of followers) lab.wake(id, 'frames');
+  await holding;
+  assert.is(pendingBytes(node), 0);
 });
 
 test('counts the writes that a follower has forwarded as pending, and refuses those beyond the limit', async () => {
-  const lab = await ClusterLab.start(3, CONFIG);
-  try {
-    const leader = await lab.leader();
-    const { node } = lab.follower(leader);
-    const codes = await Promise.all(times(20, (at) => codeOf(send(node, write(put(`k${at}`, LARGE))))));
-    assert.is(codes.filter((code) => code === 'OVERLOADED').length, 11);
-    assert.is(node.parts.forwarding.failedWrites, 0, 'they never left the follower');
-    assert.is(pendingBytes(node), 0);
-    const sent = send(node, write(put('k', LARGE)));
-    assert.ok(pendingBytes(node) > VALUE_BYTES);
-    await sent;
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(3, CONFIG);
+  const leader = await lab.leader();
+  const { node } = lab.follower(leader);
+  const codes = await Promise.all(times(20, (at) => codeOf(send(node, write(put(`k${at}`, LARGE))))));
+  assert.is(codes.filter((code) => code === 'OVERLOADED').length, 11);
+  assert.is(node.parts.forwarding.failedWrites, 0, 'they never left the follower');
+  assert.is(pendingBytes(node), 0);
+  const sent = send(node, write(put('k', LARGE)));
+  assert.ok(pendingBytes(node) > VALUE_BYTES);
+  await sent;
 });
 
 test('gives a costly write an entry of its own when the memory admits many', async () => {
@@ -228,21 +220,17 @@ test('gives a costly write an entry of its own when the memory admits many', asy
 });
 
 test('takes no more entries than its backlog holds when a follower cannot apply them', async () => {
-  const lab = await ClusterLab.start(3, { storage: { memoryBytes: 64 * KIB * KIB } });
-  try {
-    const leader = await lab.leader();
-    const { applier, log, storage, stateMachine } = lab.follower(leader).node.parts.replication;
-    const { backlogBytes } = storage.memory.plan;
-    await applier.pause();
-    let revision = 0;
-    for (let bytes = 0; bytes < 2 * backlogBytes; bytes += KIB * KIB)
-      ({ revision } = await leader.store.put('large', new Uint8Array(KIB * KIB)));
-    assert.ok(log.bytesAfter(applier.appliedIndex) < 1.5 * backlogBytes);
-    applier.resume();
-    await until(() => stateMachine.revision === revision, 'the follower');
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(3, { storage: { memoryBytes: 64 * KIB * KIB } });
+  const leader = await lab.leader();
+  const { applier, log, storage, stateMachine } = lab.follower(leader).node.parts.replication;
+  const { backlogBytes } = storage.memory.plan;
+  await applier.pause();
+  let revision = 0;
+  for (let bytes = 0; bytes < 2 * backlogBytes; bytes += KIB * KIB)
+    ({ revision } = await leader.store.put('large', new Uint8Array(KIB * KIB)));
+  assert.ok(log.bytesAfter(applier.appliedIndex) < 1.5 * backlogBytes);
+  applier.resume();
+  await until(() => stateMachine.revision === revision, 'the follower');
 });
 
 test('refuses remote transactions whose operations would outgrow the heap, but no small or local one', async () => {

@@ -17,12 +17,8 @@ const SPEEDUP = 20;
 const ROUND_MS = 60;
 
 async function withLab(count: number, use: (lab: ClusterLab) => Promise<void>): Promise<void> {
-  const lab = await ClusterLab.start(count, {}, new Map(), SPEEDUP);
-  try {
-    await use(lab);
-  } finally {
-    await lab.stop();
-  }
+  await using lab = await ClusterLab.start(count, {}, new Map(), SPEEDUP);
+  await use(lab);
 }
 
 async function restart(lab: ClusterLab, wallOffsetMs: number, downMs = 0): Promise<Store> {

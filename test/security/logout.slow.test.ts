@@ -52,19 +52,15 @@ test('ends JWTs when a node has issued them', async () => {
 });
 
 test('does not bring a password back when its removal is proposed just before the logout', async () => {
-  const node = await startTestServer({ storage: { durability: 'fsync' } });
+  await using node = await startTestServer({ storage: { durability: 'fsync' } });
   const { store, service } = node.server;
-  try {
-    await enable(store);
-    const { identity } = await service.auth.authenticate('ann', 'pw');
-    const removal = store.auth.changePassword('ann', undefined);
-    await new Promise(setImmediate);
-    await Promise.allSettled([service.auth.logOut({ identity })]);
-    await removal;
-    await logIn(new RestClient(node.tcp), 'ann', 401);
-  } finally {
-    await node.stop();
-  }
+  await enable(store);
+  const { identity } = await service.auth.authenticate('ann', 'pw');
+  const removal = store.auth.changePassword('ann', undefined);
+  await new Promise(setImmediate);
+  await Promise.allSettled([service.auth.logOut({ identity })]);
+  await removal;
+  await logIn(new RestClient(node.tcp), 'ann', 401);
 });
 
 test.run();

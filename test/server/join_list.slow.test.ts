@@ -9,16 +9,12 @@ import { test } from '../support/suite.ts';
 const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' } };
 
 test('joins through a later address of the list when the first is down', async () => {
-  const first = await startServer({ path: temporaryDirectory(), config });
-  try {
-    await first.store.put('k', 'v');
-    const join = [`127.0.0.1:${await freePort()}`, first.clientAddress];
-    const second = await startServer({ path: temporaryDirectory(), config, join, learner: true });
-    const value = await second.store.get('k').finally(() => second.stop());
-    assert.equal([second.clusterId, Buffer.from(value!).toString()], [first.clusterId, 'v']);
-  } finally {
-    await first.stop();
-  }
+  await using first = await startServer({ path: temporaryDirectory(), config });
+  await first.store.put('k', 'v');
+  const join = [`127.0.0.1:${await freePort()}`, first.clientAddress];
+  const second = await startServer({ path: temporaryDirectory(), config, join, learner: true });
+  const value = await second.store.get('k').finally(() => second.stop());
+  assert.equal([second.clusterId, Buffer.from(value!).toString()], [first.clusterId, 'v']);
 });
 
 test('starts no cluster of its own when the list is empty', async () => {

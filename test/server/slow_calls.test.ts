@@ -24,53 +24,39 @@ test('logs a write delayed by the disk once, and does not log fast writes', asyn
   const { clock } = testPorts;
   let gate: Promise<void> | undefined;
   const disk = new MemoryDisk({ delay: (operation) => (operation === 'read' ? undefined : gate) });
-  const lab = await ClusterLab.start(1, { log: { slowCallMs: SLOW_MS } }, new Map([[1, disk]]));
+  await using lab = await ClusterLab.start(1, { log: { slowCallMs: SLOW_MS } }, new Map([[1, disk]]));
   const logger = new RecordedLogger();
-  try {
-    const { service } = lab.node(1).node;
-    const observer = new SlowCalls(SLOW_MS, new BoundedWarnings(logger, clock), () => service.summary());
-    const observed = withMiddleware(service, clock, [observer]);
-    const options = (id: string): CallOptions => ({
-      caller: callerOf('rest', { remoteAddress: '10.0.0.9' }),
-      request: { id },
-    });
-    const put = (id: string): Promise<unknown> =>
-      Promise.resolve(observed.write(encodePut('k', 'the-value', 0, 0, 0, 0), options(id)));
-    let open: () => void = () => undefined;
-    gate = new Promise((resolve) => {
-      open = resolve;
-    });
-    const startedMs = clock.monotonicMs();
-    const slow = put('r-slow');
-    await until(async () => clock.monotonicMs() - startedMs > STUCK_MS, 'the disk to be slow');
-    gate = undefined;
-    open();
-    await slow;
-    const [line, ...others] = logger.lines.filter(({ facts }) => facts?.['requestId'] === 'r-slow');
-    assert.is(others.length, 0);
-    const {
-      tookMs,
-      checkMs = 0,
-      waitMs,
-      logMs,
-      majorityMs,
-      applyMs,
-      answerMs,
-      index,
-      ...rest
-    } = line!.facts!;
-    assert.equal(rest, { operation: 'write', requestId: 'r-slow', door: 'rest', address: '10.0.0.9' });
-    assert.ok(Number(index) > 0);
-    assert.ok(Number(logMs) > STUCK_MS / 2, JSON.stringify(line));
-    const sum = [checkMs, waitMs, logMs, majorityMs, applyMs, answerMs].reduce<number>(
-      (all, ms) => all + Number(ms),
-      0,
-    );
-    assert.ok(Math.abs(sum - Number(tookMs)) <= 6, JSON.stringify(line));
-    assert.not(JSON.stringify(line).includes('the-value'));
-  } finally {
-    await lab.stop();
-  }
+  const { service } = lab.node(1).node;
+  const observer = new SlowCalls(SLOW_MS, new BoundedWarnings(logger, clock), () => service.summary());
+  const observed = withMiddleware(service, clock, [observer]);
+  const options = (id: string): CallOptions => ({
+    caller: callerOf('rest', { remoteAddress: '10.0.0.9' }),
+    request: { id },
+  });
+  const put = (id: string): Promise<unknown> =>
+    Promise.resolve(observed.write(encodePut('k', 'the-value', 0, 0, 0, 0), options(id)));
+  let open: () => void = () => undefined;
+  gate = new Promise((resolve) => {
+    open = resolve;
+  });
+  const startedMs = clock.monotonicMs();
+  const slow = put('r-slow');
+  await until(async () => clock.monotonicMs() - startedMs > STUCK_MS, 'the disk to be slow');
+  gate = undefined;
+  open();
+  await slow;
+  const [line, ...others] = logger.lines.filter(({ facts }) => facts?.['requestId'] === 'r-slow');
+  assert.is(others.length, 0);
+  const { tookMs, checkMs = 0, waitMs, logMs, majorityMs, applyMs, answerMs, index, ...rest } = line!.facts!;
+  assert.equal(rest, { operation: 'write', requestId: 'r-slow', door: 'rest', address: '10.0.0.9' });
+  assert.ok(Number(index) > 0);
+  assert.ok(Number(logMs) > STUCK_MS / 2, JSON.stringify(line));
+  const sum = [checkMs, waitMs, logMs, majorityMs, applyMs, answerMs].reduce<number>(
+    (all, ms) => all + Number(ms),
+    0,
+  );
+  assert.ok(Math.abs(sum - Number(tookMs)) <= 6, JSON.stringify(line));
+  assert.not(JSON.stringify(line).includes('the-value'));
 });
 
 test('the leader logs a slow forwarded write, and leaves a slow local write to the API layer', () => {

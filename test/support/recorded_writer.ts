@@ -131,13 +131,9 @@ export async function contents(
   endpoint: string,
   level: 'eventual' | 'linearizable' = 'eventual',
 ): Promise<string[]> {
-  const store = await connect({ endpoints: [endpoint] });
-  try {
-    const lines: string[] = [];
-    for await (const { key, value, modRevision, createRevision, version } of store.scan({ level }))
-      lines.push(`${Buffer.from(key)} ${Buffer.from(value)} ${modRevision} ${createRevision} ${version}`);
-    return lines;
-  } finally {
-    await store.close();
-  }
+  await using store = await connect({ endpoints: [endpoint] });
+  const lines: string[] = [];
+  for await (const { key, value, modRevision, createRevision, version } of store.scan({ level }))
+    lines.push(`${Buffer.from(key)} ${Buffer.from(value)} ${modRevision} ${createRevision} ${version}`);
+  return lines;
 }

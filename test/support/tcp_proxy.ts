@@ -71,6 +71,10 @@ export class TcpProxy {
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
   #track(socket: Socket): Socket {
     this.#sockets.add(socket);
     // Resets are expected, and 'close' follows every error.

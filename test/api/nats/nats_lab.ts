@@ -112,6 +112,10 @@ export class NatsLab {
     await this.stopNode();
     await this.nats.stop();
   }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
 }
 
 export function headersOf({ headers: given = {} }: RequestOptions) {

@@ -4,7 +4,7 @@
 // needs: nats-server
 
 import { execFile } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
@@ -40,31 +40,26 @@ if (binaries !== undefined) {
     const [example] = blocksOf(REFERENCE);
     const permissions = blocksOf(PAGE).find(({ language }) => language === 'text');
     const user = { user: 'node-1', password: 'node-password' };
-    const lab = await NatsLab.start(binaries['nats-server'], { nats: user }, permissions!.text, {
+    await using lab = await NatsLab.start(binaries['nats-server'], { nats: user }, permissions!.text, {
       user: 'app',
       pass: 'app-password',
     });
     // The example must be inside the project to resolve the NATS library.
     const directory = mkdtempSync(join(ROOT, 'build', 'example-'));
-    try {
-      const file = join(directory, 'client.mjs');
-      const login = `'${lab.nats.address}', user: 'app', pass: 'app-password'`;
-      writeFileSync(file, example!.text.replace("'127.0.0.1:4222'", login));
-      const { stdout, stderr } = await promisify(execFile)(process.execPath, [file], { timeout: 20_000 });
-      assert.is(stderr, '');
-      assert.is(stdout, 'hello\n');
-      const watch = lab.stream('watch', '{"prefix": "greet", "from": 1}');
-      await watch.next();
-      assert.match((await watch.next()).value.string(), '"value":"hello"');
-      await watch.return(undefined);
-      const nats = { servers: [lab.nats.address], user: 'app', password: 'app-password' };
-      const store = await connectStore({ nats });
-      assert.is(Buffer.from((await store.get('greeting'))!).toString(), 'hello');
-      await store.close();
-    } finally {
-      rmSync(directory, { recursive: true });
-      await lab.stop();
-    }
+    const file = join(directory, 'client.mjs');
+    const login = `'${lab.nats.address}', user: 'app', pass: 'app-password'`;
+    writeFileSync(file, example!.text.replace("'127.0.0.1:4222'", login));
+    const { stdout, stderr } = await promisify(execFile)(process.execPath, [file], { timeout: 20_000 });
+    assert.is(stderr, '');
+    assert.is(stdout, 'hello\n');
+    const watch = lab.stream('watch', '{"prefix": "greet", "from": 1}');
+    await watch.next();
+    assert.match((await watch.next()).value.string(), '"value":"hello"');
+    await watch.return(undefined);
+    const nats = { servers: [lab.nats.address], user: 'app', password: 'app-password' };
+    const store = await connectStore({ nats });
+    assert.is(Buffer.from((await store.get('greeting'))!).toString(), 'hello');
+    await store.close();
   });
 }
 

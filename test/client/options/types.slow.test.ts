@@ -1,10 +1,11 @@
 /** Compiles programs against the built declarations: a call that is refused at run time is a type error. */
+
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
+import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 
 const ROOT = fileURLToPath(new URL('../../../../', import.meta.url));
@@ -98,30 +99,19 @@ const REFUSED = [
 ];
 
 test('TypeScript reports exactly the calls that the store rejects at run time', () => {
-  const directory = mkdtempSync(join(tmpdir(), 'kvorum-types-'));
-  try {
-    const lines = [...HEAD, ...ACCEPTED, ...REFUSED];
-    writeFileSync(join(directory, 'calls.mts'), lines.join('\n'));
-    const compilerOptions = {
-      ...{ strict: true, noEmit: true, skipLibCheck: true, module: 'nodenext', target: 'esnext' },
-      ...{ types: ['node'], typeRoots: [join(ROOT, 'node_modules/@types')] },
-    };
-    writeFileSync(
-      join(directory, 'tsconfig.json'),
-      JSON.stringify({ compilerOptions, files: ['calls.mts'] }),
-    );
-    const { stdout } = spawnSync(
-      join(ROOT, 'node_modules/.bin/tsc'),
-      ['-p', directory, '--pretty', 'false'],
-      {
-        encoding: 'utf8',
-      },
-    );
-    const reported = [...stdout.matchAll(/calls\.mts\((\d+),/g)].map(([, line]) => lines[Number(line) - 1]);
-    assert.equal([...new Set(reported)], REFUSED, stdout);
-  } finally {
-    rmSync(directory, { recursive: true });
-  }
+  const directory = temporaryDirectory();
+  const lines = [...HEAD, ...ACCEPTED, ...REFUSED];
+  writeFileSync(join(directory, 'calls.mts'), lines.join('\n'));
+  const compilerOptions = {
+    ...{ strict: true, noEmit: true, skipLibCheck: true, module: 'nodenext', target: 'esnext' },
+    ...{ types: ['node'], typeRoots: [join(ROOT, 'node_modules/@types')] },
+  };
+  writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify({ compilerOptions, files: ['calls.mts'] }));
+  const { stdout } = spawnSync(join(ROOT, 'node_modules/.bin/tsc'), ['-p', directory, '--pretty', 'false'], {
+    encoding: 'utf8',
+  });
+  const reported = [...stdout.matchAll(/calls\.mts\((\d+),/g)].map(([, line]) => lines[Number(line) - 1]);
+  assert.equal([...new Set(reported)], REFUSED, stdout);
 });
 
 test.run();

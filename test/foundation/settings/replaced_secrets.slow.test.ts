@@ -15,28 +15,24 @@ import { RecordedLogger } from '../../support/recorded_logger.ts';
 import { test } from '../../support/suite.ts';
 
 test('a command logs in with the new content of --password-file after a password change', async () => {
-  const node = await startTestServer();
+  await using node = await startTestServer();
   const { auth } = node.server.service;
   const passwordFile = writePrivateFile(temporaryDirectory(), 'password', 'first\n');
   const changeTo = (password: string): Promise<void> =>
     auth.change({ type: 'userChangePassword', user: 'root', password }, { identity: INTERNAL_IDENTITY });
-  try {
-    await auth.change({ type: 'userAdd', user: 'root', password: 'first' });
-    await auth.change({ type: 'userGrantRole', user: 'root', role: 'root' });
-    await auth.change({ type: 'enable' });
-    await withStore({ endpoints: node.tcp, user: 'root', passwordFile, timeout: '20s' }, async (store) => {
-      writeFileSync(passwordFile, 'second\n');
-      await changeTo('second');
-      assert.is(await codeOf(store.get('key')), 'fine');
-      // This time the file follows only after the old password was rejected.
-      await changeTo('third');
-      assert.is(await codeOf(store.get('key')), 'UNAUTHENTICATED');
-      writeFileSync(passwordFile, 'third\n');
-      assert.is(await codeOf(store.get('key')), 'fine');
-    });
-  } finally {
-    await node.stop();
-  }
+  await auth.change({ type: 'userAdd', user: 'root', password: 'first' });
+  await auth.change({ type: 'userGrantRole', user: 'root', role: 'root' });
+  await auth.change({ type: 'enable' });
+  await withStore({ endpoints: node.tcp, user: 'root', passwordFile, timeout: '20s' }, async (store) => {
+    writeFileSync(passwordFile, 'second\n');
+    await changeTo('second');
+    assert.is(await codeOf(store.get('key')), 'fine');
+    // This time the file follows only after the old password was rejected.
+    await changeTo('third');
+    assert.is(await codeOf(store.get('key')), 'UNAUTHENTICATED');
+    writeFileSync(passwordFile, 'third\n');
+    assert.is(await codeOf(store.get('key')), 'fine');
+  });
 });
 
 test('signs the audit log with a rotated key, and keeps the last key when the file is invalid', async () => {

@@ -201,23 +201,19 @@ test('refuses one of two caches at its next bound when both were admitted to the
 
 test('compacts evicted values within the limit of history', async () => {
   const historyBytes = 2 * 1024 * 1024;
-  const lab = await ClusterLab.start(1, { node: { historyBytes } });
-  try {
-    const { store, node } = lab.node(1);
-    const pages = cache(store, 'c', { maxBytes: 200_000 });
-    // The first count of the cache's quota holds the history back for a while.
-    await fill(pages, 0, 1);
-    await sleep(30_000);
-    for (let at = 0; at < 2_000; at += 50) {
-      await fill(pages, at, at + 50, 'x'.repeat(10_000));
-      await sleep(500);
-      const { keptBytes } = node.parts.storage.engine.history;
-      assert.ok(keptBytes < 2 * historyBytes, `${keptBytes} bytes after ${at} entries`);
-    }
-    assert.ok(node.parts.caches.evictions() > 1_900);
-  } finally {
-    await lab.stop();
+  await using lab = await ClusterLab.start(1, { node: { historyBytes } });
+  const { store, node } = lab.node(1);
+  const pages = cache(store, 'c', { maxBytes: 200_000 });
+  // The first count of the cache's quota holds the history back for a while.
+  await fill(pages, 0, 1);
+  await sleep(30_000);
+  for (let at = 0; at < 2_000; at += 50) {
+    await fill(pages, at, at + 50, 'x'.repeat(10_000));
+    await sleep(500);
+    const { keptBytes } = node.parts.storage.engine.history;
+    assert.ok(keptBytes < 2 * historyBytes, `${keptBytes} bytes after ${at} entries`);
   }
+  assert.ok(node.parts.caches.evictions() > 1_900);
 });
 
 test.run();

@@ -27,12 +27,8 @@ function labTest(
   config: ConfigInput = {},
 ): void {
   test(title, async () => {
-    const lab = await ClusterLab.start(count, { ...config, storage: { ...PLAIN, ...config.storage } });
-    try {
-      await work(lab, await lab.leader());
-    } finally {
-      await lab.stop();
-    }
+    await using lab = await ClusterLab.start(count, { ...config, storage: { ...PLAIN, ...config.storage } });
+    await work(lab, await lab.leader());
   });
 }
 
@@ -368,21 +364,17 @@ labTest('loses nothing and claims nothing when a node fails at any operation', 1
   let at = 1;
   for (let hasFailed = true; hasFailed; at++) {
     const disk = first.disks.get(1)!.fork();
-    const lab = await ClusterLab.start(1, { storage: PLAIN }, new Map([[1, disk]]));
-    try {
-      await assertLiveKeys(lab.node(1).store);
-      disk.crashAt(at);
-      let isComplete = false;
-      await failureIfAny(async () => (isComplete = (await lab.node(1).store.maintenance.reclaim()).complete));
-      hasFailed = disk.down;
-      lab.crash(1, at % 2 === 0 ? 'all' : 'none');
-      if (isComplete) assert.equal(await allHolders(lab), [], `at ${at}`);
-      const { store } = await lab.startNode(1);
-      await assertLiveKeys(store);
-      await assertErases(lab, store);
-    } finally {
-      await lab.stop();
-    }
+    await using lab = await ClusterLab.start(1, { storage: PLAIN }, new Map([[1, disk]]));
+    await assertLiveKeys(lab.node(1).store);
+    disk.crashAt(at);
+    let isComplete = false;
+    await failureIfAny(async () => (isComplete = (await lab.node(1).store.maintenance.reclaim()).complete));
+    hasFailed = disk.down;
+    lab.crash(1, at % 2 === 0 ? 'all' : 'none');
+    if (isComplete) assert.equal(await allHolders(lab), [], `at ${at}`);
+    const { store } = await lab.startNode(1);
+    await assertLiveKeys(store);
+    await assertErases(lab, store);
   }
   assert.ok(at > 30);
 });

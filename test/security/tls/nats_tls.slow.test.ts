@@ -43,17 +43,13 @@ async function outcomeWithDefaultCa(server: string, caFile: string): Promise<str
 
 if (binaries !== undefined) {
   test('rejects a NATS server without TLS when any address begins with tls://', async () => {
-    const broker = await NatsServer.start(binaries['nats-server']);
+    await using broker = await NatsServer.start(binaries['nats-server']);
     const { address } = broker;
-    try {
-      assert.is(await outcomeOf([`nats://${address}`]), 'connected');
-      for (const servers of [[`tls://${address}`], [` TLS://a:b@${address}`], [address, `tls://${address}`]])
-        assert.match(await outcomeOf(servers), /does not support 'tls'/);
-      const client = connect({ nats: { servers: [`tls://${address}`] }, timeoutMs: 1_000 });
-      assert.match(await client.then(() => 'connected', messageOf), /does not support 'tls'/);
-    } finally {
-      await broker.stop();
-    }
+    assert.is(await outcomeOf([`nats://${address}`]), 'connected');
+    for (const servers of [[`tls://${address}`], [` TLS://a:b@${address}`], [address, `tls://${address}`]])
+      assert.match(await outcomeOf(servers), /does not support 'tls'/);
+    const client = connect({ nats: { servers: [`tls://${address}`] }, timeoutMs: 1_000 });
+    assert.match(await client.then(() => 'connected', messageOf), /does not support 'tls'/);
   });
 
   test('verifies the NATS server certificate against the dialed IP address or host name', async () => {
@@ -62,18 +58,14 @@ if (binaries !== undefined) {
     try {
       for (const certified of hosts) {
         const certificate = await issue(certified, { usage: 'server', hosts: [certified] });
-        const broker = await NatsServer.start(binaries['nats-server'], tlsOf(certificate));
-        try {
-          for (const host of hosts) {
-            const outcome = await outcomeOf([broker.address.replace('127.0.0.1', host)], ca.certificate);
-            assert.is(outcome === 'connected', host === certified, `${certified} at ${host}: ${outcome}`);
-          }
-          const expected = certified === '127.0.0.1' ? /^connected/ : /IP: 127.0.0.1 is not in the cert/;
-          for (const scheme of ['tls://', ''])
-            assert.match(await outcomeWithDefaultCa(scheme + broker.address, ca.certificate), expected);
-        } finally {
-          await broker.stop();
+        await using broker = await NatsServer.start(binaries['nats-server'], tlsOf(certificate));
+        for (const host of hosts) {
+          const outcome = await outcomeOf([broker.address.replace('127.0.0.1', host)], ca.certificate);
+          assert.is(outcome === 'connected', host === certified, `${certified} at ${host}: ${outcome}`);
         }
+        const expected = certified === '127.0.0.1' ? /^connected/ : /IP: 127.0.0.1 is not in the cert/;
+        for (const scheme of ['tls://', ''])
+          assert.match(await outcomeWithDefaultCa(scheme + broker.address, ca.certificate), expected);
       }
     } finally {
       remove();

@@ -25,15 +25,11 @@ delete nats/user
 if (binaries !== undefined) {
   test('writes, reads and watches with only the NATS library', async () => {
     assert.equal(textOf(MAIN).match(/(?<= from ').*(?=')/g), ['@nats-io/transport-node']);
-    const lab = await NatsLab.start(binaries['nats-server']);
-    try {
-      const options = { main: join(ROOT, MAIN), env: { NATS_URL: lab.nats.address } };
-      for (const run of [1, 2]) {
-        const { status, stdout, stderr } = await new Command([], options).ended;
-        assert.equal({ status, stdout, stderr }, { status: 0, stdout: outputOf(run), stderr: '' });
-      }
-    } finally {
-      await lab.stop();
+    await using lab = await NatsLab.start(binaries['nats-server']);
+    const options = { main: join(ROOT, MAIN), env: { NATS_URL: lab.nats.address } };
+    for (const run of [1, 2]) {
+      const { status, stdout, stderr } = await new Command([], options).ended;
+      assert.equal({ status, stdout, stderr }, { status: 0, stdout: outputOf(run), stderr: '' });
     }
   });
 

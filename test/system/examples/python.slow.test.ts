@@ -86,7 +86,7 @@ print(store.increment("expired"))`);
   test('applies a write once when its response is lost', async () => {
     let lost = 0;
     const responses = new Map<Socket, number>();
-    const proxy = await TcpProxy.start(cluster.endpoint(1));
+    await using proxy = await TcpProxy.start(cluster.endpoint(1));
     proxy.toClient = (_chunk, client) => {
       responses.set(client, (responses.get(client) ?? 0) + 1);
       if (responses.get(client)! <= 3) return true;
@@ -94,13 +94,9 @@ print(store.increment("expired"))`);
       proxy.cut();
       return false;
     };
-    try {
-      const endpoint = proxy.address;
-      assert.equal(await run('for _ in range(10): print(store.increment("lost"))', [endpoint]), countTo(10));
-      assert.ok(lost >= 4);
-    } finally {
-      await proxy.close();
-    }
+    const endpoint = proxy.address;
+    assert.equal(await run('for _ in range(10): print(store.increment("lost"))', [endpoint]), countTo(10));
+    assert.ok(lost >= 4);
   });
 
   test('loses and repeats no increment and no event when the leader is killed', async () => {

@@ -249,7 +249,7 @@ if (binaries !== undefined) {
   });
 
   test("fires for a real node's queue when its only content is an overdue schedule", async () => {
-    const server = await startTestServer();
+    await using server = await startTestServer();
     /** Returns the node's queue metrics as steady series, once they show this many overdue schedules. */
     const scraped = async (job: string, overdue: number): Promise<object[]> => {
       let text = '';
@@ -263,18 +263,14 @@ if (binaries !== undefined) {
         values: steady(Number(value)),
       }));
     };
-    try {
-      const store = server.embedded();
-      await queue(store, 'billing').schedule('nightly', {}, { cron: '0 3 29 2 *' });
-      const onTime = await scraped('kvorum-on-time', 0);
-      await makeOverdue(store, 'billing', 'nightly', 11 * 60_000);
-      checkAlerts([...onTime, ...(await scraped('kvorum-late', 1))], {
-        '4m': [],
-        '6m': [{ labels: '{alertname="KvorumQueueStalled", job="kvorum-late"}', value: 1 }],
-      });
-    } finally {
-      await server.stop();
-    }
+    const store = server.embedded();
+    await queue(store, 'billing').schedule('nightly', {}, { cron: '0 3 29 2 *' });
+    const onTime = await scraped('kvorum-on-time', 0);
+    await makeOverdue(store, 'billing', 'nightly', 11 * 60_000);
+    checkAlerts([...onTime, ...(await scraped('kvorum-late', 1))], {
+      '4m': [],
+      '6m': [{ labels: '{alertname="KvorumQueueStalled", job="kvorum-late"}', value: 1 }],
+    });
   });
 
   test('resolves the corruption and backup gap alerts after a while, even when the archiver moves', () => {

@@ -3,9 +3,9 @@
  * faithfully, or rejected with the right code and a message that locates the problem. No input may cause any
  * other error or pollute a prototype.
  */
+
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as fc from 'fast-check';
@@ -21,6 +21,7 @@ import { initialMemberIdentity } from '../../../../src/node/directory/bootstrap.
 import { readIdentity, writeIdentity } from '../../../../src/node/directory/identity.ts';
 import { crc32 } from '../../../../src/storage/crc32.ts';
 import { MemoryDisk } from '../../../../src/storage/disk/memory_disk.ts';
+import { temporaryDirectory } from '../../../support/processes.ts';
 import { test } from '../../../support/suite.ts';
 import {
   countInput,
@@ -218,26 +219,22 @@ test('rejects an invalid setting even when its value cannot be serialized as JSO
 });
 
 test('kvorum serve rejects malicious config files with a one-line error', () => {
-  const directory = mkdtempSync(join(tmpdir(), 'kvorum-edges-'));
-  try {
-    const main = fileURLToPath(new URL('../../../../src/cli/main.js', import.meta.url));
-    const deep = `${'['.repeat(100_000)}${']'.repeat(100_000)}`;
-    for (const text of [
-      `{"server": ${deep}}`,
-      '{"__proto__": {"server": {}}}',
-      '{"node": {"__proto__": 1}}',
-      'nope',
-      '[]',
-    ]) {
-      writeFileSync(join(directory, 'c.json'), text);
-      const args = [main, 'serve', '--data', join(directory, 'd'), '--config', join(directory, 'c.json')];
-      const { status, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8', timeout: 30_000 });
-      assert.is(status, 1, stderr.slice(0, 500));
-      assert.match(stderr, /CONFIG_INVALID/);
-      assert.ok(stderr.length < 2_000 && !/\n\s+at /.test(stderr), stderr.slice(0, 2_000));
-    }
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
+  const directory = temporaryDirectory();
+  const main = fileURLToPath(new URL('../../../../src/cli/main.js', import.meta.url));
+  const deep = `${'['.repeat(100_000)}${']'.repeat(100_000)}`;
+  for (const text of [
+    `{"server": ${deep}}`,
+    '{"__proto__": {"server": {}}}',
+    '{"node": {"__proto__": 1}}',
+    'nope',
+    '[]',
+  ]) {
+    writeFileSync(join(directory, 'c.json'), text);
+    const args = [main, 'serve', '--data', join(directory, 'd'), '--config', join(directory, 'c.json')];
+    const { status, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8', timeout: 30_000 });
+    assert.is(status, 1, stderr.slice(0, 500));
+    assert.match(stderr, /CONFIG_INVALID/);
+    assert.ok(stderr.length < 2_000 && !/\n\s+at /.test(stderr), stderr.slice(0, 2_000));
   }
 });
 
