@@ -1,5 +1,6 @@
 /** Tests that a client which reads slowly but steadily keeps its connection while others wait for memory. */
 // waits: for the time after which a client counts as stalled
+
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import * as assert from 'uvu/assert';
@@ -10,17 +11,15 @@ import { restApi } from '../../src/api/rest/rest_api.ts';
 import { startTcpListener } from '../../src/api/tcp/listener.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { skip } from '../support/skip.ts';
 import { test } from '../support/suite.ts';
 import { until } from '../support/waiting.ts';
 import { FakeService } from './fake_service.ts';
-import { frame, getFields } from './raw_client.ts';
+import { frame, getFields, helloFrame } from './raw_client.ts';
 
 const MIB = 1024 * 1024;
-const HELLO = { minVersion: 1, maxVersion: 1, maxFrameBytes: 64 * MIB, name: '' };
 /** 200 kB a second, at which the kernel's buffer takes longer to drain than a client may stall. */
 const [STEP_BYTES, STEP_MS] = [20_000, 100];
 const READ_BYTES = 1_400_000;
@@ -45,7 +44,7 @@ async function isClosedWhileReading(protocol: 'binary' | 'HTTP', stepBytes: numb
   await once(socket, 'connect');
   if (protocol === 'HTTP') socket.write(`GET /v1/kv/k HTTP/1.1\r\nhost: ${address}\r\n\r\n`);
   else {
-    socket.write(frame(OPCODE.HELLO, 0, (out) => writeHello(out, HELLO)));
+    socket.write(helloFrame({ maxFrameBytes: 64 * MIB }));
     socket.write(frame(OPCODE.GET, 1, getFields('k')));
   }
   let readBytes = 0;

@@ -11,12 +11,12 @@ import type { KvError } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
 import { clientHeap, heapShareBytes } from '../../src/storage/heap_account.ts';
 import { memoryLimit } from '../../src/storage/memory_limit.ts';
-import { writeHello, writeWatch } from '../../src/wire/client/client_codec.ts';
+import { writeWatch } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { test } from '../support/suite.ts';
 import { turns, until } from '../support/waiting.ts';
 import { startTestServer, type TestServer } from './conformance/one_server.ts';
-import { frame, toStoredKey } from './raw_client.ts';
+import { frame, helloFrame, toStoredKey } from './raw_client.ts';
 
 const REFUSAL = /too many watches.*heap_clients/;
 const WATCHES = 2_000;
@@ -48,8 +48,7 @@ async function heapBytes(): Promise<number> {
 const CLIENTS: Record<string, (keys: string[], isRange: boolean) => () => void> = {
   binary(keys, isRange) {
     const socket = connectTcp(Number(lab.tcp.split(':')[1]), '127.0.0.1').resume();
-    const hello = { minVersion: 1, maxVersion: 1, maxFrameBytes: 1 << 20, name: '' };
-    socket.write(frame(OPCODE.HELLO, 0, (out) => writeHello(out, hello)));
+    socket.write(helloFrame());
     for (const [n, key] of keys.entries()) {
       const range = { start: toStoredKey(key), end: isRange ? toStoredKey(`${key}z`) : undefined };
       const request = { ...range, fromRevision: 0, prevKv: false };

@@ -1,10 +1,12 @@
 /** `connect({ wait: false })`: an application that starts before its server. */
 // needs: nats-server
+
 import { execFileSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
 import { type ConfigInput, connect, startServer, stringCodec } from '../../src/index.ts';
 import { KvorumKeyv } from '../../src/layers/adapters/keyv.ts';
 import { NatsLab } from '../api/nats/nats_lab.ts';
+import { enableRoot } from '../support/accounts.ts';
 import { requireBinaries } from '../support/binaries.ts';
 import { freePort } from '../support/free_ports.ts';
 import { codeOf, rejects } from '../support/outcomes.ts';
@@ -54,9 +56,7 @@ test("takes the server's limits, also in a view that is older than the connectio
 test('logs in once the server is there, and names a wrong password in every call', async () => {
   const { endpoints, start } = await lateServer();
   await using server = await start();
-  await server.store.auth.addUser('root', 'secret');
-  await server.store.auth.grantRole('root', 'root');
-  await server.store.auth.enable();
+  await enableRoot(server.store, 'secret');
   await using right = await connect({ endpoints, wait: false, user: 'root', password: 'secret', ...PATIENT });
   await using wrong = await connect({
     endpoints,

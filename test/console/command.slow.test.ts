@@ -1,8 +1,10 @@
 /** `kvorum console`, and the address that `kvorum serve` prints. */
 // needs: chromium-headless-shell
+
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';
+import { enableRoot } from '../support/accounts.ts';
 import { text } from '../support/bytes.ts';
 import {
   Command,
@@ -30,9 +32,7 @@ test('edits the store of a running application, and goes on when that closes it'
   const store = await open({ path, shared: true });
   await store.put('greeting', 'hello');
   // Whoever can open the directory needs no login, like the application.
-  await store.auth.addUser('root', 'pw');
-  await store.auth.grantRole('root', 'root');
-  await store.auth.enable();
+  await enableRoot(store, 'pw');
   const { command, url, rest } = await startConsole(path);
   try {
     await visit(url, async ({ page, see, press }) => {

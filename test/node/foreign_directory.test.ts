@@ -1,17 +1,17 @@
 /** Tests which directories a new store refuses, on real files. */
+
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { mkdirSync, mkdtempSync, readdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/embedded/open.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { text } from '../support/bytes.ts';
 import { rejects } from '../support/outcomes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 
-const root = mkdtempSync(join(tmpdir(), 'kvorum-foreign-'));
-test.after(() => rmSync(root, { recursive: true }));
+const root = temporaryDirectory();
 
 const BOLT = `${'\0'.repeat(16)}\xed\xda\x0c\xed`;
 const ETCD = ['member/snap/db', 'member/wal/0000000000000000-0000000000000000.wal'];

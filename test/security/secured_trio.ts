@@ -2,6 +2,7 @@
  * A three-node cluster with all security features: mutual TLS for clients and peers, users and permissions,
  * JWT and an audit log. Certificates, CAs and keys are files that a test can replace.
  */
+
 import { generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,6 +14,7 @@ import {
 import { connect } from '../../src/client/connect.ts';
 import type { ConnectOptions } from '../../src/client/connect_with.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
+import { enableRootAndApp } from '../support/accounts.ts';
 import type { NodeOptions } from '../support/process_cluster.ts';
 import { type ServedCluster, servedCluster, temporaryDirectory } from '../support/processes.ts';
 import { eventually } from '../support/waiting.ts';
@@ -56,7 +58,7 @@ export class SecuredTrio {
     for (const id of IDS) await trio.issueNode(id);
     await trio.#cluster.startAll(({ id, data }) => trio.#prepareNode(id, data, options));
     const root = await trio.connect('root');
-    await enableAuth(root);
+    await enableRootAndApp(root, PASSWORD);
     await root.close();
     return trio;
   }
@@ -170,12 +172,3 @@ export function newSigningKey(): SigningKey {
 /**
  * Creates the users root and app, and enables authentication. The user app may read and write under `app/`.
  */
-async function enableAuth({ auth }: Store): Promise<void> {
-  await auth.addUser('root', PASSWORD);
-  await auth.grantRole('root', 'root');
-  await auth.addRole('app');
-  await auth.grant('app', 'readwrite', { prefix: 'app/' });
-  await auth.addUser('app', PASSWORD);
-  await auth.grantRole('app', 'app');
-  await auth.enable();
-}

@@ -1,14 +1,12 @@
 /** Tests the options that are objects of functions: a logger, and middleware. */
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+
 import { open, startServer } from '../../src/index.ts';
 import { rejects } from '../support/outcomes.ts';
+import { temporaryDirectory } from '../support/processes.ts';
 import { test } from '../support/suite.ts';
 
-const path = mkdtempSync(join(tmpdir(), 'kvorum-hooks-'));
+const path = temporaryDirectory();
 const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' } };
-test.after(() => rmSync(path, { recursive: true }));
 
 test('rejects a logger without its methods, middleware without hooks and founders without members', async () => {
   const wrong = [

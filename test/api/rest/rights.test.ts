@@ -2,6 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
+import { enableRoot } from '../../support/accounts.ts';
 import { test } from '../../support/suite.ts';
 import { startTestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
@@ -38,9 +39,7 @@ test('requires only write permission for an unconditional REST write', async () 
 test('reports invalid input to an unauthenticated caller only on public REST routes', async () => {
   await using one = await startTestServer();
   await using store = one.embedded();
-  await store.auth.addUser('root', 'pw');
-  await store.auth.grantRole('root', 'root');
-  await store.auth.enable();
+  await enableRoot(store, 'pw');
   const reads = ROUTES.filter(({ method }) => method === 'GET');
   assert.ok(reads.some(({ isOpen }) => isOpen) && reads.some(({ isOpen }) => !isOpen));
   const rest = new RestClient(one.tcp);

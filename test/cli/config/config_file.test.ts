@@ -3,8 +3,7 @@
  * the cause.
  */
 
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { readConfigFile } from '../../../src/cli/config/config_file.ts';
@@ -12,10 +11,10 @@ import { effectiveSettings } from '../../../src/cli/config/effective_settings.ts
 import { KvError } from '../../../src/foundation/errors.ts';
 import { readSecretFile } from '../../../src/foundation/private_file.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 
-const directory = mkdtempSync(join(tmpdir(), 'kvorum-config-'));
-test.after(() => rmSync(directory, { recursive: true }));
+const directory = temporaryDirectory();
 
 function read(content: string | Uint8Array, name = 'kvorum.json'): ConfigInput {
   const path = join(directory, name);

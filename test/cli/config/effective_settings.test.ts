@@ -2,8 +2,8 @@
  * Tests settings from flags, the environment and a file: their precedence, the reported source of each, and
  * that printed settings can be read back.
  */
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { readConfigFile, settingsAsJson, settingsAsYaml } from '../../../src/cli/config/config_file.ts';
@@ -18,10 +18,10 @@ import { errorsPage, settingsPage } from '../../../src/cli/config/reference_page
 import { readSettings } from '../../../src/cli/config/setting_options.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { parseConfig } from '../../../src/foundation/settings/config.ts';
+import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
 
-const directory = mkdtempSync(join(tmpdir(), 'kvorum-settings-'));
-test.after(() => rmSync(directory, { recursive: true }));
+const directory = temporaryDirectory();
 
 function writeConfig(content: string, name = 'kvorum.yaml') {
   const path = join(directory, name);

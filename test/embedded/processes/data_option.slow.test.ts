@@ -1,7 +1,9 @@
 /** Tests `kvorum --data DIR` on a closed store, beside a shared one, and beside a server. */
+
 import { existsSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { connect, open, silentLogger, startServer, stringCodec } from '../../../src/index.ts';
+import { enableRoot } from '../../support/accounts.ts';
 import { codeOf, rejects } from '../../support/outcomes.ts';
 import { killAll, kvorum, temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
@@ -50,9 +52,7 @@ test("applies a server's users and rights, and leaves the directory to it when i
   server = await startServer({ path, config, logger: silentLogger });
   try {
     assert.is(await script.get('a'), '1');
-    await script.auth.addUser('root', 'a long password');
-    await script.auth.grantRole('root', 'root');
-    await script.auth.enable();
+    await enableRoot(script, 'a long password');
     assert.is(await codeOf(script.get('a')), 'USER_EMPTY');
     await fails(/USER_EMPTY/, '--data', path, 'get', 'a');
     assert.is(await succeeds('--data', path, '--user', 'root:a long password', 'get', 'a'), '1');

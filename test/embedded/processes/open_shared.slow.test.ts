@@ -1,9 +1,11 @@
 /** Tests `open({ shared: true })`: joining, takeovers, exits and refusals. */
+
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs';
 import { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { DirectorySocket, lastHeartbeatMs } from '../../../src/embedded/processes/directory_socket.ts';
 import { type OpenOptions, open, stringCodec } from '../../../src/index.ts';
+import { enableRoot } from '../../support/accounts.ts';
 import { rejects } from '../../support/outcomes.ts';
 import { killAll, temporaryDirectory } from '../../support/processes.ts';
 import { RecordedLogger } from '../../support/recorded_logger.ts';
@@ -188,9 +190,7 @@ test('does not create a store again when the directory was removed', async () =>
 test("applies the owner's limits, and gives guests full rights, when settings and users differ", async () => {
   const path = newPath();
   await using owner = await share(path, { config: { limits: { maxValueBytes: 1_024 } } });
-  await owner.auth.addUser('root', 'a long password');
-  await owner.auth.grantRole('root', 'root');
-  await owner.auth.enable();
+  await enableRoot(owner, 'a long password');
   await using guest = await share(path);
   await guest.put('a', 'small');
   await rejects(guest.put('a', 'x'.repeat(2_000)), 'VALUE_TOO_LARGE');

@@ -1,5 +1,6 @@
 /** Tests with one table of calls that audit records are complete on every protocol. */
 // needs: nats-server
+
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
@@ -18,6 +19,7 @@ import { subjectsOf } from '../../../src/foundation/nats/subjects.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { type EtcdTransport, grpcTransport, jsonTransport } from '../../api/conformance/etcd_transport.ts';
 import { startTestServer } from '../../api/conformance/one_server.ts';
+import { enableRoot } from '../../support/accounts.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { NatsServer } from '../../support/nats_server.ts';
 import { temporaryDirectory } from '../../support/processes.ts';
@@ -157,9 +159,7 @@ if (binaries !== undefined)
     await new Promise<void>((resolve) => sink.listen(0, '127.0.0.1', resolve));
     const peer = `127.0.0.1:${Object(sink.address()).port}`;
     const setup = one.embedded();
-    await setup.auth.addUser('root', SECRET);
-    await setup.auth.grantRole('root', 'root');
-    await setup.auth.enable();
+    await enableRoot(setup, SECRET);
     const { token } = await one.server.service.auth.authenticate('root', SECRET);
     const tcp = await connect({ endpoints: [one.tcp], ...ROOT });
     const admin = connectAdmin({ endpoints: [one.tcp], ports: realPorts(), ...ROOT });

@@ -1,12 +1,11 @@
 /** Tests TLS on the client port with invalid or untrusted certificates and with non-TLS connections. */
+
 import { randomBytes } from 'node:crypto';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { readTlsFiles, type TlsFiles } from '../../../src/security/tls/tls_files.ts';
-import { writeHello } from '../../../src/wire/client/client_codec.ts';
-import { OPCODE } from '../../../src/wire/client/client_frames.ts';
-import { frame } from '../../api/raw_client.ts';
+import { helloFrame } from '../../api/raw_client.ts';
 import { type CertificateFiles, testCertificates } from '../../support/certificates.ts';
 import { killAll } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';
@@ -49,9 +48,7 @@ const CLIENTS: readonly Row<TlsClient | undefined>[] = [
 /** Builds a TLS handshake record whose header declares `length` bytes. */
 const handshakeRecord = (length: number, ...rest: number[]): Buffer =>
   Buffer.from([22, 3, 1, length >> 8, length & 255, ...rest]);
-const greeting = frame(OPCODE.HELLO, 0, (w) =>
-  writeHello(w, { minVersion: 1, maxVersion: 1, maxFrameBytes: 1 << 20, name: 'x' }),
-);
+const greeting = helloFrame();
 
 const MALFORMED_TLS: readonly Row<Uint8Array>[] = [
   ['a request without TLS', Buffer.from('GET /v1/status HTTP/1.1\r\nHost: a\r\n\r\n'), BAD_REQUEST],

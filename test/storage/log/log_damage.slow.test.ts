@@ -12,34 +12,20 @@ import { verifyLog } from '../../../src/storage/log/recovery/verify.ts';
 import type { SegmentedLog } from '../../../src/storage/log/segmented_log.ts';
 import { HEADER_BYTES, recordBytes } from '../../../src/storage/log/segments/format.ts';
 import { test } from '../../support/suite.ts';
-import { contents, entries, entry, LOG_PATH, openLog, VirtualPorts } from './log_fixture.ts';
+import {
+  contents,
+  diskOf,
+  entries,
+  entry,
+  imageOf,
+  LOG_PATH,
+  openLog,
+  type SegmentImage,
+  VirtualPorts,
+} from './log_fixture.ts';
 
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };
 const OPTIONS = { segmentSizeBytes: 1024, preallocateBytes: 512 };
-
-interface SegmentImage {
-  readonly name: string;
-  readonly bytes: Uint8Array;
-}
-
-async function imageOf(disk: MemoryDisk): Promise<SegmentImage[]> {
-  const names = await disk.list(LOG_PATH);
-  return Promise.all(
-    names.map(async (name) => ({ name, bytes: (await disk.readFile(`${LOG_PATH}/${name}`)).slice() })),
-  );
-}
-
-async function diskOf(images: readonly SegmentImage[]): Promise<MemoryDisk> {
-  const disk = new MemoryDisk();
-  await disk.makeDirectory(LOG_PATH);
-  await disk.syncDirectory('/');
-  for (const { name, bytes } of images) {
-    const file = await disk.open(`${LOG_PATH}/${name}`, 'create');
-    file.writeSync([bytes], 0);
-    await file.close();
-  }
-  return disk;
-}
 
 async function tryOpen(disk: MemoryDisk): Promise<SegmentedLog | KvError> {
   return openLog(disk, OPTIONS).catch((error: unknown) => {

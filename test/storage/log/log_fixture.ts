@@ -1,9 +1,11 @@
 /**
  * Shared fixtures for the log tests: virtual time, seeded randomness, entries and a log on an in-memory disk.
  */
+
 import type { Ports, TimerHandle } from '../../../src/foundation/ports.ts';
 import { ENTRY_COMMAND, type Entry } from '../../../src/raft/types.ts';
 import type { Disk } from '../../../src/storage/disk/disk.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { SegmentedLog, type SegmentedLogOptions } from '../../../src/storage/log/segmented_log.ts';
 import { seeded } from '../../support/seeded.ts';
 
@@ -109,4 +111,28 @@ export function contents(log: SegmentedLog): {
       ({ index, term, kind, data }) => `${index}:${term}:${kind}:${Buffer.from(data).toString('hex')}`,
     ),
   };
+}
+
+export interface SegmentImage {
+  readonly name: string;
+  readonly bytes: Uint8Array;
+}
+
+export async function imageOf(disk: MemoryDisk): Promise<SegmentImage[]> {
+  const names = await disk.list(LOG_PATH);
+  return Promise.all(
+    names.map(async (name) => ({ name, bytes: (await disk.readFile(`${LOG_PATH}/${name}`)).slice() })),
+  );
+}
+
+export async function diskOf(images: readonly SegmentImage[]): Promise<MemoryDisk> {
+  const disk = new MemoryDisk();
+  await disk.makeDirectory(LOG_PATH);
+  await disk.syncDirectory('/');
+  for (const { name, bytes } of images) {
+    const file = await disk.open(`${LOG_PATH}/${name}`, 'create');
+    file.writeSync([bytes], 0);
+    await file.close();
+  }
+  return disk;
 }

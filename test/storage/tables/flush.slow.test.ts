@@ -2,6 +2,7 @@
  * Tests that a flush writes the memtable's contents without modifying the memtable. Also covers tables built
  * from records.
  */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -13,22 +14,17 @@ import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { CompactedRun } from '../../../src/storage/engine/memtables.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';
-import { type TableInfo, type TableOptions, tablePath } from '../../../src/storage/tables/format/format.ts';
+import { type TableInfo, tablePath } from '../../../src/storage/tables/format/format.ts';
 import { type FlushOptions, runFlush } from '../../../src/storage/tables/jobs/flush_job.ts';
 import { buildTables } from '../../../src/storage/tables/writer/record_table_builder.ts';
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
 import { formatRecords } from '../record_model.ts';
+import { OPTIONS } from './set_lab.ts';
 import { BlockDecoder, edgeCaseRecords, type RecordShape, readTable } from './table_kit.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
-const OPTIONS: TableOptions = {
-  blockSizeBytes: 4096,
-  bitsPerKey: 10,
-  compression: 'none',
-  tableSizeBytes: 64 * MIB,
-};
 const decoder = new BlockDecoder();
 
 function put(memtable: Memtable, record: StoredRecord): void {

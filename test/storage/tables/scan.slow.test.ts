@@ -19,18 +19,10 @@ import { test } from '../../support/suite.ts';
 import { formatRecords, plainRecord, randomScan, randomVersions } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import { type History, type HistoryShape, MergeLab, randomHistory } from './merge_lab.ts';
+import { EVERYTHING } from './value_lab.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
 const EMPTY_KEY = new Uint8Array(0);
-const FULL_SCAN: ScanRequest = {
-  start: EMPTY_KEY,
-  end: undefined,
-  revision: NEWEST,
-  reverse: false,
-  limit: 1_000_000,
-  maxBytes: NEWEST,
-  keysOnly: false,
-};
 const ALL_VERSIONS: VersionsRequest = {
   start: EMPTY_KEY,
   end: undefined,
@@ -128,7 +120,7 @@ test('returns a whole range in pages of any size and reads each block about once
   const lab = new MergeLab({ blockSizeBytes: 1024 });
   const shape = { runs: 4, writesPerRun: 2_000, maxValueBytes: 300 };
   const { model, scanner } = await historyScanner(lab, 3, shape, 300);
-  const whole = model.scan(FULL_SCAN).records;
+  const whole = model.scan(EVERYTHING).records;
   const options = [
     { limit: 1 },
     { limit: 7 },
@@ -140,7 +132,7 @@ test('returns a whole range in pages of any size and reads each block about once
   ];
   for (const some of options)
     for (const reverse of [false, true]) {
-      const request = { ...FULL_SCAN, ...some, reverse };
+      const request = { ...EVERYTHING, ...some, reverse };
       const before = lab.read.bytes;
       const { pages, records } = await pagesOf(scanner, request, nextPageRequest);
       const expected = model.scan({ ...request, limit: NEWEST, maxBytes: NEWEST }).records;
@@ -162,7 +154,7 @@ test('does not restart a scan when the next record is peeked between two pages',
   for (const reverse of [false, true]) {
     const shown: StoredRecord[] = [];
     const before = lab.read.bytes;
-    for (let at: ScanRequest = { ...FULL_SCAN, reverse, limit: 5 }; ;) {
+    for (let at: ScanRequest = { ...EVERYTHING, reverse, limit: 5 }; ;) {
       const page = await scanner.scan(at);
       shown.push(...page.records);
       if (!page.more) break;
@@ -170,7 +162,7 @@ test('does not restart a scan when the next record is peeked between two pages',
       await scanner.scan({ ...at, maxBytes: 1 });
       assert.ok(scanner.stats().idle <= 1);
     }
-    assert.equal(formatRecords(shown), formatRecords(model.scan({ ...FULL_SCAN, reverse }).records));
+    assert.equal(formatRecords(shown), formatRecords(model.scan({ ...EVERYTHING, reverse }).records));
     assert.ok(lab.read.bytes - before < 1.5 * lab.fileBytes);
   }
   scanner.close();
@@ -182,7 +174,7 @@ test('continues a scan without rereading blocks when a page starts inside the pr
   const random = seeded(1);
   for (const reverse of [false, true])
     for (let round = 0; round < 5; round++) {
-      const request = { ...FULL_SCAN, reverse, limit: 2 + Math.floor(random() * 20) };
+      const request = { ...EVERYTHING, reverse, limit: 2 + Math.floor(random() * 20) };
       const shown: StoredRecord[] = [];
       const before = lab.read.bytes;
       for (let at: ScanRequest = request; ;) {
@@ -195,7 +187,7 @@ test('continues a scan without rereading blocks when a page starts inside the pr
         if (!page.more) break;
         at = nextPageRequest({ records: used, more: true }, at);
       }
-      assert.equal(formatRecords(shown), formatRecords(model.scan({ ...FULL_SCAN, reverse }).records));
+      assert.equal(formatRecords(shown), formatRecords(model.scan({ ...EVERYTHING, reverse }).records));
       assert.ok(lab.read.bytes - before <= lab.fileBytes);
     }
   scanner.close();
@@ -245,12 +237,12 @@ test('lists the versions above a revision without reading older blocks', async (
 test('keeps the records of earlier scan pages unchanged when later pages are read', async () => {
   const lab = new MergeLab();
   const { model, scanner } = await historyScanner(lab, 12, { runs: 2, writesPerRun: 500 });
-  const { records } = await pagesOf(scanner, { ...FULL_SCAN, limit: 5 }, nextPageRequest);
+  const { records } = await pagesOf(scanner, { ...EVERYTHING, limit: 5 }, nextPageRequest);
   const shown = formatRecords(records);
   for (let i = 0; i < 5; i++)
-    await pagesOf(scanner, { ...FULL_SCAN, limit: 9, reverse: true }, nextPageRequest);
+    await pagesOf(scanner, { ...EVERYTHING, limit: 9, reverse: true }, nextPageRequest);
   assert.equal(formatRecords(records), shown);
-  assert.equal(shown, formatRecords(model.scan(FULL_SCAN).records));
+  assert.equal(shown, formatRecords(model.scan(EVERYTHING).records));
   for (const { key } of records) assert.not((key.buffer as ArrayBufferLike) instanceof SharedArrayBuffer);
 });
 
@@ -291,9 +283,9 @@ test('scans long keys, large values and multi-block histories both ways at every
       .filter((record) => record !== undefined);
     for (const limit of [1, 100]) {
       lab.warm = limit === 1;
-      const forward = await pagesOf(scanner, { ...FULL_SCAN, revision, limit }, nextPageRequest);
+      const forward = await pagesOf(scanner, { ...EVERYTHING, revision, limit }, nextPageRequest);
       assert.equal(formatRecords(forward.records), formatRecords(expected), `at ${revision}`);
-      const back = await pagesOf(scanner, { ...FULL_SCAN, revision, limit, reverse: true }, nextPageRequest);
+      const back = await pagesOf(scanner, { ...EVERYTHING, revision, limit, reverse: true }, nextPageRequest);
       assert.equal(
         formatRecords(back.records),
         formatRecords(expected.reverse()),
@@ -302,7 +294,7 @@ test('scans long keys, large values and multi-block histories both ways at every
       expected.reverse();
     }
   }
-  const [first] = (await scanner.scan({ ...FULL_SCAN, limit: 1 })).records;
+  const [first] = (await scanner.scan({ ...EVERYTHING, limit: 1 })).records;
   assert.is(Buffer.compare(first!.value, largest), 0);
   scanner.close();
   assert.is(lab.pins, 0);
@@ -311,11 +303,11 @@ test('scans long keys, large values and multi-block histories both ways at every
 test('returns no records when the scanned range or the table set is empty', async () => {
   const lab = new MergeLab();
   const { scanner } = await scannerOver(lab, [], 1);
-  assert.equal(await scanner.scan(FULL_SCAN), { records: [], more: false });
+  assert.equal(await scanner.scan(EVERYTHING), { records: [], more: false });
   assert.equal(await scanner.versions(ALL_VERSIONS), { records: [], more: false });
   const empty = { start: bytes('b'), end: bytes('b') };
-  assert.equal(await scanner.scan({ ...FULL_SCAN, ...empty }), { records: [], more: false });
-  assert.equal(scanner.scanNow({ ...FULL_SCAN, ...empty }), { records: [], more: false });
+  assert.equal(await scanner.scan({ ...EVERYTHING, ...empty }), { records: [], more: false });
+  assert.equal(scanner.scanNow({ ...EVERYTHING, ...empty }), { records: [], more: false });
   assert.equal(await scanner.versions({ ...ALL_VERSIONS, ...empty }), { records: [], more: false });
 });
 
@@ -324,13 +316,13 @@ test('scans cached tables synchronously, cold ones asynchronously, and yields on
   const value = new Uint8Array(1_000);
   const run = Array.from({ length: 6_000 }, (_, i) => plainRecord(`k${i + 10_000}`, i + 1, value));
   const { scanner, ports } = await scannerOver(lab, [run], NEWEST);
-  assert.not(scanner.scan({ ...FULL_SCAN, limit: 100 }) instanceof Promise);
+  assert.not(scanner.scan({ ...EVERYTHING, limit: 100 }) instanceof Promise);
   lab.warm = false;
-  assert.instance(scanner.scan({ ...FULL_SCAN, limit: 100 }), Promise);
-  assert.not(scanner.scanNow({ ...FULL_SCAN, limit: 6_000 }) instanceof Promise);
+  assert.instance(scanner.scan({ ...EVERYTHING, limit: 100 }), Promise);
+  assert.not(scanner.scanNow({ ...EVERYTHING, limit: 6_000 }) instanceof Promise);
   lab.warm = true;
   ports.held = true;
-  const page = scanner.scan(FULL_SCAN);
+  const page = scanner.scan(EVERYTHING);
   assert.instance(page, Promise);
   let rests = 0;
   let done = false;
@@ -364,7 +356,7 @@ test('moves slow scan reads to the thread pool even when point reads are fast', 
       return quick(target, offset);
     },
   });
-  const few = { ...FULL_SCAN, limit: 2 };
+  const few = { ...EVERYTHING, limit: 2 };
   assert.not(scanner.scan(few) instanceof Promise);
   const later = scanner.scan({ ...few, reverse: true });
   assert.instance(later, Promise);
@@ -377,7 +369,7 @@ test('limits open scan cursors and drops them on a timeout or when the tables ch
   const lab = new MergeLab();
   const { scanner, ports } = await historyScanner(lab, 14, { runs: 2, writesPerRun: 900 });
   const begin = (start: number) =>
-    scanner.scan({ ...FULL_SCAN, start: bytes(`\u0001key-${start}`), limit: 2 });
+    scanner.scan({ ...EVERYTHING, start: bytes(`\u0001key-${start}`), limit: 2 });
   for (let i = 0; i < 20; i++) await begin(i);
   assert.is(scanner.stats().idle, 8);
   assert.is(lab.pins, 8);
@@ -397,7 +389,7 @@ test('limits open scan cursors and drops them on a timeout or when the tables ch
   await begin(0);
   scanner.close();
   assert.is(lab.pins, 0);
-  assert.throws(() => scanner.scan(FULL_SCAN), /closed/);
+  assert.throws(() => scanner.scan(EVERYTHING), /closed/);
 });
 
 test('reuses scan buffers however many scans run and however often the tables change', async () => {
@@ -405,7 +397,7 @@ test('reuses scan buffers however many scans run and however often the tables ch
   const { scanner } = await historyScanner(lab, 17, { runs: 3, writesPerRun: 300 });
   for (let round = 0; round < 20; round++) {
     lab.warm = round % 2 === 0;
-    const begin = (i: number) => scanner.scan({ ...FULL_SCAN, start: bytes(`\u0001key-${i}`), limit: 2 });
+    const begin = (i: number) => scanner.scan({ ...EVERYTHING, start: bytes(`\u0001key-${i}`), limit: 2 });
     await Promise.all(Array.from({ length: 40 }, (_, i) => begin(i)));
     assert.is(scanner.stats().idle, 8);
     scanner.tablesChanged();
@@ -422,10 +414,10 @@ test('completes a scan page and then closes its cursor when the tables change du
   const lab = new MergeLab({}, { delay: () => new Promise((resolve) => setImmediate(resolve)) });
   const { model, scanner } = await historyScanner(lab, 15, { runs: 3, writesPerRun: 900 });
   lab.warm = false;
-  const page = scanner.scan({ ...FULL_SCAN, limit: 100 });
+  const page = scanner.scan({ ...EVERYTHING, limit: 100 });
   scanner.tablesChanged();
   const { records, more } = await page;
-  assert.equal(formatRecords(records), formatRecords(model.scan({ ...FULL_SCAN, limit: 100 }).records));
+  assert.equal(formatRecords(records), formatRecords(model.scan({ ...EVERYTHING, limit: 100 }).records));
   assert.is(more, true);
   assert.equal(scanCounts(scanner), { idle: 0, active: 0 });
   assert.is(lab.pins, 0);
@@ -435,15 +427,15 @@ test('queues excess concurrent scans and ends them when the scanner closes', asy
   const lab = new MergeLab({}, { delay: () => new Promise((resolve) => setImmediate(resolve)) });
   const { model, scanner } = await historyScanner(lab, 16, { runs: 2, writesPerRun: 300 });
   lab.warm = false;
-  const expected = formatRecords(model.scan(FULL_SCAN).records);
-  const pages = Array.from({ length: 100 }, () => scanner.scan(FULL_SCAN));
+  const expected = formatRecords(model.scan(EVERYTHING).records);
+  const pages = Array.from({ length: 100 }, () => scanner.scan(EVERYTHING));
   assert.is(scanner.stats().active, 32);
   assert.not(
-    scanner.scanNow({ ...FULL_SCAN, limit: 1 }) instanceof Promise,
+    scanner.scanNow({ ...EVERYTHING, limit: 1 }) instanceof Promise,
     'one that must answer at once does',
   );
   for (const page of pages) assert.equal(formatRecords((await page).records), expected);
-  const late = Array.from({ length: 50 }, () => Promise.resolve(scanner.scan(FULL_SCAN)));
+  const late = Array.from({ length: 50 }, () => Promise.resolve(scanner.scan(EVERYTHING)));
   const outcomes = Promise.allSettled(late);
   scanner.close();
   for (const outcome of await outcomes)

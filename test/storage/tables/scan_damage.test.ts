@@ -5,7 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
-import { compareRecords, type ScanRequest, type StoredRecord } from '../../../src/foundation/record.ts';
+import { compareRecords, type StoredRecord } from '../../../src/foundation/record.ts';
 import { crc32 } from '../../../src/storage/crc32.ts';
 import { tablePath } from '../../../src/storage/tables/format/format.ts';
 import { TableSet } from '../../../src/storage/tables/lookup/table_set.ts';
@@ -18,17 +18,9 @@ import { test } from '../../support/suite.ts';
 import { formatRecords, plainRecord, randomScan } from '../record_model.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 import { DIRECTORY, MergeLab, randomHistory, referenceCompact } from './merge_lab.ts';
+import { EVERYTHING } from './value_lab.ts';
 
 const NEWEST = Number.MAX_SAFE_INTEGER;
-const FULL_SCAN: ScanRequest = {
-  start: new Uint8Array(0),
-  end: undefined,
-  revision: NEWEST,
-  reverse: false,
-  limit: 1_000_000,
-  maxBytes: NEWEST,
-  keysOnly: false,
-};
 const applied = { index: 1, term: 1, state: new Uint8Array(0) };
 
 test('detects corruption of any byte of any table block during a scan', async () => {
@@ -46,7 +38,7 @@ test('detects corruption of any byte of any table block during a scan', async ()
   for (let offset = 0; offset < end; offset += 3) {
     await lab.flipBit(info!, offset);
     lab.warm = offset % 2 === 0;
-    const error = await thrownBy(() => scanner.scan({ ...FULL_SCAN, reverse: offset % 4 < 2 }));
+    const error = await thrownBy(() => scanner.scan({ ...EVERYTHING, reverse: offset % 4 < 2 }));
     assert.ok(error instanceof KvError && error.code === 'CORRUPT', `offset ${offset}`);
     assert.is(error.details['file'], tablePath(DIRECTORY, info!.fileNumber));
     const at = Number(error.details['offset']);
@@ -54,7 +46,7 @@ test('detects corruption of any byte of any table block during a scan', async ()
     await lab.flipBit(info!, offset);
     assert.is(lab.pins, 0);
   }
-  assert.equal(formatRecords((await scanner.scan(FULL_SCAN)).records), formatRecords(run));
+  assert.equal(formatRecords((await scanner.scan(EVERYTHING)).records), formatRecords(run));
 });
 
 test('reports corruption when a table file ends inside a block or its index is invalid', async () => {
@@ -78,7 +70,7 @@ test('reports corruption when a table file ends inside a block or its index is i
     const runs = [[{ info: { ...info!, fileBytes }, open: () => ({ file: table.file, index }) }]];
     const tables = { warm: true, pinRuns: () => ({ runs, release: () => undefined }) };
     const scanner = new TableScanner({ tables, ports: new SteppedPorts(), build: 'debug' });
-    const error = await thrownBy(() => scanner.scan(FULL_SCAN));
+    const error = await thrownBy(() => scanner.scan(EVERYTHING));
     assert.ok(error instanceof KvError && error.code === 'CORRUPT');
     return String(error.details['problem']);
   };
@@ -126,7 +118,7 @@ test('at worst fails the scan when a block has a valid checksum but garbage cont
         const tables = { warm: true, pinRuns: () => ({ runs, release: () => undefined }) };
         const scanner = new TableScanner({ tables, ports: new SteppedPorts(), build: 'debug' });
         const error = await thrownBy(async () => {
-          const page = await scanner.scan({ ...FULL_SCAN, reverse: at % 2 === 0 });
+          const page = await scanner.scan({ ...EVERYTHING, reverse: at % 2 === 0 });
           shown += page.records.length;
         });
         scanner.close();
@@ -245,12 +237,12 @@ test('scans a table set, reports corruption to it and closes files when the last
   assert.is(tables.stats().cacheMisses, 0, 'scans leave the cache alone');
   const victim = infos[2]![0]!;
   await lab.flipBit(victim, 10);
-  for (const read of [() => scanner.scan(FULL_SCAN), () => pins.readHead(FULL_SCAN, true)]) {
+  for (const read of [() => scanner.scan(EVERYTHING), () => pins.readHead(EVERYTHING, true)]) {
     const error = await thrownBy(read);
     assert.ok(error instanceof KvError && error.code === 'CORRUPT');
     assert.equal(damages.splice(0), [`${victim.fileNumber}: block checksum mismatch`]);
   }
-  await scanner.scan({ ...FULL_SCAN, start: Uint8Array.of(0), end: victim.smallestKey, limit: 1 });
+  await scanner.scan({ ...EVERYTHING, start: Uint8Array.of(0), end: victim.smallestKey, limit: 1 });
   scanner.close();
   await tables.close();
 });

@@ -2,6 +2,7 @@
  * Tests that a table's blocks, sections, bounds and filter read back as written, and that a disk failure
  * leaves no file behind.
  */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -19,15 +20,10 @@ import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../../src/
 import { seeded } from '../../support/seeded.ts';
 import { test } from '../../support/suite.ts';
 import { formatRecords } from '../record_model.ts';
+import { OPTIONS } from './set_lab.ts';
 import { BlockDecoder, edgeCaseRecords, readTable } from './table_kit.ts';
 
 const MIB = 1024 * 1024;
-const OPTIONS: TableOptions = {
-  blockSizeBytes: 4096,
-  bitsPerKey: 10,
-  compression: 'none',
-  tableSizeBytes: 64 * MIB,
-};
 const decoder = new BlockDecoder();
 
 function makeBuilder(blockSizeBytes: number, build: WasmBuild, outBytes?: number): BlockBuilder {

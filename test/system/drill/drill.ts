@@ -8,6 +8,7 @@ import type { Store } from '../../../src/client/types/store_types.ts';
 import type { MemberInfo, NodeStatus } from '../../../src/wire/messages/messages.ts';
 import { startSeaweed } from '../../backup/seaweed.ts';
 import { PREVIOUS_RELEASE, unpackProgram } from '../../releases/kept_program.ts';
+import { enableRootAndApp } from '../../support/accounts.ts';
 import { requireBinaries } from '../../support/binaries.ts';
 import { Command, kvorum, type ProcessResult } from '../../support/processes.ts';
 import { eventually } from '../../support/waiting.ts';
@@ -41,7 +42,7 @@ export async function drill(report: Report, { small }: DrillOptions): Promise<vo
     const { main } = unpackProgram();
     await Promise.all(IDS.map((place) => nodes.start(place, { security: 'off', main })));
     const first = await open(nodes, {});
-    await enableAuth(first);
+    await enableRootAndApp(first, PASSWORD);
     await first.close();
     store = await open(nodes, { user: 'app', password: PASSWORD });
     orders.start(store, CALLERS);
@@ -213,17 +214,6 @@ async function open(
   const { user, password } = as;
   const login = password === undefined ? {} : { user: user!, password };
   return eventually('a store', () => connect({ endpoints, timeoutMs: CALL_LIMIT_MS, ...tls, ...login }));
-}
-
-/** Enables auth with two users: root, and app with read-write access to `app/`. */
-async function enableAuth({ auth }: Store): Promise<void> {
-  await auth.addUser('root', PASSWORD);
-  await auth.grantRole('root', 'root');
-  await auth.addRole('app');
-  await auth.grant('app', 'readwrite', { prefix: 'app/' });
-  await auth.addUser('app', PASSWORD);
-  await auth.grantRole('app', 'app');
-  await auth.enable();
 }
 
 const waitForOrders = (orders: Orders, count: number): Promise<true> =>

@@ -10,13 +10,10 @@
 // needs: etcd, etcd35
 
 import * as assert from 'uvu/assert';
-import { etcdMethods } from '../../../../src/api/etcd/services/methods.ts';
-import { realPorts } from '../../../../src/foundation/real_ports.ts';
-import { parseConfig } from '../../../../src/foundation/settings/config.ts';
 import { requireBinaries } from '../../../support/binaries.ts';
 import { killAll } from '../../../support/processes.ts';
 import { test } from '../../../support/suite.ts';
-import { FakeService } from '../../fake_service.ts';
+import { ETCD_METHODS as methods } from '../../../system/bad_input/requests/etcd.ts';
 import { generateRun, type Kind, ROOT_PASSWORD } from './generate.ts';
 import { ServerPair } from './pair.ts';
 import { ETCD_RELEASES, startEtcd, startFollower, startKvorum } from './servers.ts';
@@ -40,10 +37,6 @@ const FOLLOWER_RUN_INTERVAL = 3;
 /** Calls whose responses differ between a three-node cluster and a single node. */
 const TOPOLOGY_DEPENDENT_CALLS = /^(Cluster|Maintenance)\//;
 const MAX_OPERATIONS = 40;
-const methods = etcdMethods(
-  { service: new FakeService(), limits: parseConfig({}).limits, etcdVersion: '' },
-  realPorts(),
-);
 const binaries = requireBinaries(['etcd', 'etcd35']);
 
 if (binaries !== undefined) {

@@ -2,8 +2,8 @@
  * Tests commands with broken settings and snapshot files. Each file is rejected with an error code and a line
  * number. No message reveals a secret, and no partial file is used.
  */
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { readConfigFile } from '../../../../src/cli/config/config_file.ts';
 import { effectiveSettings, environmentSettings } from '../../../../src/cli/config/effective_settings.ts';
@@ -12,6 +12,7 @@ import { realPorts } from '../../../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../../../src/foundation/settings/config.ts';
 import { restoreDirectory } from '../../../../src/node/offline/restore.ts';
 import { NodeDisk } from '../../../../src/storage/disk/node_disk.ts';
+import { temporaryDirectory } from '../../../support/processes.ts';
 import { test } from '../../../support/suite.ts';
 import { checkRows, type Row } from '../rows.ts';
 import { SECRET } from '../target.ts';
@@ -19,8 +20,7 @@ import { SECRET } from '../target.ts';
 /** The digits of the secret. Unquoted, they parse as a number. */
 const SECRET_DIGITS = SECRET.replace(/\D/g, '');
 
-const folder = mkdtempSync(join(tmpdir(), 'kvorum-hostile-'));
-test.after(() => rmSync(folder, { recursive: true, force: true }));
+const folder = temporaryDirectory();
 
 let files = 0;
 function writeTempFile(content: string | Uint8Array, ending: string): string {

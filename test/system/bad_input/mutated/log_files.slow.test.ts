@@ -3,6 +3,7 @@
  * and the file and offset. Memory use must be bounded by the file sizes. Segments with recomputed checksums
  * may yield any entries, but must still be safe to read.
  */
+
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../../src/foundation/errors.ts';
@@ -19,7 +20,16 @@ import {
   writeRecordHeader,
 } from '../../../../src/storage/log/segments/format.ts';
 import { RangeChecksums } from '../../../../src/storage/log/segments/record_reader.ts';
-import { contents, entry, LOG_PATH, openLog, VirtualPorts } from '../../../storage/log/log_fixture.ts';
+import {
+  contents,
+  diskOf,
+  entry,
+  imageOf,
+  LOG_PATH,
+  openLog,
+  type SegmentImage,
+  VirtualPorts,
+} from '../../../storage/log/log_fixture.ts';
 import { test } from '../../../support/suite.ts';
 import { edgeParameters, edgeRuns, formatHex, guardedAsync, report } from './edge_guard.ts';
 import { mutate, noise, steps } from './mutations.ts';
@@ -31,31 +41,8 @@ const OPTIONS = { segmentSizeBytes: 1024, preallocateBytes: 512 };
 /** Memory allowance for the read buffers, zero-fill buffers and caches of an open log. */
 const WINDOW_BYTES = 4 * 1024 * 1024;
 
-interface File {
-  readonly name: string;
-  readonly bytes: Uint8Array;
-}
-
-async function filesOf(disk: MemoryDisk): Promise<File[]> {
-  const names = await disk.list(LOG_PATH);
-  return Promise.all(
-    names.map(async (name) => ({ name, bytes: new Uint8Array(await disk.readFile(`${LOG_PATH}/${name}`)) })),
-  );
-}
-
-async function diskOf(files: readonly File[]): Promise<MemoryDisk> {
-  const disk = new MemoryDisk();
-  await disk.makeDirectory(LOG_PATH);
-  for (const { name, bytes } of files) {
-    const file = await disk.open(`${LOG_PATH}/${name}`, 'create');
-    file.writeSync([bytes], 0);
-    await file.close();
-  }
-  return disk;
-}
-
 /** Builds a log with entries of several terms and hard state updates, in several segments. */
-async function buildSampleLog(): Promise<File[]> {
+async function buildSampleLog(): Promise<SegmentImage[]> {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ...OPTIONS, ports });
@@ -65,7 +52,7 @@ async function buildSampleLog(): Promise<File[]> {
   }
   await ports.advance(3_000);
   await log.close();
-  return filesOf(disk);
+  return imageOf(disk);
 }
 
 const files = await buildSampleLog();
@@ -85,7 +72,7 @@ type ArbitraryValue<T> = T extends fc.Arbitrary<infer D> ? D : never;
 function mutateFiles(
   { file, other, how, again, move }: ArbitraryValue<typeof damage>,
   reseal: boolean,
-): File[] {
+): SegmentImage[] {
   const now = files.map(({ name, bytes }) => ({ name, bytes }));
   const spoil = (at: number, by: ArbitraryValue<typeof steps>) => {
     const { name, bytes } = now[at]!;
@@ -104,7 +91,7 @@ function mutateFiles(
   return now;
 }
 
-function formatFiles(now: readonly File[]): string {
+function formatFiles(now: readonly SegmentImage[]): string {
   return now
     .filter(({ name, bytes }) => {
       const before = files.find((one) => one.name === name);
@@ -116,7 +103,7 @@ function formatFiles(now: readonly File[]): string {
 
 async function openMutated(
   name: string,
-  now: readonly File[],
+  now: readonly SegmentImage[],
 ): Promise<ReturnType<typeof contents> | undefined> {
   const disk = await diskOf(now);
   const checked = disk.fork();
