@@ -51,6 +51,9 @@ export const CORE_FILES: readonly string[] = [
   'system/package/install.slow.test.js',
 ];
 
+/** The tests of the storage, Raft and the state machine guard the core, whichever run selects them. */
+const CORE_FOLDERS: readonly string[] = ['storage/', 'raft/', 'kv/'];
+
 /** Files that take long and seldom break. They run under `--full`, or when a word selects them. */
 export const LONG_FILES: readonly string[] = [
   // Installations, walk-throughs of the manual, other runtimes and other people's systems.
@@ -67,7 +70,7 @@ export const LONG_FILES: readonly string[] = [
   'system/docs/security.slow.test.js',
   'system/drill/drill.slow.test.js',
   'api/etcd/other_clients/together.slow.test.js',
-  'system/memory_limit/limits.slow.test.js',
+  'system/bad_input/loads/limits.slow.test.js',
   'system/monitoring/real_metrics.slow.test.js',
   'transfer/etcd/kubernetes.slow.test.js',
   'system/package/next.slow.test.js',
@@ -104,7 +107,7 @@ const NEW_QUICK_SECONDS = 1;
 const NEW_SLOW_SECONDS = 30;
 
 /** An alternative folder of compiled tests, which are their own sources. The runner's own test sets it. */
-export const rootOverride = process.env['KVORUM_TEST_ROOT'];
+const rootOverride = process.env['KVORUM_TEST_ROOT'];
 const builtRoot = rootOverride ?? join(projectRoot, 'build', 'test');
 const RECORD = join(rootOverride ?? join(projectRoot, 'test', 'support', 'runner'), 'seconds.json');
 
@@ -149,6 +152,10 @@ export const isInCoreRun = (file: TestFile): boolean =>
   CORE_FILES.some((entry) => file.name.startsWith(entry)) &&
   !LONG_FILES.includes(file.name) &&
   !isInDefaultRun(file);
+
+/** A file that guards the core is never retried, because a race in a store looks just like flakiness. */
+export const mayRetry = ({ name, slow }: TestFile): boolean =>
+  slow && ![...CORE_FILES, ...CORE_FOLDERS].some((entry) => name.startsWith(entry));
 
 export const needsRocksDb = ({ source }: TestFile): boolean =>
   declaredBinaries(source).includes('level-rocksdb');
