@@ -5,15 +5,20 @@
  * share a cluster with `kvorum serve`. Their `listen` and `dial` serve programs that build on them.
  */
 import { Duplex } from 'node:stream';
-import { isNatsName, natsAddress, parseAddress, splitPeerAddress } from '../src/foundation/address.ts';
 import { invalidArgument, KvError } from '../src/foundation/errors.ts';
 import { propertyOf } from '../src/foundation/is_object.ts';
 import { disconnectedMessage } from '../src/foundation/nats/bus.ts';
 import type { BusStream } from '../src/foundation/nats/bus_stream.ts';
 import { NatsBus } from '../src/foundation/nats/nats_bus.ts';
 import type { NatsOptions } from '../src/foundation/nats/nats_options.ts';
+import { within } from '../src/foundation/pacing/sleep.ts';
 import { realPorts } from '../src/foundation/real_ports.ts';
-import { within } from '../src/foundation/sleep.ts';
+import {
+  isNatsName,
+  natsAddress,
+  parseAddress,
+  splitPeerAddress,
+} from '../src/foundation/streams/address.ts';
 import { dialTcp, listenTcp } from '../src/foundation/streams/net_streams.ts';
 import { NatsConnector } from './nats.ts';
 import type { PeerTransport } from './peer_transport.ts';

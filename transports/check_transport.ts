@@ -1,7 +1,8 @@
 /** Validates what a program passes as a transport. */
-import { isCustomEndpoint, RESERVED_SCHEMES } from '../src/foundation/address.ts';
+
 import { invalidArgument } from '../src/foundation/errors.ts';
 import { propertyOf } from '../src/foundation/is_object.ts';
+import { isCustomEndpoint, RESERVED_SCHEMES } from '../src/foundation/streams/address.ts';
 import { settingsOf } from './built_in.ts';
 import type { PeerTransport } from './peer_transport.ts';
 

@@ -2,8 +2,8 @@
 import type { Duplex } from 'node:stream';
 import { asError, messageOf } from '../src/foundation/errors.ts';
 import { isBytes, propertyOf } from '../src/foundation/is_object.ts';
+import { sleep, within } from '../src/foundation/pacing/sleep.ts';
 import { realPorts } from '../src/foundation/real_ports.ts';
-import { sleep, within } from '../src/foundation/sleep.ts';
 import { checkTransport } from './check_transport.ts';
 import { MAX_RECORD_BYTES } from './checked_records.ts';
 import { isDuplex } from './duplex_socket.ts';

@@ -4,11 +4,12 @@
  * Invariant: no call to the transport is awaited without a time limit, and only a failed `listen` fails the
  * caller.
  */
-import { schemeOf } from '../src/foundation/address.ts';
+
 import { asError, listenFailed, messageOf } from '../src/foundation/errors.ts';
 import { propertyOf } from '../src/foundation/is_object.ts';
+import { within } from '../src/foundation/pacing/sleep.ts';
 import type { Ports } from '../src/foundation/ports.ts';
-import { within } from '../src/foundation/sleep.ts';
+import { schemeOf } from '../src/foundation/streams/address.ts';
 import type { ConnectorEvents, PeerConnector, PeerSocket } from './connector.ts';
 import { DuplexSocket, isDuplex } from './duplex_socket.ts';
 import type { PeerListener, PeerTransport } from './peer_transport.ts';

@@ -7,9 +7,9 @@
  * - No connection crosses a partition.
  */
 import { Duplex } from 'node:stream';
-import { isPeerAddress } from '../src/foundation/address.ts';
 import { invalidArgument, KvError } from '../src/foundation/errors.ts';
 import { realPorts } from '../src/foundation/real_ports.ts';
+import { isPeerAddress } from '../src/foundation/streams/address.ts';
 import type { PeerTransport } from './peer_transport.ts';
 
 /** Connects the nodes that take their transports from it, and no others. */

@@ -6,7 +6,6 @@
  * the subject, so the NATS server's permissions must allow only A to publish there.
  */
 
-import { isNatsName, natsAddress, natsNameOf } from '../src/foundation/address.ts';
 import { KvError } from '../src/foundation/errors.ts';
 import { type Bus, type BusSubscription, disconnectedMessage } from '../src/foundation/nats/bus.ts';
 import type { BusStream } from '../src/foundation/nats/bus_stream.ts';
@@ -14,6 +13,7 @@ import { BusStreams } from '../src/foundation/nats/bus_streams.ts';
 import { isClaimPacket } from '../src/foundation/nats/packet.ts';
 import { subjectsOf } from '../src/foundation/nats/subjects.ts';
 import type { Ports } from '../src/foundation/ports.ts';
+import { isNatsName, natsAddress, natsNameOf } from '../src/foundation/streams/address.ts';
 import type { ConnectorEvents, PeerConnector, PeerIdentity, PeerSocket } from './connector.ts';
 
 /**

@@ -13,10 +13,10 @@
  * - No attempt starts after `close`.
  */
 
-import { splitPeerAddress } from '../src/foundation/address.ts';
-import { backoffMs, withJitter } from '../src/foundation/backoff.ts';
 import { KvError } from '../src/foundation/errors.ts';
+import { backoffMs, withJitter } from '../src/foundation/pacing/backoff.ts';
 import type { TimerHandle } from '../src/foundation/ports.ts';
+import { splitPeerAddress } from '../src/foundation/streams/address.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import { type PeerIdentity, type PeerSocket, stripPlainScheme } from './connector.ts';
 import {

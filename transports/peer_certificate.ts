@@ -9,7 +9,7 @@
  */
 import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
-import { isTcpEndpoint, parseAddress } from '../src/foundation/address.ts';
+import { isTcpEndpoint, parseAddress } from '../src/foundation/streams/address.ts';
 import { type CertificateNames, namesOf } from '../src/security/certificates/names.ts';
 import { USAGE } from '../src/security/certificates/x509.ts';
 import type { PeerClaim } from './connector.ts';

@@ -10,9 +10,10 @@
  *   clients cannot lock out peers.
  * - Invalid input closes only the connection it arrived on.
  */
-import { schemeOf } from '../src/foundation/address.ts';
+
 import { type ErrorCode, KvError } from '../src/foundation/errors.ts';
 import type { Ports } from '../src/foundation/ports.ts';
+import { schemeOf } from '../src/foundation/streams/address.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import { type PeerConnector, type PeerIdentity, type PeerSocket, stripPlainScheme } from './connector.ts';
 import { OutgoingPeer, type OutgoingPeerSettings } from './outgoing_peer.ts';

@@ -1,8 +1,13 @@
 /** Connects peers over TCP. */
 
 import { createServer, connect as netConnect, type Server, type Socket } from 'node:net';
-import { formatAddress, type HostPort, isPeerAddress, parseAddress } from '../src/foundation/address.ts';
 import { KvError, listenFailed } from '../src/foundation/errors.ts';
+import {
+  formatAddress,
+  type HostPort,
+  isPeerAddress,
+  parseAddress,
+} from '../src/foundation/streams/address.ts';
 import { listenIfFree } from '../src/foundation/streams/free_port.ts';
 import {
   type ConnectorEvents,

@@ -13,8 +13,8 @@
  */
 import { createServer, isIP, type Server, type Socket } from 'node:net';
 import { connect, TLSSocket } from 'node:tls';
-import { formatAddress, type HostPort } from '../src/foundation/address.ts';
 import type { Ports } from '../src/foundation/ports.ts';
+import { formatAddress, type HostPort } from '../src/foundation/streams/address.ts';
 import { TlsAcceptor } from '../src/security/tls/tls_acceptor.ts';
 import type { TlsCredentials } from '../src/security/tls/tls_credentials.ts';
 import type { PeerIdentity, PeerSocket } from './connector.ts';

@@ -26,7 +26,7 @@ import {
   writeWindowUpdate,
 } from '../../src/api/http2/frames.ts';
 import { HeaderDecoder } from '../../src/api/http2/hpack.ts';
-import { PendingMap } from '../../src/foundation/pending_map.ts';
+import { PendingMap } from '../../src/foundation/maps/pending_map.ts';
 
 const WINDOW_BYTES = 16 * 1024 * 1024;
 const HPACK = { indexed: 0x80, addToTable: 0x40, firstDynamicIndex: 62, post: 3, http: 6 } as const;

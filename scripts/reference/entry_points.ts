@@ -72,7 +72,7 @@ export const API_PAGES: readonly ApiPage[] = [
       'data',
       'Types of reads, writes and watches',
       'These are the keys, options and results of the calls of a store.',
-      /\/client\/types\/(store|call)_types|\/foundation\/key_types/,
+      /\/client\/types\/(store|call)_types|\/foundation\/encoding\/key_types/,
     ),
     names: ['ReadLevel'],
   },

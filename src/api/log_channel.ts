@@ -4,8 +4,8 @@
  */
 import { wrapChannel } from '../client/channel_wrappers.ts';
 import type { Channel } from '../client/types/channel.ts';
+import type { TurnShare } from '../foundation/pacing/turns.ts';
 import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
-import type { TurnShare } from '../foundation/turns.ts';
 import { LOG_ENTRIES, logOf } from '../wire/log/log_keys.ts';
 
 /** @param charge Is told of each value before it is parsed. It may throw. */

@@ -1,7 +1,7 @@
 /** Converts between the name of a queue and the stored prefix of its keys. */
 import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
-import { bufferOf } from '../foundation/byte_views.ts';
-import { STRING_TAG, stringParts } from '../foundation/tuple_layout.ts';
+import { bufferOf } from '../foundation/encoding/byte_views.ts';
+import { STRING_TAG, stringParts } from '../foundation/encoding/tuple_layout.ts';
 import { storedKey, userKey } from '../kv/model/keyspace.ts';
 
 /** The characters that are shown of a payload. */

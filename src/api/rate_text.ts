@@ -1,6 +1,7 @@
 /** The rate of a queue, as a URL or a command line spells it: `10/1s`. */
-import { parseDurationMs } from '../foundation/durations.ts';
+
 import { invalidArgument } from '../foundation/errors.ts';
+import { parseDurationMs } from '../foundation/wording/durations.ts';
 import { type Rate, rateOf } from '../wire/queue/job_notes.ts';
 
 /** @throws KvError INVALID_ARGUMENT */

@@ -30,14 +30,14 @@
  *   stuck one would first have to block the budget for that long.
  */
 
-import { addressLimitKey } from '../foundation/address.ts';
-import { longestWaitMs } from '../foundation/byte_semaphore.ts';
-import { ChurnMap } from '../foundation/churn_map.ts';
 import { KvError } from '../foundation/errors.ts';
 import { lazy } from '../foundation/lazy.ts';
-import { LinkedMap } from '../foundation/linked_map.ts';
+import { ChurnMap } from '../foundation/maps/churn_map.ts';
+import { LinkedMap } from '../foundation/maps/linked_map.ts';
+import { longestWaitMs } from '../foundation/pacing/byte_semaphore.ts';
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
-import { unsentBytesByPorts } from '../foundation/process_usage.ts';
+import { unsentBytesByPorts } from '../foundation/process/process_usage.ts';
+import { addressLimitKey } from '../foundation/streams/address.ts';
 import type { ByteStream } from '../foundation/streams/byte_stream.ts';
 import { isSocket } from '../foundation/streams/net_streams.ts';
 import { clientGoneError } from '../service/client_gone.ts';

@@ -1,6 +1,7 @@
 /** Parses the limits of a log's retention, as REST and the command line take them. */
-import { parseDurationMs } from '../foundation/durations.ts';
+
 import { invalidArgument } from '../foundation/errors.ts';
+import { parseDurationMs } from '../foundation/wording/durations.ts';
 
 export const UNLIMITED = 'unlimited';
 

@@ -3,8 +3,9 @@
  * reads every snapshot part, record and log entry, and checks that adjacent segments share one history and
  * that no log is missing.
  */
-import { formatDuration } from '../foundation/durations.ts';
+
 import { KvError, messageOf } from '../foundation/errors.ts';
+import { formatDuration } from '../foundation/wording/durations.ts';
 import {
   type ArchivedSnapshot,
   type LogSegment,

@@ -10,10 +10,10 @@
 import { internalsOf } from '../client/internals.ts';
 import { keyText, storedPrefixOf } from '../client/requests/key_range.ts';
 import type { Key, Store, Value } from '../client/types/store_types.ts';
+import { tryParseJson } from '../foundation/encoding/stored_json.ts';
+import { STRING_BREAK, STRING_TAG } from '../foundation/encoding/tuple_layout.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import { fieldsOf } from '../foundation/is_object.ts';
-import { tryParseJson } from '../foundation/stored_json.ts';
-import { STRING_BREAK, STRING_TAG } from '../foundation/tuple_layout.ts';
 import { LogLevel } from '../layers/log/level.ts';
 import { alarm, LOG_ALARM } from '../wire/log/log_keys.ts';
 import { textIn } from '../wire/queue/job_keys.ts';

@@ -3,8 +3,8 @@
  * REQUIRES: the changes come in the order of their keys, in which a log's alarms are last.
  */
 import type { Store } from '../client/types/store_types.ts';
-import { tryParseJson } from '../foundation/stored_json.ts';
-import { stringParts } from '../foundation/tuple_layout.ts';
+import { tryParseJson } from '../foundation/encoding/stored_json.ts';
+import { stringParts } from '../foundation/encoding/tuple_layout.ts';
 import { headOf } from '../wire/log/log_head.ts';
 import { LOG_ALARM, LOG_ENTRIES, logOf } from '../wire/log/log_keys.ts';
 import { partsOfText } from '../wire/queue/job_keys.ts';

@@ -4,7 +4,7 @@
  */
 import { existsSync, realpathSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { shellQuote } from '../foundation/shell_quote.ts';
+import { shellQuote } from '../foundation/wording/shell_quote.ts';
 
 function commandName(): string {
   // The relative path works from both `build/src/cli/` and the bundle in `build/esm/cli/`.

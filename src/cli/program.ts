@@ -2,8 +2,8 @@
 
 import { Command, type ParseOptionsResult } from 'commander';
 import { HIDDEN, withoutCredentials } from '../foundation/settings/hidden_credentials.ts';
-import { spellAsFlags } from '../foundation/spelling.ts';
 import { VERSION } from '../foundation/version.ts';
+import { spellAsFlags } from '../foundation/wording/spelling.ts';
 import { hideSecrets } from './hidden_arguments.ts';
 import { handleRepeatedFlags } from './repeated_flags.ts';
 import { exitOnBrokenPipe, fail, note, setRunningCommand } from './terminal/output.ts';

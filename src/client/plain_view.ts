@@ -7,8 +7,8 @@
  * - An edited part keeps its type if it still fits. Otherwise it is plain JSON, and reported unless null.
  */
 
+import { parseExact, roundedFractionIn, roundedNumberError } from '../foundation/encoding/json_numbers.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
-import { parseExact, roundedFractionIn, roundedNumberError } from '../foundation/json_numbers.ts';
 import { isPlain, isWrapped, MARK, pathText, revived, richTypeOf, split, wrapped } from './stored_value.ts';
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });

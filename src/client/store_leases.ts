@@ -1,7 +1,7 @@
 /** The public lease API, shared by the embedded store and the cluster client. */
 
 import { KvError } from '../foundation/errors.ts';
-import { type Moment, momentOf } from '../foundation/moment.ts';
+import { type Moment, momentOf } from '../foundation/pacing/moment.ts';
 import { leaseText } from '../foundation/record.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import { userKey } from '../kv/model/keyspace.ts';

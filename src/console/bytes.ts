@@ -8,7 +8,7 @@
  */
 import { isTupleText, parseTuple } from '../client/requests/tuple_syntax.ts';
 import { borrowEncodedTuple, partText } from '../client/requests/tuples.ts';
-import { tupleUnlessText } from '../foundation/tuple_format.ts';
+import { tupleUnlessText } from '../foundation/encoding/tuple_format.ts';
 
 export type Key = string;
 

@@ -1,6 +1,6 @@
 /** Numbers, sizes and durations as the console shows them. */
 
-export { formatBytes } from '../foundation/format_bytes.ts';
+export { formatBytes } from '../foundation/wording/format_bytes.ts';
 
 /** `toLocaleString` would pause the page to load its locale. */
 export const formatCount = (count: number): string =>

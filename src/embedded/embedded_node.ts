@@ -9,7 +9,7 @@ import type { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import { withTimerBoundary } from '../foundation/observability/timer_boundary.ts';
 import type { Clock } from '../foundation/ports.ts';
-import { residentBytes } from '../foundation/process_usage.ts';
+import { residentBytes } from '../foundation/process/process_usage.ts';
 import { unrefPorts } from '../foundation/real_ports.ts';
 import type { Config } from '../foundation/settings/config.ts';
 import { VERSION } from '../foundation/version.ts';

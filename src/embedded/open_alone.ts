@@ -5,8 +5,8 @@
  */
 
 import { internalsOf } from '../client/internals.ts';
-import { keepProcessAlive } from '../foundation/close_on_exit.ts';
 import { KvError } from '../foundation/errors.ts';
+import { keepProcessAlive } from '../foundation/process/close_on_exit.ts';
 import { realPorts } from '../foundation/real_ports.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
 import { EmbeddedChannel } from './embedded_channel.ts';

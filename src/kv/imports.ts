@@ -9,7 +9,7 @@
  * - All checks precede the first write of a step.
  * - A step may write many revisions, and a large revision may take several steps.
  */
-import { nameOf } from '../foundation/byte_views.ts';
+import { nameOf } from '../foundation/encoding/byte_views.ts';
 import { copyWithLength, leaseText, liveRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { changesKeys } from './alarms.ts';

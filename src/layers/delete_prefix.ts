@@ -3,10 +3,10 @@
 import { internalsOf } from '../client/internals.ts';
 import { prefixRange } from '../client/requests/key_range.ts';
 import type { AnyKey, Store } from '../client/types/store_types.ts';
-import { BatchSize } from '../foundation/batch_size.ts';
-import { nameOf } from '../foundation/byte_views.ts';
+import { nameOf } from '../foundation/encoding/byte_views.ts';
+import { below } from '../foundation/encoding/tuple_layout.ts';
 import { hasCode } from '../foundation/errors.ts';
-import { below } from '../foundation/tuple_layout.ts';
+import { BatchSize } from '../foundation/pacing/batch_size.ts';
 import { collectionsAround } from './collections/keys.ts';
 
 const INITIAL_BATCH_KEYS = 10_000;

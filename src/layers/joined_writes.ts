@@ -12,10 +12,10 @@
 import { AsyncResource } from 'node:async_hooks';
 import { NO_OPTIONS, type Outlet, type StoreCore } from '../client/store_core.ts';
 import type { CallOptions } from '../client/types/store_types.ts';
-import { nameOf } from '../foundation/byte_views.ts';
-import { failureForCaller } from '../foundation/caller_stack.ts';
+import { nameOf } from '../foundation/encoding/byte_views.ts';
 import { hasCode, isRefusal } from '../foundation/errors.ts';
 import type { TimerHandle } from '../foundation/ports.ts';
+import { failureForCaller } from '../foundation/process/caller_stack.ts';
 import type { MaybePromise } from '../foundation/record.ts';
 import type {
   Command,

@@ -1,8 +1,8 @@
 /** Finds the names of the queues or logs of a store. Neither is registered: each exists through its keys. */
 import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
 import type { Store } from '../client/types/store_types.ts';
+import { bytesBelow } from '../foundation/encoding/tuple_layout.ts';
 import { earlierKey, keyAfter, laterKey } from '../foundation/record.ts';
-import { bytesBelow } from '../foundation/tuple_layout.ts';
 import type { Range } from '../wire/queue/job_keys.ts';
 
 const afterAll = (...parts: string[]): Uint8Array => bytesBelow(encodeTuple(parts)).end;

@@ -23,7 +23,7 @@ import { readOptionsOf } from '../client/requests/ranges.ts';
 import { isTuple } from '../client/requests/tuples.ts';
 import { StoreTime } from '../client/store_time.ts';
 import type { AnyKey, CallOptions, Store } from '../client/types/store_types.ts';
-import { nameOf } from '../foundation/byte_views.ts';
+import { nameOf } from '../foundation/encoding/byte_views.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import type { StoredRecord } from '../foundation/record.ts';
 import type { Compare, IncrementOp, Operation, TxnCommand } from '../kv/model/command.ts';

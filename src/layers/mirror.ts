@@ -16,15 +16,15 @@ import { callOptions, wholeFrom } from '../client/requests/option_names.ts';
 import { decodeTuple, encodeTuple, isTuple, tupleText } from '../client/requests/tuples.ts';
 import { streamSignal } from '../client/store_streams.ts';
 import type { CallOptions, Codec, Store, Tuple } from '../client/types/store_types.ts';
-import { backoffMs, withJitter } from '../foundation/backoff.ts';
-import { withCallerStack } from '../foundation/caller_stack.ts';
+import { AFTER_PARTS } from '../foundation/encoding/tuple_layout.ts';
 import { asError, invalidArgument, KvError, messageOf } from '../foundation/errors.ts';
-import { elapsedMs, type Moment, momentOf } from '../foundation/moment.ts';
+import { backoffMs, withJitter } from '../foundation/pacing/backoff.ts';
+import { elapsedMs, type Moment, momentOf } from '../foundation/pacing/moment.ts';
+import { sleep } from '../foundation/pacing/sleep.ts';
 import type { Ports } from '../foundation/ports.ts';
 import { MAX_TIMER_MS } from '../foundation/ports.ts';
-import { sleep } from '../foundation/sleep.ts';
-import { AFTER_PARTS } from '../foundation/tuple_layout.ts';
-import { emitWarning } from '../foundation/warnings.ts';
+import { withCallerStack } from '../foundation/process/caller_stack.ts';
+import { emitWarning } from '../foundation/process/warnings.ts';
 import { type CopyWrite, MirrorCopy } from './mirror_copy.ts';
 
 /** The options of `mirror`. */

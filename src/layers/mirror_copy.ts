@@ -6,9 +6,9 @@
  * - A key is either in `values` or, if its value cannot be decoded, in `errors`.
  */
 
-import { ChurnMap } from '../foundation/churn_map.ts';
 import { KvError } from '../foundation/errors.ts';
-import { LinkedMap } from '../foundation/linked_map.ts';
+import { ChurnMap } from '../foundation/maps/churn_map.ts';
+import { LinkedMap } from '../foundation/maps/linked_map.ts';
 
 /** Roughly what the maps need for a key, so that many tiny entries are bounded too. */
 const ENTRY_OVERHEAD_BYTES = 128;

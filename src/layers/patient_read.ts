@@ -1,7 +1,7 @@
 /** Lets a call without a time limit of its own outlast an outage, as a watch does. */
 import type { StoreCore } from '../client/store_core.ts';
 import { hasCode } from '../foundation/errors.ts';
-import { sleep } from '../foundation/sleep.ts';
+import { sleep } from '../foundation/pacing/sleep.ts';
 
 const RETRY_MS = 100;
 

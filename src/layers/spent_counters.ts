@@ -6,8 +6,8 @@
  */
 
 import type { StoreCore } from '../client/store_core.ts';
-import { nameOf } from '../foundation/byte_views.ts';
-import { ChurnMap } from '../foundation/churn_map.ts';
+import { nameOf } from '../foundation/encoding/byte_views.ts';
+import { ChurnMap } from '../foundation/maps/churn_map.ts';
 import type { Clock } from '../foundation/ports.ts';
 import type { Command, Operation } from '../kv/model/command.ts';
 

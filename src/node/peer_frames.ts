@@ -7,9 +7,9 @@
  */
 
 import type { Transport } from '../../transports/transport.ts';
-import { isPeerAddress } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
 import { BoundedWarnings } from '../foundation/observability/logger.ts';
+import { isPeerAddress } from '../foundation/streams/address.ts';
 import { wasRemoved } from '../raft/configuration.ts';
 import type { NodeId, RaftCore } from '../raft/types.ts';
 import {

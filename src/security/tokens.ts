@@ -17,7 +17,7 @@
  */
 
 import { createHmac, timingSafeEqual } from 'node:crypto';
-import { LinkedMap } from '../foundation/linked_map.ts';
+import { LinkedMap } from '../foundation/maps/linked_map.ts';
 import type { Identity } from '../service/identity.ts';
 
 const VERSION = 1;

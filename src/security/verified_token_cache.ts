@@ -9,7 +9,7 @@
  */
 
 import { KvError } from '../foundation/errors.ts';
-import { LinkedMap } from '../foundation/linked_map.ts';
+import { LinkedMap } from '../foundation/maps/linked_map.ts';
 import type { MaybePromise } from '../foundation/record.ts';
 
 const MAX_TOKENS = 10_000;

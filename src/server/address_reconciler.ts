@@ -6,6 +6,9 @@
  * warning with both addresses and the command to update them.
  */
 
+import { KvError } from '../foundation/errors.ts';
+import { type Logger, weighty } from '../foundation/observability/logger.ts';
+import type { Ports } from '../foundation/ports.ts';
 import {
   formatAddress,
   isSameAddress,
@@ -13,10 +16,7 @@ import {
   isWildcard,
   parseAddress,
   splitPeerAddress,
-} from '../foundation/address.ts';
-import { KvError } from '../foundation/errors.ts';
-import { type Logger, weighty } from '../foundation/observability/logger.ts';
-import type { Ports } from '../foundation/ports.ts';
+} from '../foundation/streams/address.ts';
 import type { KvorumNode } from '../node/node.ts';
 import type { Member } from '../raft/types.ts';
 import { INTERNAL_IDENTITY } from '../service/identity.ts';

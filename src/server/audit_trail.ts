@@ -8,7 +8,7 @@ import type { Bus } from '../foundation/nats/bus.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import type { Metrics } from '../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../foundation/ports.ts';
-import { checkPrivateFile, readSecretFile } from '../foundation/private_file.ts';
+import { checkPrivateFile, readSecretFile } from '../foundation/process/private_file.ts';
 import type { AuditSettings } from '../foundation/settings/config_schema.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { MemberReplaced } from '../node/node_options.ts';

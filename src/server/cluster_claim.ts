@@ -16,13 +16,13 @@
 import { localHosts, resolveHost } from '../../transports/server_addresses.ts';
 import { ClusterClient } from '../client/cluster/cluster_client.ts';
 import { resolveTransport } from '../client/connect.ts';
-import { isSameAddress, isWildcard, parseAddress } from '../foundation/address.ts';
-import { backoffMs } from '../foundation/backoff.ts';
 import { KvError } from '../foundation/errors.ts';
 import { type Logger, weighty } from '../foundation/observability/logger.ts';
+import { backoffMs } from '../foundation/pacing/backoff.ts';
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
 import { isAddress } from '../foundation/settings/config.ts';
-import { spelled } from '../foundation/spelling.ts';
+import { isSameAddress, isWildcard, parseAddress } from '../foundation/streams/address.ts';
+import { spelled } from '../foundation/wording/spelling.ts';
 import type { KvorumNode } from '../node/node.ts';
 import { hasNoPeers } from '../raft/configuration.ts';
 import type { Configuration } from '../raft/types.ts';

@@ -1,16 +1,16 @@
 /** Validates the list of initial members and finds this node in it. */
 
+import { KvError } from '../foundation/errors.ts';
+import { isAddress } from '../foundation/settings/config.ts';
 import {
   isPeerAddress,
   isSameAddress,
   isWildcard,
   parseAddress,
   splitPeerAddress,
-} from '../foundation/address.ts';
-import { KvError } from '../foundation/errors.ts';
-import { showValue } from '../foundation/schema_issues.ts';
-import { isAddress } from '../foundation/settings/config.ts';
-import { spelled } from '../foundation/spelling.ts';
+} from '../foundation/streams/address.ts';
+import { showValue } from '../foundation/wording/schema_issues.ts';
+import { spelled } from '../foundation/wording/spelling.ts';
 import type { Member } from '../raft/types.ts';
 
 const ADDRESS_FORMAT = 'HOST:PORT, an IPv6 host in brackets';

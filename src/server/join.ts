@@ -11,12 +11,12 @@ import { type ProbedRoute, probePeer } from '../../transports/probe.ts';
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import { resolveTransport } from '../client/connect.ts';
 import type { ConnectOptions } from '../client/connect_with.ts';
-import { formatAddress, isLoopback, resolveWildcard } from '../foundation/address.ts';
 import { KvError, messageOf } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
+import { sleep } from '../foundation/pacing/sleep.ts';
 import type { Ports } from '../foundation/ports.ts';
-import { sleep } from '../foundation/sleep.ts';
-import { spelled } from '../foundation/spelling.ts';
+import { formatAddress, isLoopback, resolveWildcard } from '../foundation/streams/address.ts';
+import { spelled } from '../foundation/wording/spelling.ts';
 import type {
   MemberAddRequest,
   MemberAddResponse,

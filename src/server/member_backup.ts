@@ -26,11 +26,11 @@ import {
   type Sharing,
 } from '../embedded/embedded_backup.ts';
 import type { BackupOptions } from '../embedded/open_options.ts';
-import { keepProcessAlive } from '../foundation/close_on_exit.ts';
 import { KvError, messageOf } from '../foundation/errors.ts';
 import { type Logger, processWarnings } from '../foundation/observability/logger.ts';
 import type { Metrics } from '../foundation/observability/metrics/registry.ts';
-import { sleep } from '../foundation/sleep.ts';
+import { sleep } from '../foundation/pacing/sleep.ts';
+import { keepProcessAlive } from '../foundation/process/close_on_exit.ts';
 import type { KvorumNode } from '../node/node.ts';
 import { MemberStore, type MemberStoreOptions } from './member_store.ts';
 import { canServeReads } from './probes.ts';

@@ -6,6 +6,14 @@ import { NatsConnector } from '../../transports/nats.ts';
 import type { PeerTransport } from '../../transports/peer_transport.ts';
 import type { ServerAddresses } from '../../transports/server_addresses.ts';
 import { TcpConnector } from '../../transports/tcp.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Bus } from '../foundation/nats/bus.ts';
+import { NatsBus } from '../foundation/nats/nats_bus.ts';
+import { BoundedWarnings, type Logger } from '../foundation/observability/logger.ts';
+import { sleep } from '../foundation/pacing/sleep.ts';
+import type { Ports } from '../foundation/ports.ts';
+import { checkPrivateFile } from '../foundation/process/private_file.ts';
+import type { Config } from '../foundation/settings/config.ts';
 import {
   foreignEndpointIn,
   isLoopback,
@@ -13,15 +21,7 @@ import {
   natsNameOf,
   schemeOf,
   splitPeerAddress,
-} from '../foundation/address.ts';
-import { KvError } from '../foundation/errors.ts';
-import type { Bus } from '../foundation/nats/bus.ts';
-import { NatsBus } from '../foundation/nats/nats_bus.ts';
-import { BoundedWarnings, type Logger } from '../foundation/observability/logger.ts';
-import type { Ports } from '../foundation/ports.ts';
-import { checkPrivateFile } from '../foundation/private_file.ts';
-import type { Config } from '../foundation/settings/config.ts';
-import { sleep } from '../foundation/sleep.ts';
+} from '../foundation/streams/address.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { Identity } from '../node/directory/identity.ts';
 import type { Machine } from './machine.ts';

@@ -1,5 +1,5 @@
 /** Formats the leader's view of unresponsive and spare members, and alarms. */
-import { formatDuration } from '../foundation/durations.ts';
+import { formatDuration } from '../foundation/wording/durations.ts';
 import type { Alarm } from '../kv/model/command.ts';
 import type { MemberInfo, NodeStatus } from '../wire/messages/messages.ts';
 import { type MemberHealth, memberHealthOf } from './member_metrics.ts';

@@ -9,7 +9,7 @@
  * A status needs no login, so only the node's log names its data directory.
  */
 import { oneLine } from '../foundation/observability/text_lines.ts';
-import { shellQuote } from '../foundation/shell_quote.ts';
+import { shellQuote } from '../foundation/wording/shell_quote.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
 
 export interface SnapshotShortage {

@@ -15,7 +15,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
-import { unlessFailed } from '../foundation/process_usage.ts';
+import { unlessFailed } from '../foundation/process/process_usage.ts';
 
 const MIB = 1024 * 1024;
 const MOUNT = '/sys/fs/cgroup';

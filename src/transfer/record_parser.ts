@@ -1,8 +1,8 @@
 /** What the parsers of the file formats share: their interface, the choice of columns, and their errors. */
 
 import { encodeTuple } from '../client/requests/tuples.ts';
+import { roundedNumberError, roundedNumberIn } from '../foundation/encoding/json_numbers.ts';
 import { invalidArgument, type KvError, shortened } from '../foundation/errors.ts';
-import { roundedNumberError, roundedNumberIn } from '../foundation/json_numbers.ts';
 import { MAX_VALUE_BYTES } from '../kv/model/limits.ts';
 import type { ImportFormat } from './formats.ts';
 import type { TransferRecord } from './records.ts';

@@ -2,8 +2,9 @@
  * The keys of a cache, below `['cache', name]`, and its bound (docs/internals/formats/cache.md).
  * A key is a string here, with one character for each byte. The web console uses this file too.
  */
+
+import { STRING_BREAK, STRING_TAG, stringParts } from '../foundation/encoding/tuple_layout.ts';
 import { fieldsOf } from '../foundation/is_object.ts';
-import { STRING_BREAK, STRING_TAG, stringParts } from '../foundation/tuple_layout.ts';
 
 export const BOUND: string = stringParts(['bound']);
 /** At this alarm (log/log_keys.ts), the leader sets the quota that counts the cache. */

@@ -1,7 +1,7 @@
 /** Makes a schedule overdue without a wait. */
 
 import type { Store } from '../../src/client/types/store_types.ts';
-import { tryParseJson } from '../../src/foundation/stored_json.ts';
+import { tryParseJson } from '../../src/foundation/encoding/stored_json.ts';
 import { QueueContext } from '../../src/layers/queue/context.ts';
 import { DEFAULT_RULES } from '../../src/wire/queue/job_notes.ts';
 import { scheduleOf } from '../../src/wire/queue/schedule_rule.ts';

@@ -1,7 +1,7 @@
 /** Tests how many requests a connection may start in a turn of the event loop. */
 import * as assert from 'uvu/assert';
 import { RequestPace } from '../../src/api/admission/request_pace.ts';
-import { nextTurn } from '../../src/foundation/turns.ts';
+import { nextTurn } from '../../src/foundation/pacing/turns.ts';
 import { test } from '../support/suite.ts';
 import { TestTime } from '../support/test_time.ts';
 

@@ -7,7 +7,7 @@ import {
 } from '../../src/backup/restore_prefix.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { sleep } from '../../src/foundation/sleep.ts';
+import { sleep } from '../../src/foundation/pacing/sleep.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { text } from '../support/bytes.ts';
 import { codeOf } from '../support/outcomes.ts';

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { connect as connectTls } from 'node:tls';
 import * as assert from 'uvu/assert';
 import { initFolder, issueForClient, revoke } from '../../src/cli/certificates/certificate_folder.ts';
-import { parseAddress } from '../../src/foundation/address.ts';
+import { parseAddress } from '../../src/foundation/streams/address.ts';
 import {
   Command,
   killAll,

@@ -1,6 +1,6 @@
 /** Tests that a store reuses the memory of its puts, and never that of one which may still be read. */
 import * as assert from 'uvu/assert';
-import { PutMemory } from '../../src/foundation/slab.ts';
+import { PutMemory } from '../../src/foundation/encoding/slab.ts';
 import { open } from '../../src/index.ts';
 import { test } from '../support/suite.ts';
 

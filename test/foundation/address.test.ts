@@ -9,7 +9,7 @@ import {
   parseAddress,
   parseEndpoints,
   resolveWildcard,
-} from '../../src/foundation/address.ts';
+} from '../../src/foundation/streams/address.ts';
 import { connect } from '../../src/index.ts';
 import { codeOf, failureOf } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';

@@ -1,7 +1,7 @@
 /** Tests the delays between attempts, and the two ways to wait for them. */
 import * as assert from 'uvu/assert';
-import { backoffMs, withJitter } from '../../src/foundation/backoff.ts';
-import { InterruptibleSleep, sleep } from '../../src/foundation/sleep.ts';
+import { backoffMs, withJitter } from '../../src/foundation/pacing/backoff.ts';
+import { InterruptibleSleep, sleep } from '../../src/foundation/pacing/sleep.ts';
 import { test } from '../support/suite.ts';
 
 /** Timers that fire only when the test says so. */

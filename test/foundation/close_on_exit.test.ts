@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
 import { test } from '../support/suite.ts';
 
-const MODULE = new URL('../../src/foundation/close_on_exit.js', import.meta.url).href;
+const MODULE = new URL('../../src/foundation/process/close_on_exit.js', import.meta.url).href;
 const PROGRAM = `
 const [first, second] = [await import('${MODULE}?first'), await import('${MODULE}?second')];
 let busy = true;

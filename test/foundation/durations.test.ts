@@ -1,7 +1,7 @@
 /** Tests the parsing of human-readable durations. */
 import * as assert from 'uvu/assert';
-import { formatDuration, parseDurationMs } from '../../src/foundation/durations.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { formatDuration, parseDurationMs } from '../../src/foundation/wording/durations.ts';
 import { test } from '../support/suite.ts';
 
 test('parses durations with a unit in any case', () => {

@@ -4,8 +4,8 @@
  */
 import * as assert from 'uvu/assert';
 import { LocalWaiters } from '../../src/client/locks/local_waiters.ts';
-import { ChurnMap } from '../../src/foundation/churn_map.ts';
-import { LinkedMap } from '../../src/foundation/linked_map.ts';
+import { ChurnMap } from '../../src/foundation/maps/churn_map.ts';
+import { LinkedMap } from '../../src/foundation/maps/linked_map.ts';
 import { MirrorCopy } from '../../src/layers/mirror_copy.ts';
 import { VerifiedTokenCache } from '../../src/security/verified_token_cache.ts';
 import { TokenBuckets } from '../../src/service/limits/token_buckets.ts';

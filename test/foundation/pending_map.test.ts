@@ -3,7 +3,7 @@ import { setImmediate } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
-import { PendingMap } from '../../src/foundation/pending_map.ts';
+import { PendingMap } from '../../src/foundation/maps/pending_map.ts';
 import { seeded } from '../support/seeded.ts';
 import { test } from '../support/suite.ts';
 

@@ -7,7 +7,7 @@ import { chmodSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
-import { checkPrivateFile, privateFileProblem } from '../../src/foundation/private_file.ts';
+import { checkPrivateFile, privateFileProblem } from '../../src/foundation/process/private_file.ts';
 import { failureOf } from '../support/outcomes.ts';
 import { temporaryDirectory } from '../support/processes.ts';
 import { skipOnWindows } from '../support/skip.ts';

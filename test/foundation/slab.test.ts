@@ -1,6 +1,6 @@
 /** Copies from shared memory into slabs. */
 import * as assert from 'uvu/assert';
-import { Slab } from '../../src/foundation/slab.ts';
+import { Slab } from '../../src/foundation/encoding/slab.ts';
 import { test } from '../support/suite.ts';
 
 test('copies bytes into aligned, independent buffers from any source offset', () => {

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { internalsOf } from '../../src/client/internals.ts';
 import { storedKeyOf } from '../../src/client/requests/key_range.ts';
-import { nameOf } from '../../src/foundation/byte_views.ts';
+import { nameOf } from '../../src/foundation/encoding/byte_views.ts';
 import { open, richCodec, startTestCluster } from '../../src/index.ts';
 import { kvorumDriver } from '../../src/layers/adapters/unstorage.ts';
 import { collectionKeyOf } from '../../src/layers/collections/keys.ts';

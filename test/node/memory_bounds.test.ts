@@ -1,7 +1,7 @@
 /** Tests the bounds on concurrent reads and on the garbage of buffers. */
 import * as assert from 'uvu/assert';
 import { collectBuffers, collectObjects, collectYoungBuffers } from '../../src/cli/buffer_collector.ts';
-import { ByteSemaphore } from '../../src/foundation/byte_semaphore.ts';
+import { ByteSemaphore } from '../../src/foundation/pacing/byte_semaphore.ts';
 import { test } from '../support/suite.ts';
 import { turns } from '../support/waiting.ts';
 

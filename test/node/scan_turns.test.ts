@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import { ResponseBudget } from '../../src/api/response_budget.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { TurnShare } from '../../src/foundation/pacing/turns.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
-import { TurnShare } from '../../src/foundation/turns.ts';
 import type { CallOptions } from '../../src/service/service.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../support/outcomes.ts';

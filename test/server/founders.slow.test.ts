@@ -2,7 +2,7 @@
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { parseAddress } from '../../src/foundation/address.ts';
+import { parseAddress } from '../../src/foundation/streams/address.ts';
 import { type Server, type ServerOptions, startServer } from '../../src/server/start_server.ts';
 import { freePorts } from '../support/free_ports.ts';
 import { rejects } from '../support/outcomes.ts';

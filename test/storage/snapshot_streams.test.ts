@@ -2,8 +2,8 @@
 
 import { buffer } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
-import { ByteSemaphore } from '../../src/foundation/byte_semaphore.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { ByteSemaphore } from '../../src/foundation/pacing/byte_semaphore.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { IncomingSnapshot } from '../../src/storage/snapshot/incoming_snapshot.ts';
 import { OutgoingSnapshot } from '../../src/storage/snapshot/outgoing_snapshot.ts';

@@ -1,7 +1,7 @@
 /** A TCP proxy with which tests count, filter, stall and cut traffic. No connection outlives `close`. */
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
-import { parseAddress } from '../../src/foundation/address.ts';
+import { parseAddress } from '../../src/foundation/streams/address.ts';
 
 /** Returns whether to forward a chunk. A filter that delays or changes chunks writes them to `to` itself. */
 type Filter = (chunk: Uint8Array, to: Socket) => boolean;

@@ -1,7 +1,7 @@
 /** Tests the export's JSON strings against `JSON.stringify`. */
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { tryDecodeUtf8 } from '../../src/foundation/byte_views.ts';
+import { tryDecodeUtf8 } from '../../src/foundation/encoding/byte_views.ts';
 import { ExportBuffer } from '../../src/transfer/files/export_buffer.ts';
 import { test } from '../support/suite.ts';
 

@@ -1,6 +1,6 @@
 /** Fixtures for the TCP transport tests: nodes, proxies and misbehaving raw clients. */
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { parseAddress } from '../../src/foundation/address.ts';
+import { parseAddress } from '../../src/foundation/streams/address.ts';
 import { FrameDecoder } from '../../src/wire/bytes/frame.ts';
 import type { PeerEvent, StreamTransportOptions } from '../../transports/stream_transport.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';

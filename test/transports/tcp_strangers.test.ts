@@ -4,8 +4,8 @@
  */
 import { connect } from 'node:net';
 import * as assert from 'uvu/assert';
-import { parseAddress } from '../../src/foundation/address.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { parseAddress } from '../../src/foundation/streams/address.ts';
 import { encodeHello, encodeRefusal, encodeWelcome } from '../../transports/peer_handshake.ts';
 import { test } from '../support/suite.ts';
 import { testPorts, useVirtualTime } from '../support/virtual_time.ts';

@@ -3,7 +3,7 @@
  * but it could not serve scans between writes. Both sides copy a value of 100 bytes in and out, the latter
  * with the same allocator.
  */
-import { Slab, VALUE_SLAB_BYTES } from '../../../src/foundation/slab.ts';
+import { Slab, VALUE_SLAB_BYTES } from '../../../src/foundation/encoding/slab.ts';
 import { Keys, textOf } from './keys.ts';
 import { emptyMemtable } from './skiplist.ts';
 import { expect, type Side, type Subject } from './subject.ts';

@@ -2,7 +2,7 @@
  * The minimum-cost baseline for a get: all values are in shared memory in key order, and a get copies one
  * without searching.
  */
-import { Slab, VALUE_SLAB_BYTES } from '../../../src/foundation/slab.ts';
+import { Slab, VALUE_SLAB_BYTES } from '../../../src/foundation/encoding/slab.ts';
 import type { Dataset } from '../../cases/engine/data.ts';
 import { VALUE_BYTES } from '../../harness/load.ts';
 

@@ -13,11 +13,11 @@
  * - Closing a connection releases everything that was counted for it.
  */
 
-import { addressLimitKey } from '../../foundation/address.ts';
-import { ChurnMap } from '../../foundation/churn_map.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { ChurnMap } from '../../foundation/maps/churn_map.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { ListenerConfig } from '../../foundation/settings/config.ts';
+import { addressLimitKey } from '../../foundation/streams/address.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { isSocket } from '../../foundation/streams/net_streams.ts';
 import { clientHeap } from '../../storage/heap_account.ts';

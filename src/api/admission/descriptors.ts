@@ -7,7 +7,7 @@
  * The limit can be read only on Linux. Windows has none, and on other systems nothing is reserved.
  */
 
-import { countOpenFiles, openFileLimit } from '../../foundation/process_usage.ts';
+import { countOpenFiles, openFileLimit } from '../../foundation/process/process_usage.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { isSocket } from '../../foundation/streams/net_streams.ts';
 

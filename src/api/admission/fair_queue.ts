@@ -16,8 +16,9 @@
  * - A resumed connection may start at least one request.
  * - While nothing is queued, the clock is read only once for `REQUESTS_PER_READING` requests.
  */
+
+import { nextTurn } from '../../foundation/pacing/turns.ts';
 import type { Ports, Timers } from '../../foundation/ports.ts';
-import { nextTurn } from '../../foundation/turns.ts';
 
 const SHARE_MS = 50;
 /**

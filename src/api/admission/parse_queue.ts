@@ -9,8 +9,8 @@
  * - A request whose client has gone leaves the queue at once, because no budget counts its body any more.
  */
 
+import { nextTurn, pauseIfLong } from '../../foundation/pacing/turns.ts';
 import type { Ports, Timers } from '../../foundation/ports.ts';
-import { nextTurn, pauseIfLong } from '../../foundation/turns.ts';
 import { clientGoneError } from '../../service/client_gone.ts';
 
 interface Steps<Decoded, Result> {

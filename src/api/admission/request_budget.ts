@@ -18,8 +18,8 @@
  * - While a request arrives slowly, much smaller ones may overtake the queue.
  */
 
-import { ByteSemaphore, type Claim } from '../../foundation/byte_semaphore.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { ByteSemaphore, type Claim } from '../../foundation/pacing/byte_semaphore.ts';
 import type { TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { CallOptions, Service } from '../../service/service.ts';
 import { SMALL_REQUEST_BYTES } from '../../wire/client/client_frames.ts';

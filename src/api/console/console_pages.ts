@@ -6,9 +6,9 @@
  * - The page can load from and connect to its own origin only, and cannot turn text into markup.
  */
 import { gunzipSync } from 'node:zlib';
-import { isLoopback } from '../../foundation/address.ts';
 import { messageOf } from '../../foundation/errors.ts';
 import type { Config } from '../../foundation/settings/config.ts';
+import { isLoopback } from '../../foundation/streams/address.ts';
 import type { HttpHandler, HttpHead, HttpResponse } from '../http/exchange.ts';
 
 interface ConsoleOptions {

@@ -8,7 +8,7 @@
  * - The pieces add up to exactly the text of `JSON.stringify`.
  */
 
-import { viewOf } from '../../foundation/byte_views.ts';
+import { viewOf } from '../../foundation/encoding/byte_views.ts';
 import { isBytes } from '../../foundation/is_object.ts';
 import { ByteOutput } from '../http2/byte_output.ts';
 

@@ -21,10 +21,10 @@
  *   yet.
  */
 
-import { PendingMap } from '../../foundation/pending_map.ts';
+import { PendingMap } from '../../foundation/maps/pending_map.ts';
+import { TokenBucket } from '../../foundation/pacing/token_bucket.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
-import { TokenBucket } from '../../foundation/token_bucket.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import type { ClientHeap } from '../admission/connection_gate.ts';
 import { earnedMs } from '../admission/request_budget.ts';

@@ -3,7 +3,7 @@
  * whereas parsing would make two strings of its size, which only a full collection frees.
  */
 import { isUtf8 } from 'node:buffer';
-import { bufferOf } from '../../foundation/byte_views.ts';
+import { bufferOf } from '../../foundation/encoding/byte_views.ts';
 import { BACKSLASH, OPENING, QUOTE } from '../../wire/bytes/json_outline.ts';
 
 const MIN_BYTES = 16 * 1024;

@@ -19,11 +19,11 @@ import { createCipheriv, createDecipheriv, createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { gunzip, gzip } from 'node:zlib';
+import { decodeTextFile } from '../../foundation/encoding/text_file.ts';
 import { KvError, messageOf, unreadableFile } from '../../foundation/errors.ts';
 import type { Random } from '../../foundation/ports.ts';
-import { checkPrivateFile } from '../../foundation/private_file.ts';
-import { spelled } from '../../foundation/spelling.ts';
-import { decodeTextFile } from '../../foundation/text_file.ts';
+import { checkPrivateFile } from '../../foundation/process/private_file.ts';
+import { spelled } from '../../foundation/wording/spelling.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { damagedObject } from './archive_format.ts';
 

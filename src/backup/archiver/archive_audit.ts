@@ -8,8 +8,9 @@
  * - On average a round reads at most its share of `rereadBytesPerDay`, in at most `ROUND_OBJECTS` objects.
  * - A damaged object gets a marker and is never deleted before its time.
  */
-import { DAY_MS } from '../../foundation/durations.ts';
+
 import type { Clock } from '../../foundation/ports.ts';
+import { DAY_MS } from '../../foundation/wording/durations.ts';
 import {
   type ArchivedSnapshot,
   damageMarkerName,

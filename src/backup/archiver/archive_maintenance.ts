@@ -7,12 +7,13 @@
  * - A snapshot counts only if it belongs to the history of its generation.
  * - A job that fails does not keep the others from running.
  */
-import { backoffMs } from '../../foundation/backoff.ts';
+
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
+import { backoffMs } from '../../foundation/pacing/backoff.ts';
+import { InterruptibleSleep } from '../../foundation/pacing/sleep.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import { withoutKeyNames } from '../../foundation/salvage_advice.ts';
-import { InterruptibleSleep } from '../../foundation/sleep.ts';
+import { withoutKeyNames } from '../../foundation/wording/salvage_advice.ts';
 import { EMPTY_LINEAGE } from '../../wire/messages/lineage.ts';
 import {
   type ArchivedSnapshot,

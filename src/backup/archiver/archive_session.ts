@@ -12,7 +12,7 @@
  */
 
 import { KvError } from '../../foundation/errors.ts';
-import { InterruptibleSleep, sleep } from '../../foundation/sleep.ts';
+import { InterruptibleSleep, sleep } from '../../foundation/pacing/sleep.ts';
 import type { LogPage } from '../../wire/client/log_page_codec.ts';
 import type { ArchiveProgress } from '../archive/archive_lease.ts';
 import { isOfTarget } from '../archive/archive_target.ts';

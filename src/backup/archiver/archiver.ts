@@ -13,8 +13,8 @@
 
 import { createHash } from 'node:crypto';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { sleep } from '../../foundation/pacing/sleep.ts';
 import type { Random, TimerHandle } from '../../foundation/ports.ts';
-import { sleep } from '../../foundation/sleep.ts';
 import { EMPTY_LINEAGE, findFork } from '../../wire/messages/lineage.ts';
 import { parseGeneration } from '../archive/archive_format.ts';
 import { ArchiveLease, type ArchiveProgress, type ArchiveStatus } from '../archive/archive_lease.ts';

@@ -15,9 +15,9 @@
 import { exec } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import * as z from 'zod';
+import { decodeTextFile } from '../../foundation/encoding/text_file.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
-import { decodeTextFile } from '../../foundation/text_file.ts';
 import { OF_TARGET } from '../archive/archive_target.ts';
 import { stsUrl } from './aws_endpoints.ts';
 import {

@@ -8,11 +8,11 @@
 
 import { existsSync, readFileSync } from 'node:fs';
 import type { Command } from 'commander';
-import { counted } from '../../foundation/counted.ts';
+import { decodeTextFile } from '../../foundation/encoding/text_file.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import { fieldsOf, isObject } from '../../foundation/is_object.ts';
 import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
-import { decodeTextFile } from '../../foundation/text_file.ts';
+import { counted } from '../../foundation/wording/counted.ts';
 import type { ChainedRecord } from '../../security/audit/chain.ts';
 import { HeadVerifier, headText } from '../../security/audit/chain.ts';
 import { isDenial } from '../../security/audit/denials.ts';

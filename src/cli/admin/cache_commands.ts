@@ -1,8 +1,8 @@
 /** `kvorum cache`: shows the caches, which it finds by the quotas that count their entries. */
 import type { Command } from 'commander';
 import type { Store } from '../../client/types/store_types.ts';
-import { nameOf } from '../../foundation/byte_views.ts';
-import { tryParseJson } from '../../foundation/stored_json.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
+import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
 import { BOUND, boundOf, CACHE_NAME, cacheBefore, ENTRIES } from '../../wire/cache_keys.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { readableKey } from '../keys/key_syntax.ts';

@@ -7,10 +7,10 @@
 
 import { createReadStream, statSync, writeFileSync } from 'node:fs';
 import type { Command } from 'commander';
-import { parseDurationMs } from '../../foundation/durations.ts';
+import { decodeTextFile } from '../../foundation/encoding/text_file.ts';
 import { isError, KvError, messageOf } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
-import { decodeTextFile } from '../../foundation/text_file.ts';
+import { parseDurationMs } from '../../foundation/wording/durations.ts';
 import type { CheckResult } from '../../sim/history/check_result.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { inputStream } from '../terminal/input.ts';

@@ -31,8 +31,8 @@ import {
   SubjectKeyIdentifierExtension,
   X509CertificateGenerator,
 } from '@peculiar/x509';
-import { DAY_MS } from '../../foundation/durations.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { DAY_MS } from '../../foundation/wording/durations.ts';
 import { childElements, elementsOf } from '../../security/certificates/der.ts';
 import { pemOf } from '../../security/certificates/pem.ts';
 import { extensionOf, fieldsOf, OID, USAGE } from '../../security/certificates/x509.ts';

@@ -10,8 +10,8 @@ import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { basename, dirname, join } from 'node:path';
-import { isNatsName } from '../../foundation/address.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { isNatsName } from '../../foundation/streams/address.ts';
 import { namesOf } from '../../security/certificates/names.ts';
 import { pemBlocks } from '../../security/certificates/pem.ts';
 import {

@@ -1,7 +1,7 @@
 /** `kvorum certs`: creates a CA and issues certificates, for development and small teams. */
 import type { Command } from 'commander';
 import { KvError } from '../../foundation/errors.ts';
-import { shellQuote } from '../../foundation/shell_quote.ts';
+import { shellQuote } from '../../foundation/wording/shell_quote.ts';
 import { COMMAND_NAME } from '../command_name.ts';
 import { certsDirOf, type GlobalOptions, positiveInteger } from '../endpoints.ts';
 import { fail, note, print, printJson, table } from '../terminal/output.ts';

@@ -3,10 +3,10 @@
  */
 
 import type { Command } from 'commander';
-import { foreignEndpointIn } from '../../foundation/address.ts';
-import { counted } from '../../foundation/counted.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Config } from '../../foundation/settings/config.ts';
+import { foreignEndpointIn } from '../../foundation/streams/address.ts';
+import { counted } from '../../foundation/wording/counted.ts';
 import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 import { readSettings, type SettingOptions, withSettingOptions } from './setting_options.ts';

@@ -16,11 +16,11 @@ import {
   printParseErrorCode,
 } from 'jsonc-parser';
 import { isMap, isPair, isScalar, LineCounter, parseDocument, stringify } from 'yaml';
+import { decodeTextFile } from '../../foundation/encoding/text_file.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
 import { formatAmount } from '../../foundation/settings/amounts.ts';
 import { redactSetting } from '../../foundation/settings/config.ts';
-import { decodeTextFile } from '../../foundation/text_file.ts';
 import { memoryPlanOf } from '../../storage/process_memory.ts';
 import type { EffectiveSettings, SettingsSource } from './effective_settings.ts';
 import { adviceOnEtcdFile, PAGE } from './etcd_equivalents.ts';

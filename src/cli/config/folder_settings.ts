@@ -5,9 +5,9 @@
 
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { isWildcard, parseAddress } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Config } from '../../foundation/settings/config.ts';
+import { isWildcard, parseAddress } from '../../foundation/streams/address.ts';
 import { type Founders, withOwnId } from '../../server/founders.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { isForHost, kvorumNameOf } from '../certificates/certificate_files.ts';

@@ -2,10 +2,10 @@
 import type { Command } from 'commander';
 import { decodeTuple, encodeTuple } from '../../client/requests/tuples.ts';
 import type { Store } from '../../client/types/store_types.ts';
+import { bytesBelow } from '../../foundation/encoding/tuple_layout.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { keyAfter } from '../../foundation/record.ts';
-import { bytesBelow } from '../../foundation/tuple_layout.ts';
 import { type Collection, collection } from '../../layers/collections.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { EXIT_ABSENT, EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';

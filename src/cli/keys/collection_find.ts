@@ -13,7 +13,7 @@ import { NO_OPTIONS } from '../../client/store_core.ts';
 import { PAGE_RECORDS } from '../../client/store_streams.ts';
 import { dateOf } from '../../client/stored_value.ts';
 import type { Store } from '../../client/types/store_types.ts';
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { CollectionContext, keysOf, scanOf, type Tx } from '../../layers/collections/context.ts';

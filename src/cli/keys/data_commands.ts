@@ -3,8 +3,8 @@
 import type { Command } from 'commander';
 import { isTuple } from '../../client/requests/tuples.ts';
 import type { AnyKey, Store, WatchOptions } from '../../client/types/store_types.ts';
-import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
+import { formatDuration, parseDurationMs } from '../../foundation/wording/durations.ts';
 import { deletePrefix } from '../../layers/delete_prefix.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { standardInput } from '../terminal/input.ts';

@@ -2,8 +2,8 @@
  * `kvorum lease`: grants, revokes, renews and inspects leases. Lease IDs are hexadecimal, as in `etcdctl`.
  */
 import type { Command } from 'commander';
-import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { formatDuration, parseDurationMs } from '../../foundation/wording/durations.ts';
 import { leaseFromText, leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { displayBytes, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';

@@ -20,12 +20,12 @@ import {
 import { parseKeepMs, parseMaxEntries, UNLIMITED } from '../../api/retention_text.ts';
 import { plainBytes, plainView } from '../../client/plain_view.ts';
 import type { Store } from '../../client/types/store_types.ts';
-import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
-import { findSimilarWord } from '../../foundation/did_you_mean.ts';
-import { formatDuration } from '../../foundation/durations.ts';
+import { tryDecodeUtf8 } from '../../foundation/encoding/byte_views.ts';
+import { parseExact } from '../../foundation/encoding/json_numbers.ts';
+import { decodeTextFile } from '../../foundation/encoding/text_file.ts';
 import { hasCode, invalidArgument, KvError, messageOf } from '../../foundation/errors.ts';
-import { parseExact } from '../../foundation/json_numbers.ts';
-import { decodeTextFile } from '../../foundation/text_file.ts';
+import { findSimilarWord } from '../../foundation/wording/did_you_mean.ts';
+import { formatDuration } from '../../foundation/wording/durations.ts';
 import { layerNames } from '../../layers/layer_names.ts';
 import { type OpenedLog, openLog } from '../../layers/log/open_log.ts';
 import type { LogEntry } from '../../layers/log/types.ts';

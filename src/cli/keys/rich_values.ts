@@ -11,8 +11,8 @@
  */
 import { edited, plainBytes, plainView } from '../../client/plain_view.ts';
 import type { AnyKey, Store } from '../../client/types/store_types.ts';
+import { parseExact } from '../../foundation/encoding/json_numbers.ts';
 import { invalidArgument, KvError, messageOf } from '../../foundation/errors.ts';
-import { parseExact } from '../../foundation/json_numbers.ts';
 import { displayBytes, note, print } from '../terminal/output.ts';
 import { shell } from '../terminal/shell_line.ts';
 

@@ -7,9 +7,9 @@
 
 import { readFile } from 'node:fs/promises';
 import type { Command } from 'commander';
-import { counted } from '../../foundation/counted.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
+import { counted } from '../../foundation/wording/counted.ts';
 import type { Damage } from '../../node/offline/check_directory.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { type ConfigFlag, configOption, offlineConfig } from '../config/setting_options.ts';

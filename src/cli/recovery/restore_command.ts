@@ -16,11 +16,11 @@ import type { PrefixDifference, RestoreMode } from '../../backup/restore_prefix.
 import { flatKey } from '../../client/requests/key_range.ts';
 import { isTuple } from '../../client/requests/tuples.ts';
 import type { AnyKey, Store } from '../../client/types/store_types.ts';
-import { foreignEndpointIn, schemeOf } from '../../foundation/address.ts';
-import { counted } from '../../foundation/counted.ts';
+import { bytesBelow } from '../../foundation/encoding/tuple_layout.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
-import { bytesBelow } from '../../foundation/tuple_layout.ts';
+import { foreignEndpointIn, schemeOf } from '../../foundation/streams/address.ts';
+import { counted } from '../../foundation/wording/counted.ts';
 import { rangeContains } from '../../kv/model/keyspace.ts';
 import type { ParentHistory } from '../../node/directory/lineage_record.ts';
 import type { PointInTimeSource, ReplayProgress, ReplayTarget } from '../../node/offline/past_store.ts';

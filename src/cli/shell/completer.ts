@@ -11,7 +11,7 @@ import { withSignalAndTimeout } from '../../client/requests/call_options.ts';
 import type { ScanOptions, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { keyAfter } from '../../foundation/record.ts';
-import { shellQuote } from '../../foundation/shell_quote.ts';
+import { shellQuote } from '../../foundation/wording/shell_quote.ts';
 import { prefixEnd } from '../../kv/model/keyspace.ts';
 import { firstKey } from '../keys/deleting_everything.ts';
 import { displayKey } from '../terminal/output.ts';

@@ -3,8 +3,8 @@
  * irreversible action.
  */
 import { Writable } from 'node:stream';
+import { decodeTextFile } from '../../foundation/encoding/text_file.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { decodeTextFile } from '../../foundation/text_file.ts';
 import { shell } from './shell_line.ts';
 import { endCommand } from './signals.ts';
 

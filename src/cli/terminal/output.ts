@@ -10,7 +10,7 @@
  *   (txn).
  */
 
-import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
+import { tryDecodeUtf8 } from '../../foundation/encoding/byte_views.ts';
 import { isError, KvError } from '../../foundation/errors.ts';
 import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
 import type { Clock } from '../../foundation/ports.ts';

@@ -1,7 +1,7 @@
 /** Parses user-entered times: `2026-12-18T10:00Z`, `10:00+01:00`, `2h ago`, `now`, or Unix milliseconds. */
 
-import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { parseDurationMs } from '../../foundation/wording/durations.ts';
 
 const DATE =
   /^(?:(\d{4})-(\d{1,2})-(\d{1,2})(?:[t\s]+|$))?(?:(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,](\d{1,3})\d*)?)?)?\s*(z|utc|gmt|[+-]\d{2}(?::?\d{2})?)?$/i;

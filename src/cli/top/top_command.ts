@@ -8,10 +8,10 @@
 import type { ReadStream, WriteStream } from 'node:tty';
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
-import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { sleep } from '../../foundation/pacing/sleep.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
-import { sleep } from '../../foundation/sleep.ts';
+import { parseDurationMs } from '../../foundation/wording/durations.ts';
 import { type ClusterSample, viewOf } from '../../service/cluster_view.ts';
 import type { MembersResponse } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, withAdmin } from '../endpoints.ts';

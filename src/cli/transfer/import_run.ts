@@ -8,10 +8,10 @@
 import { flatKey, keyText, storedPrefixOf } from '../../client/requests/key_range.ts';
 import { encodeTuple, isTuple } from '../../client/requests/tuples.ts';
 import type { Store } from '../../client/types/store_types.ts';
-import { counted } from '../../foundation/counted.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
+import { counted } from '../../foundation/wording/counted.ts';
 import { fileTime } from '../../transfer/file_time.ts';
 import type { KeyColumns } from '../../transfer/record_parser.ts';
 import { RecordWriter, type WriteCounts, type WriteOptions } from '../../transfer/record_writer.ts';

@@ -1,8 +1,8 @@
 /** Turns `kvorum import --from redis://...` and its flags into a source. */
 import { isIP } from 'node:net';
-import { parseDurationMs } from '../../foundation/durations.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
+import { parseDurationMs } from '../../foundation/wording/durations.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import { SESSION_PREFIX } from '../../transfer/redis/adapter_keys.ts';
 import { RedisSource } from '../../transfer/redis/redis_source.ts';

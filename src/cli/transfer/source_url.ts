@@ -5,7 +5,7 @@
  */
 import type { SecureContextOptions } from 'node:tls';
 import { invalidArgument } from '../../foundation/errors.ts';
-import { readSecretFile } from '../../foundation/private_file.ts';
+import { readSecretFile } from '../../foundation/process/private_file.ts';
 import { readTlsFiles } from '../../security/tls/tls_files.ts';
 
 export interface SourceFlags {

@@ -6,9 +6,10 @@
  * - By default, a retryable attempt is limited to `ATTEMPT_TIMEOUT_MS` plus its transfer time on a slow link.
  *   A stuck node thus leaves time to try another. Each timeout doubles the limit, for a node that is slow.
  */
-import { failureForCaller } from '../../foundation/caller_stack.ts';
+
 import { KvError } from '../../foundation/errors.ts';
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
+import { failureForCaller } from '../../foundation/process/caller_stack.ts';
 import type { TcpCall } from '../../service/calls.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { wireTimeoutMs } from '../../wire/client/client_codec.ts';

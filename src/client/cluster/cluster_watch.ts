@@ -6,9 +6,10 @@
  *   after the last complete one.
  * - Buffered data is bounded by the flow-control credit.
  */
-import { backoffMs } from '../../foundation/backoff.ts';
-import { unpooled } from '../../foundation/byte_views.ts';
+
+import { unpooled } from '../../foundation/encoding/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { backoffMs } from '../../foundation/pacing/backoff.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import { readBatch, wireTimeoutMs, writeWatch } from '../../wire/client/client_codec.ts';

@@ -14,8 +14,8 @@
  * - A connection whose node announced its shutdown is swept until its last call ends.
  */
 
-import { backoffMs, withJitter } from '../../foundation/backoff.ts';
 import { type ErrorCode, KvError } from '../../foundation/errors.ts';
+import { backoffMs, withJitter } from '../../foundation/pacing/backoff.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import type { CompactionRules } from '../../kv/compaction.ts';

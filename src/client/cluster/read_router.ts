@@ -9,9 +9,10 @@
  * - Without a fit node, a read prefers the leader.
  * - A read has at most `MAX_COPIES` calls in flight. They share one deadline, and none outlives the read.
  */
-import { failureForCaller } from '../../foundation/caller_stack.ts';
+
 import type { KvError } from '../../foundation/errors.ts';
-import { PendingMap } from '../../foundation/pending_map.ts';
+import { PendingMap } from '../../foundation/maps/pending_map.ts';
+import { failureForCaller } from '../../foundation/process/caller_stack.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { CallRequest, PendingCall, Route } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';

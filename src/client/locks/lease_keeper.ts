@@ -10,7 +10,7 @@
  */
 
 import { KvError } from '../../foundation/errors.ts';
-import { elapsedMs, type Moment, momentOf } from '../../foundation/moment.ts';
+import { elapsedMs, type Moment, momentOf } from '../../foundation/pacing/moment.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { leaseText } from '../../foundation/record.ts';
 import type { LeaseKeepAliveResponse } from '../../wire/messages/messages.ts';

@@ -10,10 +10,10 @@
  * - A deadline ends a wait only while the lock is known to be held.
  */
 
-import { ChurnMap } from '../../foundation/churn_map.ts';
-import { LinkedMap } from '../../foundation/linked_map.ts';
+import { ChurnMap } from '../../foundation/maps/churn_map.ts';
+import { LinkedMap } from '../../foundation/maps/linked_map.ts';
 import type { TimerHandle, Timers } from '../../foundation/ports.ts';
-import { Warnings } from '../../foundation/warnings.ts';
+import { Warnings } from '../../foundation/process/warnings.ts';
 import { checkSignal, type QueueEntry } from '../recipes/lock_queue.ts';
 import { onAbort } from '../requests/call_options.ts';
 import type { KeptLease } from '../types/lease_types.ts';

@@ -11,7 +11,7 @@
  * - The create revision is the fencing token, since it increases with every holder.
  */
 
-import { unpooled } from '../../foundation/byte_views.ts';
+import { unpooled } from '../../foundation/encoding/byte_views.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../foundation/record.ts';
 import type { Compare, Operation, TxnBody, TxnResult } from '../../kv/model/command.ts';

@@ -1,9 +1,9 @@
 /** Timeouts and retry backoff for recipes that wait. */
 
 import { hasCode, KvError } from '../../foundation/errors.ts';
+import { sleep } from '../../foundation/pacing/sleep.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { MAX_TIMER_MS } from '../../foundation/ports.ts';
-import { sleep } from '../../foundation/sleep.ts';
 import { checkSignal, type RecipeStore } from './lock_queue.ts';
 
 const MIN_BACKOFF_MS = 50;

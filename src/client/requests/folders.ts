@@ -1,6 +1,6 @@
 /** Splits keys into folders: a text key after a delimiter, and a tuple between its parts. */
 
-import { tupleUnlessText } from '../../foundation/tuple_format.ts';
+import { tupleUnlessText } from '../../foundation/encoding/tuple_format.ts';
 import { encodeTuple } from './tuples.ts';
 
 /** Returns the length of the key's folder below a prefix of length `from`, if it has one. */

@@ -7,11 +7,11 @@
  * - An empty range is `undefined`.
  */
 
-import { utf8Slice, writeAscii } from '../../foundation/byte_views.ts';
+import { utf8Slice, writeAscii } from '../../foundation/encoding/byte_views.ts';
+import { AFTER_PARTS, STRING_TAG, stringParts } from '../../foundation/encoding/tuple_layout.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { isBytes } from '../../foundation/is_object.ts';
 import { compareKeys, earlierKey, keyAfter, laterKey } from '../../foundation/record.ts';
-import { AFTER_PARTS, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START, userKey } from '../../kv/model/keyspace.ts';
 import type { AnyKey, Key, KeyBounds, KeySelection, Store, Value } from '../types/store_types.ts';
 import {

@@ -1,5 +1,5 @@
 /** Tells a caller what to use in place of an unknown option: a misspelled one, or another library's. */
-import { findSimilarWord } from '../../foundation/did_you_mean.ts';
+import { findSimilarWord } from '../../foundation/wording/did_you_mean.ts';
 
 /** A shorter name is one edit away from too many others. */
 const MIN_MISSPELLED_LENGTH = 3;

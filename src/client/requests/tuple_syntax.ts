@@ -7,8 +7,8 @@
  *            | '0x' hex pairs       bytes
  */
 
+import { isRoundedAsDouble, roundedNumberError } from '../../foundation/encoding/json_numbers.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
-import { isRoundedAsDouble, roundedNumberError } from '../../foundation/json_numbers.ts';
 import type { KeyPart, Tuple } from './tuples.ts';
 import { bytesOfHex } from './tuples.ts';
 

@@ -1,12 +1,10 @@
 /**
- * Encodes tuple keys, in the format of foundation/tuple_format.ts.
+ * Encodes tuple keys, in the format of foundation/encoding/tuple_format.ts.
  *
  * Invariant: it runs in the web console too, so it needs nothing of Node.js.
  */
 
-import { invalidArgument } from '../../foundation/errors.ts';
-import { isBytes } from '../../foundation/is_object.ts';
-import type { KeyPart, Tuple } from '../../foundation/key_types.ts';
+import type { KeyPart, Tuple } from '../../foundation/encoding/key_types.ts';
 import {
   BYTES,
   bytesOfHex,
@@ -24,7 +22,9 @@ import {
   TRUE,
   utf8Of,
   ZERO,
-} from '../../foundation/tuple_format.ts';
+} from '../../foundation/encoding/tuple_format.ts';
+import { invalidArgument } from '../../foundation/errors.ts';
+import { isBytes } from '../../foundation/is_object.ts';
 
 export {
   bytesOfHex,
@@ -32,7 +32,7 @@ export {
   decodeTupleFrom,
   partText,
   tupleText,
-} from '../../foundation/tuple_format.ts';
+} from '../../foundation/encoding/tuple_format.ts';
 export type { KeyPart, Tuple };
 
 export const isTuple: (key: unknown) => key is Tuple = Array.isArray;

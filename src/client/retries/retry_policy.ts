@@ -1,6 +1,7 @@
 /** Decides which errors a client retries, on another node or a little later, and how long it waits first. */
-import { backoffMs } from '../../foundation/backoff.ts';
+
 import type { ErrorCode, KvError } from '../../foundation/errors.ts';
+import { backoffMs } from '../../foundation/pacing/backoff.ts';
 import { CALL_ERRORS, NODE_ERRORS } from '../../service/retried_errors.ts';
 
 const RETRYABLE_ELSEWHERE = {

@@ -11,8 +11,8 @@
  * - Locks decide only when a transaction runs. The comparisons in its commit decide whether it commits.
  */
 
-import { nameOf } from '../../foundation/byte_views.ts';
-import { ChurnMap } from '../../foundation/churn_map.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
+import { ChurnMap } from '../../foundation/maps/churn_map.ts';
 import { rangeContains } from '../../kv/model/keyspace.ts';
 import type { StoredRange } from '../requests/key_range.ts';
 

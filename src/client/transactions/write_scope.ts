@@ -7,7 +7,7 @@
  * and sort as the bytes do.
  */
 
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
 import type { Operation } from '../../kv/model/command.ts';
 import type { StoredRange } from '../requests/key_range.ts';
 

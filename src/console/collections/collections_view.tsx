@@ -5,7 +5,7 @@
 
 import { useState } from 'preact/hooks';
 import { plainView } from '../../client/plain_view.ts';
-import { AFTER_PARTS, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
+import { AFTER_PARTS, STRING_TAG, stringParts } from '../../foundation/encoding/tuple_layout.ts';
 import { parseRegistry, type Registered } from '../../layers/collections/registered.ts';
 import {
   escapeKey,

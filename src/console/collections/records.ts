@@ -8,7 +8,7 @@
  */
 
 import { dateOf } from '../../client/stored_value.ts';
-import { AFTER_PARTS, STRING_TAG } from '../../foundation/tuple_layout.ts';
+import { AFTER_PARTS, STRING_TAG } from '../../foundation/encoding/tuple_layout.ts';
 import { hexByte, type Key, keyOfParts, parseKey, tupleParts } from '../bytes.ts';
 import { JSON_TOKEN, jsonProblem } from '../value_formats.ts';
 

@@ -6,7 +6,7 @@
  */
 import { useEffect, useState } from 'preact/hooks';
 import { plainStart } from '../../client/plain_view.ts';
-import { below } from '../../foundation/tuple_layout.ts';
+import { below } from '../../foundation/encoding/tuple_layout.ts';
 import { type Key, type KeyName, keyOf, tupleParts } from '../bytes.ts';
 import { pause } from '../hooks.tsx';
 import { selectionOfRange } from '../panels/grants.ts';

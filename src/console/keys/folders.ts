@@ -1,5 +1,5 @@
 /** What the Keys view needs to know about the folders of its tree. */
-import { STRING_BREAK, STRING_TAG } from '../../foundation/tuple_layout.ts';
+import { STRING_BREAK, STRING_TAG } from '../../foundation/encoding/tuple_layout.ts';
 import { type Key, keyOfText, tupleParts } from '../bytes.ts';
 
 /** Returns the delimiter that comes first in most of the keys. A dot counts only if nothing else does. */

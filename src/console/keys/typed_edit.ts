@@ -9,8 +9,8 @@
  */
 import { type Edit, edited, itemsOf, parsed, plainView, wrapperBytes } from '../../client/plain_view.ts';
 import { isPlain, isWrapped, pathText, richTypeOf, wrapped } from '../../client/stored_value.ts';
+import { isLargeInteger } from '../../foundation/encoding/json_numbers.ts';
 import { shortened } from '../../foundation/errors.ts';
-import { isLargeInteger } from '../../foundation/json_numbers.ts';
 
 /** Returns a few similar stored values that contain the text. Unless thorough, it may stop looking early. */
 export type Sampler = (text: string, isThorough: boolean) => Promise<readonly Uint8Array[]>;

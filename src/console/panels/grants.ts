@@ -1,5 +1,5 @@
 /** Converts a role's grants, which are ranges, from and to what a person selects. */
-import { below } from '../../foundation/tuple_layout.ts';
+import { below } from '../../foundation/encoding/tuple_layout.ts';
 import { type Key, type KeyName, keyOf, looksLikeTuple, parseKey, tupleParts } from '../bytes.ts';
 
 export interface Grant extends KeyName {

@@ -9,8 +9,8 @@
  */
 
 import { KvError } from '../../foundation/errors.ts';
+import { sleep } from '../../foundation/pacing/sleep.ts';
 import { realPorts, unrefPorts } from '../../foundation/real_ports.ts';
-import { sleep } from '../../foundation/sleep.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import { type Identity, readIdentity } from '../../node/directory/identity.ts';
 import { asStorageError } from '../../node/stop_reason.ts';

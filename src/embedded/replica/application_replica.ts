@@ -10,11 +10,11 @@
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { SeenRevisions } from '../../client/types/seen_revisions.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { elapsedMs } from '../../foundation/moment.ts';
 import { weighty } from '../../foundation/observability/logger.ts';
+import { elapsedMs } from '../../foundation/pacing/moment.ts';
+import { isOvertaken } from '../../foundation/pacing/restarted_read.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
 import { type MaybePromise, ownedRecord, type StoredRecord } from '../../foundation/record.ts';
-import { isOvertaken } from '../../foundation/restarted_read.ts';
 import { checkedRevision } from '../../node/calls/reads/key_reads.ts';
 import { RangeReads } from '../../node/calls/reads/range_reads.ts';
 import { asStorageError } from '../../node/stop_reason.ts';

@@ -6,7 +6,7 @@
  * short ones.
  */
 import type { Key } from '../../client/types/store_types.ts';
-import { bufferOf } from '../../foundation/byte_views.ts';
+import { bufferOf } from '../../foundation/encoding/byte_views.ts';
 import type { Reader } from './reader.ts';
 
 /** Below this many keys per thread, the messaging overhead outweighs the gain. */

@@ -11,7 +11,7 @@
 
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { KvError } from '../../foundation/errors.ts';
-import { PendingMap } from '../../foundation/pending_map.ts';
+import { PendingMap } from '../../foundation/maps/pending_map.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { MemoryMessage } from '../../storage/threads/memtable_publisher.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';

@@ -8,8 +8,8 @@
  */
 
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
+import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/encoding/slab.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/slab.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { LocalService } from '../../service/service.ts';

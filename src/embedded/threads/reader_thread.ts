@@ -9,7 +9,7 @@
 
 import { Worker } from 'node:worker_threads';
 import { KvError } from '../../foundation/errors.ts';
-import { workerFile } from '../../foundation/worker_file.ts';
+import { workerFile } from '../../foundation/process/worker_file.ts';
 import { GET_MANY } from './get_many.ts';
 import type { ReaderHandle } from './mailbox.ts';
 import type { Reader } from './reader.ts';

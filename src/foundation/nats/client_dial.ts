@@ -6,9 +6,9 @@
  * another server while none does.
  */
 
-import { natsAddress, natsNameOf } from '../address.ts';
 import { KvError } from '../errors.ts';
 import type { Ports } from '../ports.ts';
+import { natsAddress, natsNameOf } from '../streams/address.ts';
 import type { Dial } from '../streams/byte_stream.ts';
 import { type Bus, isNoResponders } from './bus.ts';
 import type { BusStream } from './bus_stream.ts';

@@ -10,11 +10,11 @@
  */
 
 import type { Msg, MsgHdrs, NatsConnection, Status, Subscription } from '@nats-io/transport-node';
-import { backoffMs, withJitter } from '../backoff.ts';
 import { KvError, messageOf } from '../errors.ts';
 import { propertyOf } from '../is_object.ts';
+import { backoffMs, withJitter } from '../pacing/backoff.ts';
+import { InterruptibleSleep } from '../pacing/sleep.ts';
 import type { Ports } from '../ports.ts';
-import { InterruptibleSleep } from '../sleep.ts';
 import type { Bus, BusMessage, BusSubscription, PublishOptions } from './bus.ts';
 import { connectToNats, type Library } from './nats_connection.ts';
 import type { NatsOptions } from './nats_options.ts';

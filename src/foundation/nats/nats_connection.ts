@@ -3,7 +3,7 @@ import { isIP, type Socket } from 'node:net';
 import { type ConnectionOptions, checkServerIdentity } from 'node:tls';
 import type { Auth, NatsConnection, NodeConnectionOptions, TlsOptions } from '@nats-io/transport-node';
 import { isObject } from '../is_object.ts';
-import { readSecretFile } from '../private_file.ts';
+import { readSecretFile } from '../process/private_file.ts';
 import { type NatsOptions, type ServerCredentials, splitServers } from './nats_options.ts';
 
 export type Library = typeof import('@nats-io/transport-node');

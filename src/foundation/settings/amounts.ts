@@ -1,7 +1,7 @@
 /** Parses and formats numeric settings with units, such as `64MB`, `5s` or `10000`. */
 
-import { parseDurationMs } from '../durations.ts';
 import { KvError } from '../errors.ts';
+import { parseDurationMs } from '../wording/durations.ts';
 
 const SIZE = /^(\d+(?:\.\d+)?)\s*([kmgt])i?b?$/i;
 const SIZES = [

@@ -9,9 +9,9 @@
  * - Parsing reads no files.
  */
 
-import { findSimilarWord } from '../did_you_mean.ts';
-import { parseDurationMs } from '../durations.ts';
 import { invalidArgument } from '../errors.ts';
+import { findSimilarWord } from '../wording/did_you_mean.ts';
+import { parseDurationMs } from '../wording/durations.ts';
 
 /** Asymmetric signing algorithms. */
 export const PUBLIC_KEY_METHODS = [

@@ -7,8 +7,8 @@
  */
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server } from 'node:net';
-import { formatAddress, parseAddress } from '../address.ts';
 import { listenFailed } from '../errors.ts';
+import { formatAddress, parseAddress } from './address.ts';
 import { isHeld, releasePort } from './held_ports.ts';
 
 /** The kernel accepts or refuses a local connection at once, unless a firewall drops it. */

@@ -1,7 +1,7 @@
 /** Keeps a port bound between its choice and its use, so that the system gives it to nobody else. */
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
-import { formatAddress, parseAddress } from '../address.ts';
+import { formatAddress, parseAddress } from './address.ts';
 
 const holders = new Map<string, Server>();
 

@@ -6,12 +6,12 @@
  * - Its message and details are short and free of control characters, because logs and headers carry them.
  */
 
-import { bufferOf, tryDecodeUtf8 } from '../../foundation/byte_views.ts';
+import { bufferOf, tryDecodeUtf8 } from '../../foundation/encoding/byte_views.ts';
+import { decodeTuple, partText, tupleText } from '../../foundation/encoding/tuple_format.ts';
+import { bytesBelow, STRING_TAG } from '../../foundation/encoding/tuple_layout.ts';
 import { shortened } from '../../foundation/errors.ts';
 import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
 import { keyAfter, leaseText } from '../../foundation/record.ts';
-import { decodeTuple, partText, tupleText } from '../../foundation/tuple_format.ts';
-import { bytesBelow, STRING_TAG } from '../../foundation/tuple_layout.ts';
 import type { Refusal } from '../model/command.ts';
 import { equalKeys, prefixEnd, USER_SPACE_END, userKey } from '../model/keyspace.ts';
 

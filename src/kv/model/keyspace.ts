@@ -9,7 +9,7 @@
  *                        0x00 'l' lease:u64be storedKey -> (empty)         lease index
  *     0x01  user keys
  */
-import { bufferAfter } from '../../foundation/byte_views.ts';
+import { bufferAfter } from '../../foundation/encoding/byte_views.ts';
 import { compareKeys } from '../../foundation/record.ts';
 
 export const SPACE_SYSTEM = 0;

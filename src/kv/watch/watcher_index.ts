@@ -9,7 +9,7 @@
  * - Nodes are in heap order by priority and in search order by (start, id).
  * - `greatestEnd` is up to date in every node.
  */
-import { ChurnMap } from '../../foundation/churn_map.ts';
+import { ChurnMap } from '../../foundation/maps/churn_map.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import { equalKeys, hashKey } from '../model/keyspace.ts';
 

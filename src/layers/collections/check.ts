@@ -6,10 +6,10 @@
 
 import { storedValueOf } from '../../client/rich_codec.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
+import { below } from '../../foundation/encoding/tuple_layout.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
-import { below } from '../../foundation/tuple_layout.ts';
 import type { CollectionContext } from './context.ts';
 import { entriesOf } from './indexes.ts';
 import { idAfter, type RecordId } from './keys.ts';

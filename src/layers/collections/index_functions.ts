@@ -13,11 +13,11 @@
  */
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
+import { below } from '../../foundation/encoding/tuple_layout.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
+import { Warnings } from '../../foundation/process/warnings.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
-import { below } from '../../foundation/tuple_layout.ts';
-import { Warnings } from '../../foundation/warnings.ts';
 import { CANNOT_WRITE, type CollectionContext, type Tx } from './context.ts';
 import { type Entries, storedEntriesOf } from './indexes.ts';
 import { bytesOf, idAfter, type RecordId } from './keys.ts';

@@ -14,8 +14,8 @@
 import { typeName } from '../../client/codecs.ts';
 import { decodeTuple, encodeTuple, type KeyPart } from '../../client/requests/tuples.ts';
 import { describe } from '../../client/rich_codec.ts';
+import { AFTER_STRINGS, STRING_TAG } from '../../foundation/encoding/tuple_layout.ts';
 import { invalidArgument, KvError, messageOf } from '../../foundation/errors.ts';
-import { AFTER_STRINGS, STRING_TAG } from '../../foundation/tuple_layout.ts';
 import { checkParts, encodedIfPlain, encodedPart, type KeyRange, partsOf, type RecordId } from './keys.ts';
 
 export type By = (record: unknown) => unknown;

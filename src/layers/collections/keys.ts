@@ -15,9 +15,9 @@
 
 import { borrowEncodedTuple, decodeTuple, encodeTuple, type KeyPart } from '../../client/requests/tuples.ts';
 import { describe } from '../../client/rich_codec.ts';
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
+import { STRING_TAG, stringParts } from '../../foundation/encoding/tuple_layout.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
-import { STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import type { AnyId, Id } from './types.ts';
 
 /** These keep the key of an entry within the default limit. */

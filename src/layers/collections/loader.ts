@@ -17,10 +17,10 @@
 import { edited, plainView } from '../../client/plain_view.ts';
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
+import { below } from '../../foundation/encoding/tuple_layout.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
-import { below } from '../../foundation/tuple_layout.ts';
 import { check } from './check.ts';
 import { CollectionContext, evenIfFull, scanOf, type Tx } from './context.ts';
 import { bytesOf, type CollectionKey, type CollectionKeys, type RecordId } from './keys.ts';

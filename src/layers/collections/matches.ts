@@ -9,7 +9,7 @@ import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, TRANSIENT } from '../../client/store_core.ts';
 import { PAGE_BYTES } from '../../client/store_streams.ts';
 import type { Snapshot } from '../../client/transactions/snapshot.ts';
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
 import { copyRecord, isDue, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import type { ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
 import { type CollectionContext, scanOf, type Tx } from './context.ts';

@@ -12,10 +12,10 @@
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { Snapshot } from '../../client/transactions/snapshot.ts';
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
+import { below } from '../../foundation/encoding/tuple_layout.ts';
+import { nextTurn } from '../../foundation/pacing/turns.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
-import { below } from '../../foundation/tuple_layout.ts';
-import { nextTurn } from '../../foundation/turns.ts';
 import { type CollectionContext, scanOf } from './context.ts';
 import { type Computable, storedEntriesOf } from './indexes.ts';
 import { MAX_READS_IN_FLIGHT, type Reader, readerOf, readRecords } from './matches.ts';

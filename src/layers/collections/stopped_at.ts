@@ -1,6 +1,7 @@
 /** Makes an error of a call on many records say where that call has stopped. */
-import { counted } from '../../foundation/counted.ts';
+
 import { isError, KvError } from '../../foundation/errors.ts';
+import { counted } from '../../foundation/wording/counted.ts';
 import { detailOf } from './indexes.ts';
 import type { RecordId } from './keys.ts';
 

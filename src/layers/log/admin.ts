@@ -3,8 +3,8 @@ import { internalsOf } from '../../client/internals.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { deletion } from '../../client/transactions/write_buffer.ts';
 import { PLAIN, scopeOf } from '../../client/transactions/write_scope.ts';
-import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
+import { BatchSize } from '../../foundation/pacing/batch_size.ts';
 import { plainPut } from '../../kv/model/steps.ts';
 import {
   askOf,

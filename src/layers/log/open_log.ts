@@ -4,7 +4,7 @@ import { KnownOptions, type ValueRule, withCheckedArguments } from '../../client
 import { SIGNAL, wholeFrom } from '../../client/requests/option_names.ts';
 import { checkEndsOnReturn } from '../../client/requests/user_function.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
-import { refuseTimestamp } from '../../foundation/mistaken_timestamp.ts';
+import { refuseTimestamp } from '../../foundation/wording/mistaken_timestamp.ts';
 import { type Retention, retentionOf } from '../../wire/log/log_head.ts';
 import { isValidId, MAX_DURATION_MS, MAX_ID_LENGTH, wholeIn } from '../../wire/queue/job_keys.ts';
 import { drop, type LogStats, optionsOf, retentionsOf, setRetention, statsOf } from './admin.ts';

@@ -5,8 +5,9 @@
  *
  * Invariant: the worker begins none of them from `untilMs` on, so a caller that waits knows their fate.
  */
+
+import { sleep } from '../../foundation/pacing/sleep.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import { sleep } from '../../foundation/sleep.ts';
 import { activeRecordOf, partsOfText } from '../../wire/queue/job_keys.ts';
 import type { QueueContext } from './context.ts';
 import type { Entry } from './reads.ts';

@@ -7,7 +7,7 @@
  */
 import type { Page } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
-import { nextTurn } from '../../foundation/turns.ts';
+import { nextTurn } from '../../foundation/pacing/turns.ts';
 import { groupAfter, partsOfText } from '../../wire/queue/job_keys.ts';
 import { seatsOf } from '../../wire/queue/job_notes.ts';
 import type { QueueContext } from './context.ts';

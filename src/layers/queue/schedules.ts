@@ -8,9 +8,9 @@
 import { transactionInternalsOf } from '../../client/internals.ts';
 import { isPlain, revived } from '../../client/rich_codec.ts';
 import type { Page, Transaction } from '../../client/types/store_types.ts';
+import { parseExact } from '../../foundation/encoding/json_numbers.ts';
+import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
-import { parseExact } from '../../foundation/json_numbers.ts';
-import { tryParseJson } from '../../foundation/stored_json.ts';
 import { type Clocks, isValidId, partsOfText } from '../../wire/queue/job_keys.ts';
 import {
   clockOf,

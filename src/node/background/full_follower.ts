@@ -8,7 +8,7 @@
  * Invariant: the install deletes the node's tables only as any other does (snapshot_space.ts).
  */
 import { KvError } from '../../foundation/errors.ts';
-import { sleep } from '../../foundation/sleep.ts';
+import { sleep } from '../../foundation/pacing/sleep.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { lacksSpace } from '../../service/condition.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';

@@ -27,11 +27,11 @@
  */
 
 import * as z from 'zod';
-import { backoffMs } from '../../foundation/backoff.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
-import { withSalvageAdvice } from '../../foundation/salvage_advice.ts';
-import { InterruptibleSleep } from '../../foundation/sleep.ts';
+import { backoffMs } from '../../foundation/pacing/backoff.ts';
+import { InterruptibleSleep } from '../../foundation/pacing/sleep.ts';
+import { withSalvageAdvice } from '../../foundation/wording/salvage_advice.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { encodeJson, PEER_SNAPSHOT_READ, PEER_STATUS, type PeerOperation } from '../../wire/peer_codec.ts';

@@ -7,10 +7,11 @@
  * - An alarm ends only after its quota is set, so every later leader finds one of the two.
  * - The caches take turns, and one that fails does not stop the others.
  */
+
+import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
 import { hasCode, refusalError } from '../../foundation/errors.ts';
+import { nextTurn } from '../../foundation/pacing/turns.ts';
 import { copyWithLength, type ScanPage } from '../../foundation/record.ts';
-import { tryParseJson } from '../../foundation/stored_json.ts';
-import { nextTurn } from '../../foundation/turns.ts';
 import type { CommandResult, Compare, PlainCommand } from '../../kv/model/command.ts';
 import { formatPrefix, type QuotaState } from '../../kv/quotas.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';

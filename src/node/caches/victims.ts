@@ -9,9 +9,10 @@
  * - Every victim lies below the prefix of the cache's entries, as a tuple.
  * - None of this is replicated state: a new leader begins with an empty list.
  */
-import { LinkedMap } from '../../foundation/linked_map.ts';
+
+import { bytesBelow } from '../../foundation/encoding/tuple_layout.ts';
+import { LinkedMap } from '../../foundation/maps/linked_map.ts';
 import { keyAfter, type ScanPage, type ScanRequest, valueLengthOf } from '../../foundation/record.ts';
-import { bytesBelow } from '../../foundation/tuple_layout.ts';
 import type { DeleteOp } from '../../kv/model/command.ts';
 import { type QuotaState, quotaBytes } from '../../kv/quotas.ts';
 import type { CacheBound } from '../../wire/cache_keys.ts';

@@ -1,5 +1,5 @@
 /** Rejects the bound of a new cache if no quota is left to count it, because nothing could enforce it. */
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { someStep } from '../../kv/model/steps.ts';

@@ -10,9 +10,9 @@
  */
 
 import * as z from 'zod';
-import { ByteSemaphore } from '../../foundation/byte_semaphore.ts';
 import { brokenInvariant, KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
+import { ByteSemaphore } from '../../foundation/pacing/byte_semaphore.ts';
 import type { Alarm, AlarmCommand, CommandResult } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';

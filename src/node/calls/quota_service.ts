@@ -10,9 +10,9 @@
  * - A listing sees everything that was committed before the call.
  */
 import { refusalError } from '../../foundation/errors.ts';
+import { nextTurn } from '../../foundation/pacing/turns.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import { keyAfter } from '../../foundation/record.ts';
-import { nextTurn } from '../../foundation/turns.ts';
 import type { CommandResult, QuotaLimits } from '../../kv/model/command.ts';
 import { prefixEnd } from '../../kv/model/keyspace.ts';
 import { type QuotaState, quotaBytes } from '../../kv/quotas.ts';

@@ -10,9 +10,10 @@
  * responses. Earlier contact is no proof: a member may have failed since, and right after an election or a
  * restart the leader has not yet heard from healthy members.
  */
-import { backoffMs } from '../../foundation/backoff.ts';
+
 import { KvError } from '../../foundation/errors.ts';
-import { sleep } from '../../foundation/sleep.ts';
+import { backoffMs } from '../../foundation/pacing/backoff.ts';
+import { sleep } from '../../foundation/pacing/sleep.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Uses } from '../replication/replicator.ts';
 

@@ -16,8 +16,9 @@
  * - A write never waits for more memory while it holds memory from a pool, so the waits cannot deadlock.
  * - An unused pool admits a write of any cost.
  */
-import { AwaitedClaim, ByteSemaphore, type WaitLimit } from '../../foundation/byte_semaphore.ts';
+
 import { KvError } from '../../foundation/errors.ts';
+import { AwaitedClaim, ByteSemaphore, type WaitLimit } from '../../foundation/pacing/byte_semaphore.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import { MAX_CACHED_RESULT_BYTES } from '../../kv/sessions.ts';

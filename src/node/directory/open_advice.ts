@@ -4,7 +4,7 @@
  * manifest, and the advice to salvage.
  */
 import type { KvError } from '../../foundation/errors.ts';
-import { keySpanText, withSalvageAdvice } from '../../foundation/salvage_advice.ts';
+import { keySpanText, withSalvageAdvice } from '../../foundation/wording/salvage_advice.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { parseTableName } from '../../storage/tables/format/format.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';

@@ -1,8 +1,9 @@
 /** Reads the keys of one log for the leader, all at one revision. */
+
+import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
+import { nextTurn } from '../../foundation/pacing/turns.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import { keyAfter, type ScanPage, type StoredRecord } from '../../foundation/record.ts';
-import { tryParseJson } from '../../foundation/stored_json.ts';
-import { nextTurn } from '../../foundation/turns.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { type Parts, QueueKeys } from '../../wire/queue/job_keys.ts';
 

@@ -9,8 +9,8 @@
  * - A long log takes turns with the others, and one that fails does not stop them.
  */
 import { hasCode, KvError, refusalError } from '../../foundation/errors.ts';
+import { TimeSlice } from '../../foundation/pacing/turns.ts';
 import { keyAfter } from '../../foundation/record.ts';
-import { TimeSlice } from '../../foundation/turns.ts';
 import { dueKeysRange, parseExpiryRow } from '../../kv/expiry.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { LOG_ENTRIES, LOG_EXPIRY, logOf } from '../../wire/log/log_keys.ts';

@@ -17,7 +17,7 @@ import * as z from 'zod';
 import type { Transport } from '../../../transports/transport.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
-import { PendingMap } from '../../foundation/pending_map.ts';
+import { PendingMap } from '../../foundation/maps/pending_map.ts';
 import type { Random } from '../../foundation/ports.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { SessionOrder, type TicketSource, type WriteTicket } from '../../service/session_order.ts';

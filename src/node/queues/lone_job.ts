@@ -4,7 +4,7 @@
  *
  * Invariant: the claim compares the job's key with the revision that it expects, so a wrong guess only fails.
  */
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { equalKeys } from '../../kv/model/keyspace.ts';
 import { IMPLIED_KEY_BYTES, isImplied, type QueueKeys } from '../../wire/queue/job_keys.ts';

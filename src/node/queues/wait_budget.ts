@@ -8,8 +8,9 @@
  * Invariant: a holder is granted memory only if its new total fits in what was free, so room remains for
  * others.
  */
-import { ChurnMap } from '../../foundation/churn_map.ts';
+
 import { KvError } from '../../foundation/errors.ts';
+import { ChurnMap } from '../../foundation/maps/churn_map.ts';
 import { type HeapShare, workerHeap } from '../../storage/heap_account.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 

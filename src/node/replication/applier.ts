@@ -15,8 +15,8 @@
 
 import { brokenInvariant, isCorruptionError } from '../../foundation/errors.ts';
 import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
+import { nextTurn } from '../../foundation/pacing/turns.ts';
 import type { Clock, Timers } from '../../foundation/ports.ts';
-import { nextTurn } from '../../foundation/turns.ts';
 import type { ApplyContext, Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';

@@ -27,9 +27,9 @@
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
-import { type Moment, momentOf } from '../../foundation/moment.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
+import { type Moment, momentOf } from '../../foundation/pacing/moment.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { Disk } from '../../storage/disk/disk.ts';

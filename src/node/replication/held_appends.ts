@@ -4,8 +4,9 @@
  *
  * Invariant: held requests are delivered in order. To Raft, that is a delay in the network.
  */
+
+import { nextTurn } from '../../foundation/pacing/turns.ts';
 import type { Timers } from '../../foundation/ports.ts';
-import { nextTurn } from '../../foundation/turns.ts';
 import type { Message } from '../../raft/types.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 

@@ -14,10 +14,10 @@
  * - The applied state is backed up before a tree is deleted, so that the node can start without it.
  */
 
-import { backoffMs } from '../../foundation/backoff.ts';
 import { type ErrorCode, KvError } from '../../foundation/errors.ts';
 import { weighty } from '../../foundation/observability/logger.ts';
-import { sleep } from '../../foundation/sleep.ts';
+import { backoffMs } from '../../foundation/pacing/backoff.ts';
+import { sleep } from '../../foundation/pacing/sleep.ts';
 import { isSoleVoter } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
 import { describeShortage, type SnapshotShortage } from '../../service/snapshot_space.ts';

@@ -14,8 +14,8 @@
  * - Only peers get the secret that signs tokens.
  */
 
-import { ByteSemaphore } from '../../foundation/byte_semaphore.ts';
 import { hasCode, isCorruptionError, KvError } from '../../foundation/errors.ts';
+import { ByteSemaphore } from '../../foundation/pacing/byte_semaphore.ts';
 import type { SnapshotMeta, SnapshotSource } from '../../raft/types.ts';
 import { stateWithoutSecret } from '../../security/withheld_secret.ts';
 import { OutgoingSnapshot, type SnapshotClaim } from '../../storage/snapshot/outgoing_snapshot.ts';

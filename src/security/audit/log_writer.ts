@@ -16,10 +16,10 @@
  */
 
 import { hash } from 'node:crypto';
-import { DAY_MS } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { AuditSettings } from '../../foundation/settings/config_schema.ts';
+import { DAY_MS } from '../../foundation/wording/durations.ts';
 import { type Disk, DiskError, type DiskFile } from '../../storage/disk/disk.ts';
 import { jsonText } from './audit_text.ts';
 import type { HeadSigner } from './chain.ts';

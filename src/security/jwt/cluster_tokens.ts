@@ -17,10 +17,10 @@
 
 import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto';
 import { type JWTPayload, jwtVerify, SignJWT } from 'jose';
+import { decodeTextFile } from '../../foundation/encoding/text_file.ts';
 import { isBytes } from '../../foundation/is_object.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { isHmacMethod, type JwtSettings } from '../../foundation/settings/token_setting.ts';
-import { decodeTextFile } from '../../foundation/text_file.ts';
 import { type PemBlock, pemBlocks } from '../certificates/pem.ts';
 import type { CheckedToken, IssuedToken } from './jwt_port.ts';
 import { configError, KeyFiles, type KeyFilesOptions } from './key_files.ts';

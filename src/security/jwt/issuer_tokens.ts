@@ -23,11 +23,11 @@ import {
   jwtVerify,
   type LocalJWKSet,
 } from 'jose';
+import { decodeTextFile } from '../../foundation/encoding/text_file.ts';
 import { asError, KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Clock, Ports, TimerHandle } from '../../foundation/ports.ts';
 import { type AuthSettings, isUrl, splitCommaList } from '../../foundation/settings/config_schema.ts';
-import { decodeTextFile } from '../../foundation/text_file.ts';
 import { ROOT } from '../../kv/model/auth_types.ts';
 import type { CheckedToken } from './jwt_port.ts';
 import { configError, KeyFiles } from './key_files.ts';

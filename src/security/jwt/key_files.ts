@@ -11,7 +11,7 @@ import { readFile } from 'node:fs/promises';
 import { asError, KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
-import { checkPrivateFile } from '../../foundation/private_file.ts';
+import { checkPrivateFile } from '../../foundation/process/private_file.ts';
 
 const INTERVAL_MS = 1_000;
 /** The maximum size of a key file, far above that of any real key. */

@@ -11,10 +11,10 @@
 
 import { createSecureContext, type SecureContext } from 'node:tls';
 import { isDeepStrictEqual } from 'node:util';
-import { DAY_MS } from '../../foundation/durations.ts';
 import { messageOf } from '../../foundation/errors.ts';
 import { type Logger, weighty } from '../../foundation/observability/logger.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import { DAY_MS } from '../../foundation/wording/durations.ts';
 import { filesVersion, readTlsFiles, type TlsFiles, type TlsMaterial } from './tls_files.ts';
 
 const POLL_INTERVAL_MS = 1_000;

@@ -22,11 +22,11 @@ import {
   type SecureContext,
   type TLSSocket,
 } from 'node:tls';
-import { parseAddress } from '../../foundation/address.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
-import { spelled } from '../../foundation/spelling.ts';
+import { parseAddress } from '../../foundation/streams/address.ts';
 import type { ByteStream, Dial } from '../../foundation/streams/byte_stream.ts';
 import { SOCKET_OPTIONS } from '../../foundation/streams/net_streams.ts';
+import { spelled } from '../../foundation/wording/spelling.ts';
 import { pemBlocks } from '../certificates/pem.ts';
 import { filesVersion, readTlsFiles, type TlsMaterial } from './tls_files.ts';
 import type { TlsOptions } from './tls_options.ts';

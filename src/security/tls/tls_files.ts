@@ -10,9 +10,9 @@ import { constants, createPrivateKey, type KeyObject, X509Certificate } from 'no
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { createSecureContext, type SecureContextOptions } from 'node:tls';
+import { decodeTextFile } from '../../foundation/encoding/text_file.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
-import { checkPrivateFile } from '../../foundation/private_file.ts';
-import { decodeTextFile } from '../../foundation/text_file.ts';
+import { checkPrivateFile } from '../../foundation/process/private_file.ts';
 import { type PemBlock, pemBlocks } from '../certificates/pem.ts';
 import {
   CRL_FILE_NAME,

@@ -6,8 +6,8 @@
  * and `status` and `clusterStatus`, which clients need for node discovery.
  */
 
-import { addressLimitKey } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { addressLimitKey } from '../../foundation/streams/address.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
 import { TokenBuckets } from './token_buckets.ts';
 

@@ -14,10 +14,10 @@
  * - No map key keeps a password in memory.
  */
 
-import { addressLimitKey } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { LinkedMap } from '../../foundation/linked_map.ts';
+import { LinkedMap } from '../../foundation/maps/linked_map.ts';
 import type { Clock } from '../../foundation/ports.ts';
+import { addressLimitKey } from '../../foundation/streams/address.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
 import type { Service } from '../service.ts';
 import { TokenBuckets } from './token_buckets.ts';

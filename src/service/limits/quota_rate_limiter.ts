@@ -16,9 +16,9 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import { isBytes, isObject } from '../../foundation/is_object.ts';
+import { TokenBucket } from '../../foundation/pacing/token_bucket.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { compareKeys } from '../../foundation/record.ts';
-import { TokenBucket } from '../../foundation/token_bucket.ts';
 import type { Operation, PlainCommand } from '../../kv/model/command.ts';
 import { prefixEnd, USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import { PrefixIndex } from '../../kv/prefix_index.ts';

@@ -1,6 +1,6 @@
 /** Bounded state per caller, for limits whose callers choose their own names and addresses. */
-import { LinkedMap } from '../../foundation/linked_map.ts';
-import { TokenBucket } from '../../foundation/token_bucket.ts';
+import { LinkedMap } from '../../foundation/maps/linked_map.ts';
+import { TokenBucket } from '../../foundation/pacing/token_bucket.ts';
 
 const MAX_BUCKETS = 10_000;
 

@@ -17,7 +17,7 @@
  */
 
 import { asError, isError } from '../../foundation/errors.ts';
-import { emitWarning } from '../../foundation/warnings.ts';
+import { emitWarning } from '../../foundation/process/warnings.ts';
 import type { Trace } from './trace.ts';
 
 const LIVELOCK_EVENTS = 200_000;

@@ -5,7 +5,7 @@
  * Invariant: only calls that may be repeated come here. A sync never does, because a second one may succeed
  * although the data is lost.
  */
-import { backoffMs } from '../../foundation/backoff.ts';
+import { backoffMs } from '../../foundation/pacing/backoff.ts';
 
 const HELD_CODES: ReadonlySet<unknown> = new Set(['EPERM', 'EBUSY', 'EACCES']);
 const FIRST_WAIT_MS = 5;

@@ -5,9 +5,9 @@
  * Invariant: saved counts are used only with the flush that they were saved for.
  */
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import { nextTurn } from '../../foundation/pacing/turns.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { compareKeys, liveRecord, type StoredRecord, valueLengthOf } from '../../foundation/record.ts';
-import { nextTurn } from '../../foundation/turns.ts';
 import { type Tree, VERSION_OVERHEAD_BYTES } from '../tree.ts';
 import type { CountsFile } from './counts_file.ts';
 import { EarlierHistory, HistoryCounts, type SavedHistory } from './history_counts.ts';

@@ -11,7 +11,7 @@
  * - A single delay is at most MAX_DELAY_MS.
  * - Debt is capped at MAX_DEBT_MS of the current rate, regardless of entry size or disk speed.
  */
-import { TokenBucket } from '../../foundation/token_bucket.ts';
+import { TokenBucket } from '../../foundation/pacing/token_bucket.ts';
 
 /** Assumed flush rate before the first measurement, in bytes per millisecond. */
 const INITIAL_FLUSH_RATE = 100_000;

@@ -12,7 +12,7 @@
  *   lie beyond the views.
  * - Reader threads call `ensureViews` after each search instead. Every search result lies below `top`.
  */
-import { copyBytes } from '../../foundation/byte_views.ts';
+import { copyBytes } from '../../foundation/encoding/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { packKeys } from '../packed_keys.ts';

@@ -7,7 +7,7 @@
  * - A tombstone is removed in the same batch as its older versions or a later one. RocksDB keeps a prefix of
  *   its batches after a crash, so deleted keys never reappear.
  */
-import type { TimeSlice } from '../../foundation/turns.ts';
+import type { TimeSlice } from '../../foundation/pacing/turns.ts';
 import { type LevelDatabase, rocksDbError } from './level_binding.ts';
 import { everyRow, NEXT, STOP } from './row_reader.ts';
 

@@ -12,7 +12,7 @@
  * - Nothing is returned from a file whose checksum is wrong.
  * - A walk holds one page per level, and reads no more bytes than the file has, whatever its pointers say.
  */
-import { bufferOf } from '../../foundation/byte_views.ts';
+import { bufferOf } from '../../foundation/encoding/byte_views.ts';
 import { corruptFile, type KvError } from '../../foundation/errors.ts';
 import type { DiskFile } from '../../storage/disk/disk.ts';
 import { verifyDigest } from '../../storage/snapshot/portable_file.ts';

@@ -2,10 +2,10 @@
  * Recognizes the keys of caches in a scan: a valid bound, its alarm, its entries and Keyv's marks. Other
  * keys, however alike, are never evicted, so an export must keep them.
  */
-import { nameOf } from '../../foundation/byte_views.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
+import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
+import { below } from '../../foundation/encoding/tuple_layout.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
-import { tryParseJson } from '../../foundation/stored_json.ts';
-import { below } from '../../foundation/tuple_layout.ts';
 import { BOUND, BOUND_ALARM, boundOf, cacheBefore, ENTRIES, KEYV_MARKS } from '../../wire/cache_keys.ts';
 
 export class CacheFilter {

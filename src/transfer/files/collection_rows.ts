@@ -12,10 +12,10 @@
 import { plainView } from '../../client/plain_view.ts';
 import { storedPrefixOf, tupleKey } from '../../client/requests/key_range.ts';
 import type { KeyEntry, Store } from '../../client/types/store_types.ts';
-import { counted } from '../../foundation/counted.ts';
+import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
-import { tryParseJson } from '../../foundation/stored_json.ts';
+import { counted } from '../../foundation/wording/counted.ts';
 import { RecordId } from '../../layers/collections/keys.ts';
 import { fieldsOf } from '../../wire/bytes/json_scanner.ts';
 import type { Format } from '../formats.ts';

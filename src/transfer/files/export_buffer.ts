@@ -3,7 +3,7 @@
  * escaping and encoding them again costs more than reading them from the store.
  */
 import { isUtf8 } from 'node:buffer';
-import { viewOf } from '../../foundation/byte_views.ts';
+import { viewOf } from '../../foundation/encoding/byte_views.ts';
 import { CHUNK_BYTES } from './text_input.ts';
 
 const CONTROLS = Array.from({ length: 0x20 }, (_, code) => JSON.stringify(String.fromCharCode(code)));

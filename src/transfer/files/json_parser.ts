@@ -13,8 +13,8 @@
  * - The start of an export must be followed by its end, with that many records between them.
  */
 
+import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
 import { invalidArgument, messageOf } from '../../foundation/errors.ts';
-import { tryParseJson } from '../../foundation/stored_json.ts';
 import { MAX_VALUE_BYTES } from '../../kv/model/limits.ts';
 import { fieldsOf, itemsIn, skipSpace, sourceOf, valueEnd } from '../../wire/bytes/json_scanner.ts';
 import {

@@ -10,7 +10,7 @@
  * Invariant: `fromCell` returns the bytes that `toCell` was given.
  */
 import type { Value } from '../../client/types/store_types.ts';
-import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
+import { tryDecodeUtf8 } from '../../foundation/encoding/byte_views.ts';
 import { fromBase64, toBase64 } from '../record_parser.ts';
 
 /** Only the cells below this header are decoded. Those of other tables are taken as they are. */

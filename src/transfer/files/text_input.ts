@@ -6,8 +6,8 @@
 import { pipeline } from 'node:stream';
 import { createGunzip } from 'node:zlib';
 import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js';
+import { NOT_UTF8 } from '../../foundation/encoding/text_file.ts';
 import { invalidArgument, messageOf } from '../../foundation/errors.ts';
-import { NOT_UTF8 } from '../../foundation/text_file.ts';
 
 export const CHUNK_BYTES = 256 * 1024;
 

@@ -7,7 +7,7 @@ import {
   MAX_NAMED_KEYS,
   quotedKey,
   withSalvageAdvice,
-} from '../../foundation/salvage_advice.ts';
+} from '../../foundation/wording/salvage_advice.ts';
 
 const PAGE_KEYS = 256;
 

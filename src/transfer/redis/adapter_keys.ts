@@ -9,10 +9,10 @@
  */
 
 import { encodeTuple } from '../../client/requests/tuples.ts';
-import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
-import { counted } from '../../foundation/counted.ts';
+import { tryDecodeUtf8 } from '../../foundation/encoding/byte_views.ts';
+import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
 import { isObject } from '../../foundation/is_object.ts';
-import { tryParseJson } from '../../foundation/stored_json.ts';
+import { counted } from '../../foundation/wording/counted.ts';
 import { listed, quoted } from '../record_parser.ts';
 import type { TransferRecord } from '../records.ts';
 

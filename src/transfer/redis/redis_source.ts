@@ -7,10 +7,10 @@
  * - A key that SCAN repeats is read again, because remembering keys would take unbounded memory.
  * - Sizes are asked first, so that a value above the limit is not fetched.
  */
-import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
-import { counted } from '../../foundation/counted.ts';
+import { tryDecodeUtf8 } from '../../foundation/encoding/byte_views.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
+import { counted } from '../../foundation/wording/counted.ts';
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from '../../kv/model/limits.ts';
 import type { RecordSource, TransferRecord } from '../records.ts';
 import { AdapterKeys, type AdapterOptions } from './adapter_keys.ts';

@@ -1,5 +1,5 @@
 /** Finds where the values of JSON text begin and end, without checking or parsing them. */
-import { bufferOf } from '../../foundation/byte_views.ts';
+import { bufferOf } from '../../foundation/encoding/byte_views.ts';
 import { BACKSLASH, BRACE_BIT, CLOSING, COMMA, countJsonParts, OPENING, QUOTE } from './json_outline.ts';
 
 const opens = (code: number): boolean => (code | BRACE_BIT) === OPENING;

@@ -10,9 +10,9 @@
  * - Every release that supports roles stores, replicates and restores these grants like any other.
  */
 
-import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
+import { findSimilarWord } from '../../foundation/wording/did_you_mean.ts';
 import type { Grant } from '../../kv/model/auth_types.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
 

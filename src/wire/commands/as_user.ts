@@ -4,7 +4,7 @@
  * Invariant: only nodes create `asUser`, `authChange` and `logOut` commands, and set `allowsEmptyRanges`.
  */
 
-import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/slab.ts';
+import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/encoding/slab.ts';
 import { type AuthChange, MAX_NAME_BYTES } from '../../kv/model/auth_types.ts';
 import type { Command, PlainCommand } from '../../kv/model/command.ts';
 import { ByteWriter } from '../bytes/varint.ts';

@@ -14,8 +14,8 @@
  * An alarm is a key with a TTL. When it is due, the leader visits its log (node/logs/). So the
  * index of expiry times lists the logs that need work, for every leader and after every restart.
  */
-import { nameOf } from '../../foundation/byte_views.ts';
-import { STRING_BREAK, STRING_TAG } from '../../foundation/tuple_layout.ts';
+import { nameOf } from '../../foundation/encoding/byte_views.ts';
+import { STRING_BREAK, STRING_TAG } from '../../foundation/encoding/tuple_layout.ts';
 import type { PutOp } from '../../kv/model/command.ts';
 import { plainPut } from '../../kv/model/steps.ts';
 

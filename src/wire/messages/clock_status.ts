@@ -1,5 +1,5 @@
 /** A node's view of the store clock, carried in the metrics of its status. */
-import { formatDuration } from '../../foundation/durations.ts';
+import { formatDuration } from '../../foundation/wording/durations.ts';
 import type { NodeStatus } from './messages.ts';
 
 /** Clocks that differ by more than this disagree. */

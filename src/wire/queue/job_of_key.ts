@@ -1,6 +1,6 @@
 /** Recognizes the keys of jobs among any keys, as an import, a restore or an audit meets them. */
-import { tryParseJson } from '../../foundation/stored_json.ts';
-import { STRING_BREAK, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
+import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
+import { STRING_BREAK, STRING_TAG, stringParts } from '../../foundation/encoding/tuple_layout.ts';
 import { textIn } from './job_keys.ts';
 
 const QUEUE_START = stringParts(['queue']) + STRING_TAG;

@@ -2,8 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import { withHeapShare } from '../../../src/api/rest/routing/heap_share.ts';
+import { tryParseJson } from '../../../src/foundation/encoding/stored_json.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
-import { tryParseJson } from '../../../src/foundation/stored_json.ts';
 import { memoryLimit } from '../../../src/storage/memory_limit.ts';
 import { countJsonParts, isJsonByTokens } from '../../../src/wire/bytes/json_outline.ts';
 import { spanOfField } from '../../../src/wire/bytes/json_scanner.ts';

@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert';
 import { readConfigFile } from '../../../src/cli/config/config_file.ts';
 import { effectiveSettings } from '../../../src/cli/config/effective_settings.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
-import { readSecretFile } from '../../../src/foundation/private_file.ts';
+import { readSecretFile } from '../../../src/foundation/process/private_file.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
 import { temporaryDirectory } from '../../support/processes.ts';
 import { test } from '../../support/suite.ts';

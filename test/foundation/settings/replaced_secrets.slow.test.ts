@@ -56,7 +56,7 @@ test('signs the audit log with a rotated key, and keeps the last key when the fi
 if (process.platform !== 'win32')
   test('caches a secret read from a pipe, which can be read only once', () => {
     const program = `
-      const { readSecretFile } = await import('${new URL('../../../src/foundation/private_file.js', import.meta.url)}');
+      const { readSecretFile } = await import('${new URL('../../../src/foundation/process/private_file.js', import.meta.url)}');
       console.log(readSecretFile('/dev/stdin'), readSecretFile('/dev/stdin'));`;
     const script = 'echo secret | "$0" --input-type=module -e "$1"';
     assert.is(

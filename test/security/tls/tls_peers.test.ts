@@ -8,7 +8,7 @@ import { connect } from 'node:tls';
 import * as assert from 'uvu/assert';
 import type { CertificateOptions } from '../../../src/cli/certificates/authority.ts';
 import { issueRevocationList } from '../../../src/cli/certificates/revocation.ts';
-import { parseAddress } from '../../../src/foundation/address.ts';
+import { parseAddress } from '../../../src/foundation/streams/address.ts';
 import { type CertificateFiles, testCertificates } from '../../support/certificates.ts';
 import { test } from '../../support/suite.ts';
 import { until } from '../../support/waiting.ts';

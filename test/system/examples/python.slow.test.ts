@@ -5,7 +5,7 @@ import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
-import { parseAddress } from '../../../src/foundation/address.ts';
+import { parseAddress } from '../../../src/foundation/streams/address.ts';
 import { connect } from '../../../src/index.ts';
 import { ThreeNodeCluster } from '../../api/etcd/etcdctl.ts';
 import { requireBinaries } from '../../support/binaries.ts';

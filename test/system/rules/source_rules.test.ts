@@ -128,7 +128,7 @@ test('lint flags a cast with Object', () => {
 
 test('lint flags a warning that bypasses emitWarning', () => {
   assertFlags(oneWayToWarn, 'src/layers/x.ts', ["process.emitWarning('x');"]);
-  assertAllows(oneWayToWarn, 'src/foundation/warnings.ts', ["process.emitWarning('x');"]);
+  assertAllows(oneWayToWarn, 'src/foundation/process/warnings.ts', ["process.emitWarning('x');"]);
 });
 
 test("lint flags a second account of the node's condition, and a part that takes the whole replicator", () => {

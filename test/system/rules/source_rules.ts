@@ -54,7 +54,7 @@ const WITHOUT_PORTS = [
   'src/embedded/processes/',
   'src/embedded/replica/open_replica.ts',
   'src/embedded/store_view.ts',
-  'src/foundation/close_on_exit.ts',
+  'src/foundation/process/close_on_exit.ts',
   'src/foundation/observability/pino_logger.ts',
   'src/foundation/real_ports.ts',
   'src/index.ts',
@@ -80,7 +80,7 @@ const NOT_SIMULATED = [
   'src/embedded/threads/',
   'src/foundation/nats/nats_bus.ts',
   'src/foundation/nats/nats_connection.ts',
-  'src/foundation/process_usage.ts',
+  'src/foundation/process/process_usage.ts',
   'src/foundation/streams/free_port.ts',
   'src/foundation/streams/held_ports.ts',
   'src/foundation/streams/net_streams.ts',
@@ -131,12 +131,12 @@ export const portsOnly: Rule = (file) => {
 
 /** Applications tell Kvorum's warnings by their type, so one function emits them all. */
 export const oneWayToWarn: Rule = (file) =>
-  isProduct(file.path) && file.path !== 'src/foundation/warnings.ts'
+  isProduct(file.path) && file.path !== 'src/foundation/process/warnings.ts'
     ? findAll(
         file,
         file.code,
         /\bprocess\.emitWarning\b/g,
-        (name) => `${name}: use src/foundation/warnings.ts`,
+        (name) => `${name}: use src/foundation/process/warnings.ts`,
       )
     : [];
 

@@ -10,7 +10,7 @@
  * Invariants: nesting is bounded. A value of the wrong type is rejected with a KvError that names the field.
  */
 
-import { bufferOf } from '../../../foundation/byte_views.ts';
+import { bufferOf } from '../../../foundation/encoding/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import { isBytes } from '../../../foundation/is_object.ts';
 import { decodeBase64 } from '../../base64.ts';

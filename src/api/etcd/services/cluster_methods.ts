@@ -9,7 +9,7 @@ import {
   isTcpEndpoint,
   natsNameOf,
   splitPeerAddress,
-} from '../../../foundation/address.ts';
+} from '../../../foundation/streams/address.ts';
 import type { Caller } from '../../../service/caller.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import type { MemberInfo } from '../../../wire/messages/messages.ts';

@@ -5,12 +5,12 @@
  * turn, so the response is encoded in the same turn.
  */
 
-import { BatchSize } from '../../../foundation/batch_size.ts';
 import { KvError } from '../../../foundation/errors.ts';
+import { BatchSize } from '../../../foundation/pacing/batch_size.ts';
+import { withRestarts } from '../../../foundation/pacing/restarted_read.ts';
+import { nextTurn } from '../../../foundation/pacing/turns.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
-import { withRestarts } from '../../../foundation/restarted_read.ts';
-import { nextTurn } from '../../../foundation/turns.ts';
 import type { CommandResult, DeleteResult } from '../../../kv/model/command.ts';
 import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';

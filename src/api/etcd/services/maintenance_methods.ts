@@ -1,8 +1,8 @@
 /** etcd's Maintenance service, for the operations that have a Kvorum equivalent. */
 
 import { hasCode } from '../../../foundation/errors.ts';
+import { within } from '../../../foundation/pacing/sleep.ts';
 import type { Ports } from '../../../foundation/ports.ts';
-import { within } from '../../../foundation/sleep.ts';
 import type { Alarm } from '../../../kv/model/command.ts';
 import type { Service } from '../../../service/service.ts';
 import { importNotes } from '../../../service/unfinished_import.ts';

@@ -9,7 +9,7 @@
  */
 
 import { KvError } from '../../../foundation/errors.ts';
-import { LinkedMap } from '../../../foundation/linked_map.ts';
+import { LinkedMap } from '../../../foundation/maps/linked_map.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys } from '../../../foundation/record.ts';
 import type { KvEvent } from '../../../kv/model/command.ts';

@@ -14,9 +14,9 @@ import {
 } from '../../../client/recipes/lock_queue.ts';
 import { WaitDeadline, withWaitDeadline } from '../../../client/recipes/waiting.ts';
 import { isContenderKey } from '../../../client/requests/contender_keys.ts';
-import { unpooled } from '../../../foundation/byte_views.ts';
+import { unpooled } from '../../../foundation/encoding/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
-import { withRestarts } from '../../../foundation/restarted_read.ts';
+import { withRestarts } from '../../../foundation/pacing/restarted_read.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
 import { Contender } from '../../contender.ts';

@@ -9,9 +9,9 @@
 import * as z from 'zod';
 import { checkValue } from '../../../client/requests/operations.ts';
 import type { Store } from '../../../client/types/store_types.ts';
-import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
+import { tryDecodeUtf8 } from '../../../foundation/encoding/byte_views.ts';
 import { invalidArgument } from '../../../foundation/errors.ts';
-import { nextTurn, type TurnShare } from '../../../foundation/turns.ts';
+import { nextTurn, type TurnShare } from '../../../foundation/pacing/turns.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import type { OpenedLog } from '../../../layers/log/open_log.ts';
 import { isJsonByTokens } from '../../../wire/bytes/json_outline.ts';

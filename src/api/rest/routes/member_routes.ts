@@ -3,8 +3,8 @@
  * the procedures.
  */
 import * as z from 'zod';
-import { isPeerAddress } from '../../../foundation/address.ts';
 import { isAddress } from '../../../foundation/settings/config.ts';
+import { isPeerAddress } from '../../../foundation/streams/address.ts';
 import { component, count, flag, wholeNumber } from '../routing/components.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 

@@ -6,7 +6,7 @@
  */
 
 import * as z from 'zod';
-import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
+import { tryDecodeUtf8 } from '../../../foundation/encoding/byte_views.ts';
 import type { StoredRecord } from '../../../foundation/record.ts';
 import type { KvEvent, Operation } from '../../../kv/model/command.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';

@@ -9,10 +9,10 @@
  */
 import { type PlainView, plainView } from '../../../client/plain_view.ts';
 import { MARK } from '../../../client/stored_value.ts';
-import { bufferOf } from '../../../foundation/byte_views.ts';
+import { bufferOf } from '../../../foundation/encoding/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
+import { TurnShare } from '../../../foundation/pacing/turns.ts';
 import type { Ports } from '../../../foundation/ports.ts';
-import { TurnShare } from '../../../foundation/turns.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { heapShareBytes, parsedHeap } from '../../../storage/heap_account.ts';
 import { countJsonParts } from '../../../wire/bytes/json_outline.ts';

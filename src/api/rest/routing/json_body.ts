@@ -1,12 +1,12 @@
 /** Parses JSON request bodies and validates them against a schema. */
 
 import * as z from 'zod';
+import { isRounded, quoteNumbers, roundedNumberError } from '../../../foundation/encoding/json_numbers.ts';
 import { invalidArgument } from '../../../foundation/errors.ts';
-import { isRounded, quoteNumbers, roundedNumberError } from '../../../foundation/json_numbers.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
-import { describeIssue } from '../../../foundation/schema_issues.ts';
 import type { Limits } from '../../../foundation/settings/config.ts';
+import { describeIssue } from '../../../foundation/wording/schema_issues.ts';
 import {
   maxCommandItems,
   maxRequestValues,

@@ -5,8 +5,8 @@
  * such choice, and the fields of a result that the caller sends back.
  */
 import { READ_LEVELS } from '../../../client/requests/known_options.ts';
-import { findSimilarWord } from '../../../foundation/did_you_mean.ts';
 import { invalidArgument } from '../../../foundation/errors.ts';
+import { findSimilarWord } from '../../../foundation/wording/did_you_mean.ts';
 
 /** No caller writes all the marks of a result as options. */
 const ENTRY_MARKS = ['createRevision', 'modRevision', 'version'];

@@ -1,6 +1,6 @@
 /** Stores for the queue's own code, which is loaded on first use (queue_view.ts). */
 import type { Store } from '../../../client/types/store_types.ts';
-import { TurnShare } from '../../../foundation/turns.ts';
+import { TurnShare } from '../../../foundation/pacing/turns.ts';
 import { storeAs } from './caller_store.ts';
 import { type Hold, parsedBytesOf, withHeapShare } from './heap_share.ts';
 import type { RoutedRequest } from './route.ts';

@@ -14,7 +14,7 @@
  */
 
 import { KvError } from '../../../foundation/errors.ts';
-import { LinkedMap } from '../../../foundation/linked_map.ts';
+import { LinkedMap } from '../../../foundation/maps/linked_map.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';

@@ -15,8 +15,9 @@
  * - The scan fails if the store is compacted past the given compact revision meanwhile.
  */
 import { createHash, type Hash } from 'node:crypto';
-import type { ByteSemaphore } from '../../../foundation/byte_semaphore.ts';
 import { KvError } from '../../../foundation/errors.ts';
+import type { ByteSemaphore } from '../../../foundation/pacing/byte_semaphore.ts';
+import { nextTurn } from '../../../foundation/pacing/turns.ts';
 import type { Timers } from '../../../foundation/ports.ts';
 import {
   compareKeys,
@@ -25,7 +26,6 @@ import {
   keyAfter,
   type StoredRecord,
 } from '../../../foundation/record.ts';
-import { nextTurn } from '../../../foundation/turns.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 

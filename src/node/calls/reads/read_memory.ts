@@ -9,8 +9,8 @@
  * Invariant: a read that waits holds no records. It starts again once it has the memory.
  */
 import { KvError } from '../../../foundation/errors.ts';
+import { pause } from '../../../foundation/pacing/turns.ts';
 import type { MaybePromise, ReadMeter } from '../../../foundation/record.ts';
-import { pause } from '../../../foundation/turns.ts';
 import { checkClientPresent } from '../../../service/client_gone.ts';
 import {
   type CallOptions,

@@ -10,9 +10,9 @@
  * - Between two reads, a download holds one chunk, however large the values are.
  */
 
-import { AwaitedClaim, type WaitLimit } from '../../../foundation/byte_semaphore.ts';
 import { KvError } from '../../../foundation/errors.ts';
-import { nextTurn } from '../../../foundation/turns.ts';
+import { AwaitedClaim, type WaitLimit } from '../../../foundation/pacing/byte_semaphore.ts';
+import { nextTurn } from '../../../foundation/pacing/turns.ts';
 import { clientGoneError } from '../../../service/client_gone.ts';
 import { lacksSpace } from '../../../service/condition.ts';
 import type { CallOptions, SnapshotStream } from '../../../service/service.ts';

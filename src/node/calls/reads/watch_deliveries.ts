@@ -13,9 +13,10 @@
  * - A connection has at most one request waiting in the response budget.
  * - A connection counts an encoded batch against the response budget before the next batch is admitted.
  */
-import { ChurnMap } from '../../../foundation/churn_map.ts';
+
 import type { KvError } from '../../../foundation/errors.ts';
-import { LinkedMap } from '../../../foundation/linked_map.ts';
+import { ChurnMap } from '../../../foundation/maps/churn_map.ts';
+import { LinkedMap } from '../../../foundation/maps/linked_map.ts';
 import type { Timers } from '../../../foundation/ports.ts';
 import type { BatchSource } from '../../../kv/watch/watch_hub.ts';
 import type { ResponseMemory, ResponseReservation } from '../../../service/service.ts';

@@ -11,10 +11,10 @@
  * consumer is stuck does not hold compaction back, and ends with COMPACTED if its next revision is compacted.
  */
 import { asError, isCorruptionError, KvError } from '../../../foundation/errors.ts';
+import { nextTurn } from '../../../foundation/pacing/turns.ts';
 import type { TimerHandle, Timers } from '../../../foundation/ports.ts';
 import { compareKeys, keyAfter, type ScanPage } from '../../../foundation/record.ts';
 import type { NodeConfig } from '../../../foundation/settings/config.ts';
-import { nextTurn } from '../../../foundation/turns.ts';
 import { EMPTY_BYTES, MAX_KEY_BYTES } from '../../../kv/model/limits.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
 import { SharedBatches } from '../../../kv/watch/event_queue.ts';

@@ -18,7 +18,7 @@
  *
  * Invariant: memory grows with the replayed log, not with the tree.
  */
-import { nameOf } from '../../../foundation/byte_views.ts';
+import { nameOf } from '../../../foundation/encoding/byte_views.ts';
 import {
   compareKeys,
   FLAG_TOMBSTONE,

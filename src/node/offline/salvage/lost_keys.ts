@@ -6,10 +6,10 @@
  *     {"key":KEY}                   a key that was deleted
  *     {"start":KEY,"end":KEY}       a range, without its end, in which keys of unknown names may be missing
  */
-import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
-import { counted } from '../../../foundation/counted.ts';
+import { tryDecodeUtf8 } from '../../../foundation/encoding/byte_views.ts';
 import { escapeJson } from '../../../foundation/observability/text_lines.ts';
 import { compareKeys, laterKey } from '../../../foundation/record.ts';
+import { counted } from '../../../foundation/wording/counted.ts';
 import { USER_SPACE_START, userKey } from '../../../kv/model/keyspace.ts';
 import type { DiskFile } from '../../../storage/disk/disk.ts';
 

@@ -17,8 +17,8 @@
  */
 
 import { exponentialBounds, Histogram } from '../../../foundation/observability/metrics/instruments.ts';
+import { sleep } from '../../../foundation/pacing/sleep.ts';
 import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
-import { sleep } from '../../../foundation/sleep.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { removeFile } from '../recovery/recovery.ts';
 import { HEADER_BYTES } from '../segments/format.ts';

@@ -12,7 +12,7 @@
  *   overwrite earns half as much, because gathering beside it also causes garbage.
  * - The garbage that they leave in the old value tables takes at most a third of the free space.
  */
-import { openFileLimit } from '../../../foundation/process_usage.ts';
+import { openFileLimit } from '../../../foundation/process/process_usage.ts';
 import type { TableInfo } from '../format/format.ts';
 import {
   DEEPEST_LEVEL,

@@ -1,7 +1,8 @@
 /** Paces merges, so that they leave the disk and the processor to calls while there is no backlog. */
+
+import { TokenBucket } from '../../../foundation/pacing/token_bucket.ts';
 import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
-import { TokenBucket } from '../../../foundation/token_bucket.ts';
 
 /** Bucket capacity, in milliseconds at the current rate. */
 const BURST_MS = 50;

@@ -14,7 +14,7 @@
  * - Separators are contiguous in `keys` and never decrease.
  */
 
-import { viewOf } from '../../../foundation/byte_views.ts';
+import { viewOf } from '../../../foundation/encoding/byte_views.ts';
 import { compareKeys } from '../../../foundation/record.ts';
 import { MAX_ENTRY_KEY_BYTES, MAX_PAYLOAD_BYTES, TRAILER_BYTES } from './block_layout.ts';
 import { CRC_BYTES, type Decoded, decodeFailure, hasValidCrc, sealSection } from './format.ts';

@@ -17,7 +17,7 @@
  */
 
 import { closeSync, openSync, readSync } from 'node:fs';
-import { u32At } from '../../../foundation/byte_views.ts';
+import { u32At } from '../../../foundation/encoding/byte_views.ts';
 import type { StoredRecord } from '../../../foundation/record.ts';
 import { BlockChecksum } from '../../block_checksum.ts';
 import type { ReaderPin } from '../../threads/retired_memory.ts';

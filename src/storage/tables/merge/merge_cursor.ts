@@ -8,7 +8,7 @@
  * - After `close`, the caller owns the memory again.
  */
 
-import { copyBytes } from '../../../foundation/byte_views.ts';
+import { copyBytes } from '../../../foundation/encoding/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../../foundation/record.ts';
 import { RecordList } from '../../record_list.ts';

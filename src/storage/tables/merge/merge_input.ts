@@ -11,7 +11,7 @@
  * - A window is refilled only after WebAssembly has consumed it.
  */
 
-import { u32At } from '../../../foundation/byte_views.ts';
+import { u32At } from '../../../foundation/encoding/byte_views.ts';
 import { corruptFile } from '../../../foundation/errors.ts';
 import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
 import {

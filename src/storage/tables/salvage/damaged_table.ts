@@ -6,7 +6,7 @@
  * - A block counts only if its checksum holds and its records fit the manifest and the blocks before it.
  * - Only a file that does not exist counts as missing. One that cannot be opened may be intact.
  */
-import { u32At } from '../../../foundation/byte_views.ts';
+import { u32At } from '../../../foundation/encoding/byte_views.ts';
 import { compareKeys, compareRecords, type StoredRecord } from '../../../foundation/record.ts';
 import { type Disk, DiskError, type DiskFile } from '../../disk/disk.ts';
 import { MAX_PAYLOAD_BYTES, TRAILER_BYTES } from '../format/block_layout.ts';

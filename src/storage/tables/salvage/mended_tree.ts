@@ -10,7 +10,7 @@
  * Invariant: the source is only read. Unless `isWhole`, no node may open the result before the lost records
  * and the versions below the gaps are hidden (node/offline/salvage/settle_losses.ts).
  */
-import { u32At } from '../../../foundation/byte_views.ts';
+import { u32At } from '../../../foundation/encoding/byte_views.ts';
 import { earlierKey, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
 import { type Disk, makeDurableDirectory } from '../../disk/disk.ts';
 import { createWasmMemory, instantiateWasm } from '../../wasm_module.ts';

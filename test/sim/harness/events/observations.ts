@@ -10,7 +10,7 @@
  * - An `ok` operation carries its response's revision and one result for each step of the executed branch.
  * - `fail` means that the operation definitely did not happen. `info` means that the outcome is unknown.
  */
-import { stringParts } from '../../../../src/foundation/tuple_layout.ts';
+import { stringParts } from '../../../../src/foundation/encoding/tuple_layout.ts';
 import type { ModelTxn, ModelTxnResult } from './reference_txn.ts';
 
 /**

@@ -10,8 +10,8 @@
 import { jsonCodec, stringCodec } from '../../../../src/client/codecs.ts';
 import type { Store } from '../../../../src/client/types/store_types.ts';
 import { KvError } from '../../../../src/foundation/errors.ts';
+import { sleep } from '../../../../src/foundation/pacing/sleep.ts';
 import type { Ports } from '../../../../src/foundation/ports.ts';
-import { sleep } from '../../../../src/foundation/sleep.ts';
 import { mirror } from '../../../../src/layers/mirror.ts';
 import type { Job, Queue } from '../../../../src/layers/queue.ts';
 import type { SeededRandom } from '../../../../src/sim/core/seeded_random.ts';

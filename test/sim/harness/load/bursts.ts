@@ -7,7 +7,7 @@
  */
 import { jsonCodec } from '../../../../src/client/codecs.ts';
 import { KvError } from '../../../../src/foundation/errors.ts';
-import { sleep } from '../../../../src/foundation/sleep.ts';
+import { sleep } from '../../../../src/foundation/pacing/sleep.ts';
 import { log } from '../../../../src/layers/log.ts';
 import { type Job, queue } from '../../../../src/layers/queue.ts';
 import type { SeededRandom } from '../../../../src/sim/core/seeded_random.ts';

@@ -7,9 +7,9 @@
  * Invariant: the history has no gap. If all nodes have compacted its next revision, it ends there.
  */
 
+import { decodeTuple } from '../../../../src/foundation/encoding/tuple_format.ts';
 import { KvError } from '../../../../src/foundation/errors.ts';
 import type { TimerHandle } from '../../../../src/foundation/ports.ts';
-import { decodeTuple } from '../../../../src/foundation/tuple_format.ts';
 import { USER_SPACE_END, USER_SPACE_START, userKey } from '../../../../src/kv/model/keyspace.ts';
 import type { KvorumNode } from '../../../../src/node/node.ts';
 import { INTERNAL_IDENTITY } from '../../../../src/service/identity.ts';

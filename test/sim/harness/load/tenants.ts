@@ -15,7 +15,7 @@
 import { jsonCodec } from '../../../../src/client/codecs.ts';
 import type { Store } from '../../../../src/client/types/store_types.ts';
 import { KvError } from '../../../../src/foundation/errors.ts';
-import { sleep } from '../../../../src/foundation/sleep.ts';
+import { sleep } from '../../../../src/foundation/pacing/sleep.ts';
 import {
   type Log,
   type LogConsumer,

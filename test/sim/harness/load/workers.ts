@@ -5,8 +5,8 @@
  */
 
 import { KvError } from '../../../../src/foundation/errors.ts';
+import { sleep } from '../../../../src/foundation/pacing/sleep.ts';
 import type { Ports } from '../../../../src/foundation/ports.ts';
-import { sleep } from '../../../../src/foundation/sleep.ts';
 import { type Job, type Queue, type QueueWorker, queue } from '../../../../src/layers/queue.ts';
 import type { SeededRandom } from '../../../../src/sim/core/seeded_random.ts';
 import type { ApplicationRecord } from '../guarantees/application_check.ts';

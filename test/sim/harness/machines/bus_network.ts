@@ -5,8 +5,8 @@
  * The network tracks every frame from `send` to delivery and reports unexpected frames to its observer.
  */
 
-import { natsAddress, natsNameOf } from '../../../../src/foundation/address.ts';
 import type { Bus } from '../../../../src/foundation/nats/bus.ts';
+import { natsAddress, natsNameOf } from '../../../../src/foundation/streams/address.ts';
 import { VACANT_RETRY_MS } from '../../../../src/node/checks/fork_check.ts';
 import type { Identity } from '../../../../src/node/directory/identity.ts';
 import type { NodeId } from '../../../../src/raft/types.ts';

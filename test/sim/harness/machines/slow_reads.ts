@@ -7,9 +7,10 @@
  *
  * Invariant: only reads of the workload's plain keys pause. Checkers hold expiry and queues to deadlines.
  */
+
+import { sleep } from '../../../../src/foundation/pacing/sleep.ts';
 import type { Timers } from '../../../../src/foundation/ports.ts';
 import { compareKeys, type KeyRange } from '../../../../src/foundation/record.ts';
-import { sleep } from '../../../../src/foundation/sleep.ts';
 import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../../../src/kv/model/keyspace.ts';
 import type { SeededRandom } from '../../../../src/sim/core/seeded_random.ts';
 import type { ReadPacer } from '../../../../src/sim/machines/sim_node.ts';

@@ -1,6 +1,6 @@
 /** Waits on injected timers. Apart from ports.ts, because pure modules import that and have no promises. */
-import { KvError } from './errors.ts';
-import type { Ports, Timers } from './ports.ts';
+import { KvError } from '../errors.ts';
+import type { Ports, Timers } from '../ports.ts';
 
 /** Resolves after the delay, or as soon as the signal aborts. Never rejects. */
 export function sleep(

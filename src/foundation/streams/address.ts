@@ -8,7 +8,7 @@
  * A wildcard host (0.0.0.0, [::]) listens on every interface but cannot be dialed from another machine, so it
  * is never advertised. `resolveWildcard` replaces it with the local address on which a connection arrived.
  */
-import { KvError } from './errors.ts';
+import { KvError } from '../errors.ts';
 
 export interface HostPort {
   readonly host: string;

@@ -1,5 +1,5 @@
 /** Refuses a Unix time in place of a duration, which would make a key last or a job wait for decades. */
-import { invalidArgument } from './errors.ts';
+import { invalidArgument } from '../errors.ts';
 
 /** As timestamps, the years 2017 to 2065. As durations, 47 to 95 years. */
 const [MIN_MS, MAX_MS] = [1.5e12, 3e12];

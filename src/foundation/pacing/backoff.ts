@@ -1,5 +1,5 @@
 /** Exponential backoff: how long to wait before the next attempt. */
-import type { Random } from './ports.ts';
+import type { Random } from '../ports.ts';
 
 /** Keeps the product finite, also for a first delay of zero. */
 const MAX_DOUBLINGS = 32;

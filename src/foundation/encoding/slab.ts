@@ -4,8 +4,9 @@
  * Invariants: every array starts at a multiple of eight; memory is never handed out twice, unless
  * `nextBlock` returns a block again. An array that stays referenced keeps its whole block alive.
  */
+
+import { isBorrowed, type StoredRecord, withBytes } from '../record.ts';
 import { BufferView, copyBytes } from './byte_views.ts';
-import { isBorrowed, type StoredRecord, withBytes } from './record.ts';
 
 /** The block size for values that callers may retain for a long time. */
 export const VALUE_SLAB_BYTES = 32 * 1024;

@@ -5,7 +5,7 @@
  * functions to a stack that is captured in a promise's reaction, by following the chain of promises. It stops
  * at a promise with several reactions, and at one that a callback settles.
  */
-import { KvError } from './errors.ts';
+import { KvError } from '../errors.ts';
 
 /** The layers alone can fill the default limit of ten. */
 const OWN_FRAMES = 30;

@@ -1,6 +1,6 @@
 /** Formats a schema validation issue with its path, the actual value and the allowed values. */
 import type { z } from 'zod';
-import { shortened } from './errors.ts';
+import { shortened } from '../errors.ts';
 
 const MAX_EXCERPT_LENGTH = 200;
 

@@ -20,7 +20,7 @@
  * - It runs in the web console too, so it needs nothing of Node.js.
  */
 
-import { isBytes } from './is_object.ts';
+import { isBytes } from '../is_object.ts';
 import type { KeyPart, Tuple } from './key_types.ts';
 import { STRING_TAG } from './tuple_layout.ts';
 

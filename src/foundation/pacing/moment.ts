@@ -1,5 +1,5 @@
 /** Measures time that includes a sleep of the machine, during which the monotonic clock stands still. */
-import type { Clock } from './ports.ts';
+import type { Clock } from '../ports.ts';
 
 export interface Moment {
   readonly monotonicMs: number;

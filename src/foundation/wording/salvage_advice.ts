@@ -4,7 +4,7 @@
  * Invariant: only a caller that may read the keys gets their names. They hold no semicolon, so that
  * `withoutKeyNames` finds their end.
  */
-import { KvError } from './errors.ts';
+import { KvError } from '../errors.ts';
 
 export const MAX_NAMED_KEYS = 10;
 const MAX_SHOWN_BYTES = 80;

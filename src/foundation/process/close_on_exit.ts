@@ -6,8 +6,8 @@
  * Invariants: an idle store does not keep the process alive (`unrefPorts`); a pending call or watch does.
  */
 
-import { messageOf } from './errors.ts';
-import { MAX_TIMER_MS } from './ports.ts';
+import { messageOf } from '../errors.ts';
+import { MAX_TIMER_MS } from '../ports.ts';
 import { emitWarning } from './warnings.ts';
 
 export interface OpenStore {

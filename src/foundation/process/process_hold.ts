@@ -2,7 +2,7 @@
  * Keeps the process alive while calls are pending on a store whose own timers and sockets are unreferenced.
  * Node would otherwise emit `beforeExit`, which test runners and AWS Lambda take for the program's end.
  */
-import { MAX_TIMER_MS, type TimerHandle, type Timers } from './ports.ts';
+import { MAX_TIMER_MS, type TimerHandle, type Timers } from '../ports.ts';
 
 export class ProcessHold {
   #timers: Timers | undefined;

@@ -2,7 +2,7 @@
  * The size of the next batch, for work that finds its size by trying: a batch that is refused is halved,
  * until the item that causes the refusal is alone.
  */
-import { hasCode } from './errors.ts';
+import { hasCode } from '../errors.ts';
 
 const TOO_LARGE = ['REQUEST_TOO_LARGE', 'TOO_MANY_OPERATIONS'];
 

@@ -5,7 +5,7 @@
  * A number counts as rounded if JavaScript would write a different number back: 9007199254740993, 1e400 and
  * 0.1000000000000000055 are rounded, and 0.1, 1.10 and 1e3 are not. It also runs in the web console.
  */
-import { invalidArgument, type KvError, shortened } from './errors.ts';
+import { invalidArgument, type KvError, shortened } from '../errors.ts';
 
 const NUMBER = /^-?(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?\d+))?$/;
 /** A double keeps 15 digits, unless a long exponent takes it out of its range. */

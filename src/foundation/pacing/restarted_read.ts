@@ -4,7 +4,7 @@
  * A read in several steps fixes a revision in its first step, and asks for that revision in the others. If
  * the caller named no revision, it has no use for COMPACTED: a newer revision serves it as well.
  */
-import { hasCode } from './errors.ts';
+import { hasCode } from '../errors.ts';
 
 /** Each failed attempt takes another compaction within the time of one read. */
 const MAX_ATTEMPTS = 16;

@@ -6,7 +6,7 @@
  * - `TurnShare` for the pieces of many callers, of which thousands can arrive in one turn.
  * - `pauseIfLong` after a step that cannot be divided, such as a parse.
  */
-import type { Ports, Timers } from './ports.ts';
+import type { Ports, Timers } from '../ports.ts';
 
 const SLICE_MS = 1.5;
 /** Ends a slice under a virtual clock, which does not advance during a turn. */

@@ -1,5 +1,5 @@
 /** Parses and formats durations such as `5s`, `1.5h` and `500ms`. */
-import { invalidArgument } from './errors.ts';
+import { invalidArgument } from '../errors.ts';
 import { refuseTimestamp } from './mistaken_timestamp.ts';
 
 export const DAY_MS = 86_400_000;

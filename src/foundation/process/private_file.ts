@@ -1,8 +1,8 @@
 /** Files that hold secrets: private keys, passwords and tokens. */
 import { readFileSync, statSync } from 'node:fs';
-import { KvError, unreadableFile } from './errors.ts';
-import { shellQuote } from './shell_quote.ts';
-import { decodeTextFile, NOT_UTF8 } from './text_file.ts';
+import { decodeTextFile, NOT_UTF8 } from '../encoding/text_file.ts';
+import { KvError, unreadableFile } from '../errors.ts';
+import { shellQuote } from '../wording/shell_quote.ts';
 
 const OTHERS_ACCESS = 0o006;
 const GROUP_WRITE = 0o020;

@@ -3,7 +3,7 @@
  *
  * Invariant: tasks start in order. One of any size starts if no other runs.
  */
-import type { TimerHandle, Timers } from './ports.ts';
+import type { TimerHandle, Timers } from '../ports.ts';
 
 export interface Claim {
   sizeBytes: number;
