@@ -31,9 +31,9 @@ import { type OpenedLog, openLog } from '../../layers/log/open_log.ts';
 import type { LogEntry } from '../../layers/log/types.ts';
 import { isJsonByTokens } from '../../wire/bytes/json_outline.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { readableRanges } from '../keys/readable_ranges.ts';
 import { isConfirmed, standardInput } from '../terminal/input.ts';
 import { displayBytes, EXIT_ABSENT, EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
-import { readableRanges } from './readable_ranges.ts';
 
 const SUGGESTED_NAMES = 100;
 

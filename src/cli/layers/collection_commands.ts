@@ -8,9 +8,9 @@ import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { keyAfter } from '../../foundation/record.ts';
 import { type Collection, collection } from '../../layers/collections.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { type KeyFlags, type KeyUse, keyIn, TEXT_OPTION, TUPLE_OPTION } from '../keys/key_syntax.ts';
 import { EXIT_ABSENT, EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { findRecords } from './collection_find.ts';
-import { type KeyFlags, type KeyUse, keyIn, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 
 interface Flags extends KeyFlags {
   readonly prefix?: string;

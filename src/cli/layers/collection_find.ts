@@ -23,9 +23,9 @@ import type { LiveIndex } from '../../layers/collections/registry.ts';
 import { ownerOf } from '../../layers/collections/rules.ts';
 import { selects, selectValue } from '../../layers/collections/selection.ts';
 import { parseReadTimeMs } from '../../wire/read_time.ts';
+import type { KeyFlags } from '../keys/key_syntax.ts';
+import { valueJson, valueText } from '../keys/rich_values.ts';
 import { EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
-import type { KeyFlags } from './key_syntax.ts';
-import { valueJson, valueText } from './rich_values.ts';
 
 interface Query extends KeyFlags {
   readonly name: string;

@@ -16,11 +16,11 @@ import { KvError } from '../../foundation/errors.ts';
 import { parseDurationMs } from '../../foundation/wording/durations.ts';
 import { leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
+import { type KeyFlags, lockName, TEXT_OPTION, TUPLE_OPTION } from '../keys/key_syntax.ts';
+import { waitForSignal } from '../keys/lease_commands.ts';
 import { displayBytes, displayKey, EXIT_FAILED, fail, note, print, printJson } from '../terminal/output.ts';
 import { shell } from '../terminal/shell_line.ts';
 import { exitCleanlyAfterHangup, onSignals } from '../terminal/signals.ts';
-import { type KeyFlags, lockName, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
-import { waitForSignal } from './lease_commands.ts';
 import { LockSignals } from './lock_signals.ts';
 import { runWithLock } from './locked_run.ts';
 

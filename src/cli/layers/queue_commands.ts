@@ -43,10 +43,10 @@ import {
 } from '../../layers/queue.ts';
 import { QueueKeys, type Range } from '../../wire/queue/job_keys.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { readableRanges } from '../keys/readable_ranges.ts';
 import { isConfirmed, standardInput } from '../terminal/input.ts';
 import { EXIT_ABSENT, EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { shell } from '../terminal/shell_line.ts';
-import { readableRanges } from './readable_ranges.ts';
 
 const NAMES_PER_PAGE = 100;
 const SHOWN_LENGTH = 60;
