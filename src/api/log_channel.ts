@@ -6,7 +6,7 @@ import { wrapChannel } from '../client/channel_wrappers.ts';
 import type { Channel } from '../client/types/channel.ts';
 import type { TurnShare } from '../foundation/pacing/turns.ts';
 import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
-import { LOG_ENTRIES, logOf } from '../wire/log/log_keys.ts';
+import { LOG_ENTRIES, logOf } from '../layer_rules/log/log_keys.ts';
 
 /** @param charge Is told of each value before it is parsed. It may throw. */
 export function logChannel(channel: Channel, share: TurnShare, charge: (value: Uint8Array) => void): Channel {

@@ -8,7 +8,7 @@ import { type ErrorCode, hasCode, invalidArgument, KvError } from '../foundation
 import type { LogStats } from '../layers/log/admin.ts';
 import { type OpenedLog, openLog } from '../layers/log/open_log.ts';
 import type { LogOptions, LogReadOptions } from '../layers/log/types.ts';
-import { OWN_FAILURES } from './queue_figures.ts';
+import { OWN_FAILURES } from '../layers/queue/reports/queue_figures.ts';
 
 /** As JSON has it: a missing field sets no limit. */
 export interface Retention {

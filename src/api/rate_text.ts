@@ -2,7 +2,7 @@
 
 import { invalidArgument } from '../foundation/errors.ts';
 import { parseDurationMs } from '../foundation/wording/durations.ts';
-import { type Rate, rateOf } from '../wire/queue/job_notes.ts';
+import { type Rate, rateOf } from '../layer_rules/queue/job_notes.ts';
 
 /** @throws KvError INVALID_ARGUMENT */
 export function parseRate(name: string, text: string): Rate {

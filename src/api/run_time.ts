@@ -1,7 +1,7 @@
 /** The date of a job, as a URL or a command line spells it. */
 import { dateOf } from '../client/stored_value.ts';
 import { invalidArgument } from '../foundation/errors.ts';
-import { MAX_DURATION_MS } from '../wire/queue/job_keys.ts';
+import { MAX_DURATION_MS } from '../layer_rules/queue/job_keys.ts';
 
 /**
  * Rejects Unix seconds, and a time without its zone.

@@ -14,9 +14,9 @@ import { tryParseJson } from '../foundation/encoding/stored_json.ts';
 import { STRING_BREAK, STRING_TAG } from '../foundation/encoding/tuple_layout.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import { fieldsOf } from '../foundation/is_object.ts';
+import { alarm, LOG_ALARM } from '../layer_rules/log/log_keys.ts';
+import { textIn } from '../layer_rules/queue/job_keys.ts';
 import { LogLevel } from '../layers/log/level.ts';
-import { alarm, LOG_ALARM } from '../wire/log/log_keys.ts';
-import { textIn } from '../wire/queue/job_keys.ts';
 
 const NAME = '[^\\0]+';
 const REVISION = '(\\d{16})';

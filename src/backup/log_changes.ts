@@ -5,9 +5,9 @@
 import type { Store } from '../client/types/store_types.ts';
 import { tryParseJson } from '../foundation/encoding/stored_json.ts';
 import { stringParts } from '../foundation/encoding/tuple_layout.ts';
-import { headOf } from '../wire/log/log_head.ts';
-import { LOG_ALARM, LOG_ENTRIES, logOf } from '../wire/log/log_keys.ts';
-import { partsOfText } from '../wire/queue/job_keys.ts';
+import { headOf } from '../layer_rules/log/log_head.ts';
+import { LOG_ALARM, LOG_ENTRIES, logOf } from '../layer_rules/log/log_keys.ts';
+import { partsOfText } from '../layer_rules/queue/job_keys.ts';
 import type { ChangeKind, KeyChange } from './key_change.ts';
 
 export class LogChanges {

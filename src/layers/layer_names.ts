@@ -3,7 +3,7 @@ import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
 import type { Store } from '../client/types/store_types.ts';
 import { bytesBelow } from '../foundation/encoding/tuple_layout.ts';
 import { earlierKey, keyAfter, laterKey } from '../foundation/record.ts';
-import type { Range } from '../wire/queue/job_keys.ts';
+import type { Range } from '../layer_rules/queue/job_keys.ts';
 
 const afterAll = (...parts: string[]): Uint8Array => bytesBelow(encodeTuple(parts)).end;
 

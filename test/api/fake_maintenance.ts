@@ -2,6 +2,7 @@
 
 import type { Alarm, AlarmCommand } from '../../src/kv/model/command.ts';
 import { formatPrefix } from '../../src/kv/quotas.ts';
+import type { WorkRequest, WorkResponse } from '../../src/layer_rules/queue/work_codec.ts';
 import type { CallOptions, QuotaService, SnapshotStream, UpgradeService } from '../../src/service/service.ts';
 import type { LogPage, LogPageRequest } from '../../src/wire/client/log_page_codec.ts';
 import type {
@@ -19,7 +20,6 @@ import type {
   QuotaUsage,
   UpgradeStatus,
 } from '../../src/wire/messages/maintenance_messages.ts';
-import type { WorkRequest, WorkResponse } from '../../src/wire/queue/work_codec.ts';
 
 export const SAMPLE_HASH: KeyHash = {
   revision: 7,

@@ -1,13 +1,13 @@
 /** Tests `queueActivity` and `clocks` on followers, without a leader and with rights, and `work`'s deaths. */
 import * as assert from 'uvu/assert';
-import { prefixOfQueue } from '../../src/api/queue_names.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
+import { QueueKeys } from '../../src/layer_rules/queue/job_keys.ts';
+import type { JobChange } from '../../src/layer_rules/queue/job_moves.ts';
+import { DEFAULT_RULES } from '../../src/layer_rules/queue/job_notes.ts';
+import { singleCall } from '../../src/layer_rules/queue/work_codec.ts';
+import { prefixOfQueue } from '../../src/layers/queue/reports/queue_names.ts';
 import { queue } from '../../src/layers/queue.ts';
-import { QueueKeys } from '../../src/wire/queue/job_keys.ts';
-import type { JobChange } from '../../src/wire/queue/job_moves.ts';
-import { DEFAULT_RULES } from '../../src/wire/queue/job_notes.ts';
-import { singleCall } from '../../src/wire/queue/work_codec.ts';
 import { rejects } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { useVirtualTime } from '../support/virtual_time.ts';

@@ -1,8 +1,8 @@
 /** Tests which queues `/metrics` names to whom, and the totals that stand for the others. */
 import * as assert from 'uvu/assert';
-import { prefixOfQueue } from '../../src/api/queue_names.ts';
 import type { Store } from '../../src/index.ts';
 import { userKey } from '../../src/kv/model/keyspace.ts';
+import { prefixOfQueue } from '../../src/layers/queue/reports/queue_names.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { makeOverdue } from '../api/overdue_schedule.ts';

@@ -2,10 +2,10 @@
 import * as assert from 'uvu/assert';
 import { recordText } from '../../src/cli/admin/audit_command.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
+import { activeRecordOf } from '../../src/layer_rules/queue/job_keys.ts';
+import { lapsedClaimsOf } from '../../src/layer_rules/queue/job_notes.ts';
+import { jobKeyOf } from '../../src/layer_rules/queue/job_of_key.ts';
 import { mongoIdOf } from '../../src/transfer/files/other_tools.ts';
-import { activeRecordOf } from '../../src/wire/queue/job_keys.ts';
-import { lapsedClaimsOf } from '../../src/wire/queue/job_notes.ts';
-import { jobKeyOf } from '../../src/wire/queue/job_of_key.ts';
 import { test } from '../support/suite.ts';
 
 /** Converting it to text or a number throws. */

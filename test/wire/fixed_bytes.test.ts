@@ -3,12 +3,12 @@
  * two swapped fields, because one declaration serves both directions.
  */
 import * as assert from 'uvu/assert';
+import { QUEUE_REPORTS } from '../../src/layer_rules/queue/activity_codec.ts';
 import { type ArgumentsOf, type ClientCall, tcpCallOf } from '../../src/service/calls.ts';
 import { decode, encode, type Layout } from '../../src/wire/bytes/layout.ts';
 import * as wire from '../../src/wire/client/call_layouts.ts';
 import { LOG_PAGE_REQUEST, logPage } from '../../src/wire/client/log_page_codec.ts';
 import { RECLAIM_PLAN, RECLAIM_STATUS } from '../../src/wire/client/reclaim_codec.ts';
-import { QUEUE_REPORTS } from '../../src/wire/queue/activity_codec.ts';
 import { codeOfSync } from '../support/outcomes.ts';
 import { test } from '../support/suite.ts';
 import { plain } from './command_arbitraries.ts';

@@ -2,7 +2,7 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
-import { QueueKeys, timeOfId, turnOf } from '../../src/wire/queue/job_keys.ts';
+import { QueueKeys, timeOfId, turnOf } from '../../src/layer_rules/queue/job_keys.ts';
 import { test } from '../support/suite.ts';
 
 const keys = new QueueKeys(encodeTuple(['queue', 'mails']));

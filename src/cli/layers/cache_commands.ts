@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import type { Store } from '../../client/types/store_types.ts';
 import { nameOf } from '../../foundation/encoding/byte_views.ts';
 import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
-import { BOUND, boundOf, CACHE_NAME, cacheBefore, ENTRIES } from '../../wire/cache_keys.ts';
+import { BOUND, boundOf, CACHE_NAME, cacheBefore, ENTRIES } from '../../layer_rules/cache_keys.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { readableKey } from '../keys/key_syntax.ts';
 import { note, print, printJson, table } from '../terminal/output.ts';

@@ -9,9 +9,6 @@
  */
 
 import type { Command } from 'commander';
-import { type Activities, activitiesIn, queuesBetween } from '../../api/queue_activities.ts';
-import { figuresOf, figuresOrProblemOf, isKnownEmpty } from '../../api/queue_figures.ts';
-import { prefixOfQueue } from '../../api/queue_names.ts';
 import { parseRate } from '../../api/rate_text.ts';
 import { parseRunTime } from '../../api/run_time.ts';
 import { internalsOf } from '../../client/internals.ts';
@@ -29,9 +26,13 @@ import { findSimilarWord } from '../../foundation/wording/did_you_mean.ts';
 import { formatDuration, parseDurationMs } from '../../foundation/wording/durations.ts';
 import { shellQuote } from '../../foundation/wording/shell_quote.ts';
 import { storedKey, USER_SPACE_END } from '../../kv/model/keyspace.ts';
+import { QueueKeys, type Range } from '../../layer_rules/queue/job_keys.ts';
 import { EXACT_PAYLOADS } from '../../layers/queue/context.ts';
 import { NO_RULES } from '../../layers/queue/options.ts';
 import { queueNames } from '../../layers/queue/reads.ts';
+import { type Activities, activitiesIn, queuesBetween } from '../../layers/queue/reports/queue_activities.ts';
+import { figuresOf, figuresOrProblemOf, isKnownEmpty } from '../../layers/queue/reports/queue_figures.ts';
+import { prefixOfQueue } from '../../layers/queue/reports/queue_names.ts';
 import {
   type JobInfo,
   type JobState,
@@ -41,7 +42,6 @@ import {
   type RuleChanges,
   type StoredQueueRules,
 } from '../../layers/queue.ts';
-import { QueueKeys, type Range } from '../../wire/queue/job_keys.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { readableRanges } from '../keys/readable_ranges.ts';
 import { isConfirmed, standardInput } from '../terminal/input.ts';

@@ -1,5 +1,12 @@
 /** The view of the caches, which it finds by the quotas that count their entries. */
-import { BOUND, boundOf, CACHE_NAME, type CacheBound, cacheBefore, ENTRIES } from '../../wire/cache_keys.ts';
+import {
+  BOUND,
+  boundOf,
+  CACHE_NAME,
+  type CacheBound,
+  cacheBefore,
+  ENTRIES,
+} from '../../layer_rules/cache_keys.ts';
 import { escapeKey, type Key, keyOf, showKey } from '../bytes.ts';
 import { formatBytes, formatCount } from '../format.ts';
 import { hasCode, rest } from '../rest.tsx';

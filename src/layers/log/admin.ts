@@ -14,9 +14,9 @@ import {
   type Retention,
   retentionOf,
   UNLIMITED,
-} from '../../wire/log/log_head.ts';
-import { alarm } from '../../wire/log/log_keys.ts';
-import { partsOfText } from '../../wire/queue/job_keys.ts';
+} from '../../layer_rules/log/log_head.ts';
+import { alarm } from '../../layer_rules/log/log_keys.ts';
+import { partsOfText } from '../../layer_rules/queue/job_keys.ts';
 import { progressOf } from './consumer.ts';
 import type { LogOptions } from './types.ts';
 import { COUNT_KEY, HEAD_KEY, type LogView, RULES_KEY, storedKeyIn, writeTo } from './view.ts';

@@ -1,6 +1,6 @@
 /**
  * Appends to a log, in the name of one retention. An append writes its entry and the log's count, and sets
- * the alarm that brings the leader (wire/log/log_keys.ts).
+ * the alarm that brings the leader (layer_rules/log/log_keys.ts).
  *
  * Invariant: appends keep the order of their calls, also while the first asks for the feature level.
  */
@@ -18,8 +18,8 @@ import {
   withRevisionPart,
 } from '../../kv/model/revision_keys.ts';
 import { plainPut } from '../../kv/model/steps.ts';
-import { alarmMs, type Retention, UNLIMITED } from '../../wire/log/log_head.ts';
-import { alarm } from '../../wire/log/log_keys.ts';
+import { alarmMs, type Retention, UNLIMITED } from '../../layer_rules/log/log_head.ts';
+import { alarm } from '../../layer_rules/log/log_keys.ts';
 import { type CommonWrite, commonWrite, JoinedWrites, type Written } from '../joined_writes.ts';
 import { LogLevel } from './level.ts';
 import { COUNT_KEY, explained, type LogView, storedKeyIn } from './view.ts';

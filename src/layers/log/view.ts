@@ -1,4 +1,4 @@
-/** The view of a store that holds one log's keys (wire/log/log_keys.ts). */
+/** The view of a store that holds one log's keys (layer_rules/log/log_keys.ts). */
 import { isRich, jsonCodec, refuseCustomCodec } from '../../client/codecs.ts';
 import { type AnyStore, internalsOf } from '../../client/internals.ts';
 import { storedKeyOf } from '../../client/requests/key_range.ts';

@@ -8,7 +8,7 @@
 
 import { sleep } from '../../foundation/pacing/sleep.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import { activeRecordOf, partsOfText } from '../../wire/queue/job_keys.ts';
+import { activeRecordOf, partsOfText } from '../../layer_rules/queue/job_keys.ts';
 import type { QueueContext } from './context.ts';
 import type { Entry } from './reads.ts';
 

@@ -8,8 +8,8 @@
 import type { Page } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { nextTurn } from '../../foundation/pacing/turns.ts';
-import { groupAfter, partsOfText } from '../../wire/queue/job_keys.ts';
-import { seatsOf } from '../../wire/queue/job_notes.ts';
+import { groupAfter, partsOfText } from '../../layer_rules/queue/job_keys.ts';
+import { seatsOf } from '../../layer_rules/queue/job_notes.ts';
 import type { QueueContext } from './context.ts';
 import { boundsOf, type Entry, get, idOf, KEYS } from './reads.ts';
 import type { Group, JobInfo } from './types.ts';

@@ -12,7 +12,7 @@ import {
   activeRecordOf,
   isProgress,
   MAX_PROGRESS_BYTES,
-} from '../../wire/queue/job_keys.ts';
+} from '../../layer_rules/queue/job_keys.ts';
 import { lacksRoom } from './admin.ts';
 import type { QueueContext } from './context.ts';
 

@@ -5,9 +5,9 @@
  * leader may give a seat to the first one before the others are back.
  */
 import { hasCode } from '../../foundation/errors.ts';
-import { activeRecordOf } from '../../wire/queue/job_keys.ts';
-import { type LinePlace, linePlaceOf, when } from '../../wire/queue/job_moves.ts';
-import { notesOf } from '../../wire/queue/job_notes.ts';
+import { activeRecordOf } from '../../layer_rules/queue/job_keys.ts';
+import { type LinePlace, linePlaceOf, when } from '../../layer_rules/queue/job_moves.ts';
+import { notesOf } from '../../layer_rules/queue/job_notes.ts';
 import { batched, moveAll } from './admin.ts';
 import type { QueueContext } from './context.ts';
 import { type Entry, idOf } from './reads.ts';

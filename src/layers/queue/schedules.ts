@@ -11,7 +11,7 @@ import type { Page, Transaction } from '../../client/types/store_types.ts';
 import { parseExact } from '../../foundation/encoding/json_numbers.ts';
 import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
-import { type Clocks, isValidId, partsOfText } from '../../wire/queue/job_keys.ts';
+import { type Clocks, isValidId, partsOfText } from '../../layer_rules/queue/job_keys.ts';
 import {
   clockOf,
   duePartsOf,
@@ -23,7 +23,7 @@ import {
   runIdOf,
   type ScheduleRecord,
   scheduleOf,
-} from '../../wire/queue/schedule_rule.ts';
+} from '../../layer_rules/queue/schedule_rule.ts';
 import { cancelIn } from './admin.ts';
 import type { QueueContext } from './context.ts';
 import { checkArgument } from './options.ts';

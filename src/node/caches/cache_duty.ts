@@ -3,7 +3,7 @@
  * A cache shows by its alarm, and from then on by its quota.
  */
 import type { QuotaState } from '../../kv/quotas.ts';
-import { BOUND_ALARM, ENTRIES } from '../../wire/cache_keys.ts';
+import { BOUND_ALARM, ENTRIES } from '../../layer_rules/cache_keys.ts';
 import { cacheOf } from '../calls/cache_admission.ts';
 import type { CacheEvictor, EvictorHost } from './cache_evictor.ts';
 

@@ -15,7 +15,7 @@ import { LinkedMap } from '../../foundation/maps/linked_map.ts';
 import { keyAfter, type ScanPage, type ScanRequest, valueLengthOf } from '../../foundation/record.ts';
 import type { DeleteOp } from '../../kv/model/command.ts';
 import { type QuotaState, quotaBytes } from '../../kv/quotas.ts';
-import type { CacheBound } from '../../wire/cache_keys.ts';
+import type { CacheBound } from '../../layer_rules/cache_keys.ts';
 
 const [MAX_KEYS, MAX_KEY_BYTES] = [1_000, 256 * 1024];
 const [MIN_PAGE_KEYS, PAGE_KEYS] = [16, 2_000];

@@ -4,7 +4,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { someStep } from '../../kv/model/steps.ts';
 import { MAX_QUOTAS, type QuotaState } from '../../kv/quotas.ts';
-import { BOUND_ALARM, cacheBefore, ENTRIES } from '../../wire/cache_keys.ts';
+import { BOUND_ALARM, cacheBefore, ENTRIES } from '../../layer_rules/cache_keys.ts';
 
 export const cacheOf = (key: Uint8Array, ending: string): string | undefined =>
   key.at(-1) === 0 ? cacheBefore(nameOf(key), ending) : undefined;

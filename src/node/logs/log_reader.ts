@@ -4,8 +4,8 @@ import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
 import { nextTurn } from '../../foundation/pacing/turns.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import { keyAfter, type ScanPage, type StoredRecord } from '../../foundation/record.ts';
+import { type Parts, QueueKeys } from '../../layer_rules/queue/job_keys.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
-import { type Parts, QueueKeys } from '../../wire/queue/job_keys.ts';
 
 const FIRST_PAGE_KEYS = 16;
 const PAGE_KEYS = 1_000;

@@ -1,5 +1,5 @@
 /**
- * Plans one visit of the leader to a log (wire/log/log_keys.ts has the keys).
+ * Plans one visit of the leader to a log (layer_rules/log/log_keys.ts has the keys).
  *
  * Entries have no time of their own. A visit marks the new ones with the time of the last, deletes those of
  * the marks that are due, and sets the next alarm.
@@ -22,10 +22,10 @@ import {
   storedHead,
   UNLIMITED,
   visitMs,
-} from '../../wire/log/log_head.ts';
-import { LOG_EXPIRY, logOf } from '../../wire/log/log_keys.ts';
-import type { Parts } from '../../wire/queue/job_keys.ts';
-import { JobMoves, when } from '../../wire/queue/job_moves.ts';
+} from '../../layer_rules/log/log_head.ts';
+import { LOG_EXPIRY, logOf } from '../../layer_rules/log/log_keys.ts';
+import type { Parts } from '../../layer_rules/queue/job_keys.ts';
+import { JobMoves, when } from '../../layer_rules/queue/job_moves.ts';
 import { type LogKey, LogReader, type LogSource, positionOf } from './log_reader.ts';
 import { thinned } from './marks.ts';
 

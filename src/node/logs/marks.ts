@@ -4,7 +4,7 @@
  * Invariant: the first and the last mark stay. The first is therefore reached in every log that is trimmed,
  * and its count corrects that of the ended entries if some were deleted by hand.
  */
-import { longest, type Mark, RETENTION_STEPS, type Retention } from '../../wire/log/log_head.ts';
+import { longest, type Mark, RETENTION_STEPS, type Retention } from '../../layer_rules/log/log_head.ts';
 
 /** Beyond this, entries that wait behind a longer retention than their own share coarser marks. */
 const MAX_FINE_MARKS = 3 * RETENTION_STEPS;

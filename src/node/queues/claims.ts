@@ -12,15 +12,15 @@ import {
   type Place,
   placeOfParts,
   timeText,
-} from '../../wire/queue/job_keys.ts';
-import { type OpenMove, when } from '../../wire/queue/job_moves.ts';
+} from '../../layer_rules/queue/job_keys.ts';
+import { type OpenMove, when } from '../../layer_rules/queue/job_moves.ts';
 import {
   type JobRules,
   notesOf,
   type QueueRules,
   type StoredRules,
   seatsOf,
-} from '../../wire/queue/job_notes.ts';
+} from '../../layer_rules/queue/job_notes.ts';
 import type { Groups, SeatedJob } from './groups.ts';
 import type { Head } from './head.ts';
 import type { ComingJob } from './lone_job.ts';

@@ -7,7 +7,7 @@
 import { nameOf } from '../../foundation/encoding/byte_views.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { equalKeys } from '../../kv/model/keyspace.ts';
-import { IMPLIED_KEY_BYTES, isImplied, type QueueKeys } from '../../wire/queue/job_keys.ts';
+import { IMPLIED_KEY_BYTES, isImplied, type QueueKeys } from '../../layer_rules/queue/job_keys.ts';
 import { type Entry, recordIn } from './queue_store.ts';
 
 /** The ready key of a job, as it will be once the next command is applied. */

@@ -12,10 +12,10 @@
  */
 import { fieldsOf } from '../../foundation/is_object.ts';
 import type { Operation, TxnOp } from '../../kv/model/command.ts';
-import { activeRecordOf, attemptsOf, placesOf } from '../../wire/queue/job_keys.ts';
-import { linePlaceOf, when } from '../../wire/queue/job_moves.ts';
-import { type LapsedClaim, lapsedClaimsOf, notesOf } from '../../wire/queue/job_notes.ts';
-import { MAX_CALL_JOBS } from '../../wire/queue/work_codec.ts';
+import { activeRecordOf, attemptsOf, placesOf } from '../../layer_rules/queue/job_keys.ts';
+import { linePlaceOf, when } from '../../layer_rules/queue/job_moves.ts';
+import { type LapsedClaim, lapsedClaimsOf, notesOf } from '../../layer_rules/queue/job_notes.ts';
+import { MAX_CALL_JOBS } from '../../layer_rules/queue/work_codec.ts';
 import { MAX_CALL_BYTES, nameOf, type PendingCall } from './pending_call.ts';
 import type { Entry, QueueStore } from './queue_store.ts';
 

@@ -19,8 +19,8 @@ import {
   type Range,
   storeMsOf,
   timeText,
-} from '../../wire/queue/job_keys.ts';
-import { type NewJob, when } from '../../wire/queue/job_moves.ts';
+} from '../../layer_rules/queue/job_keys.ts';
+import { type NewJob, when } from '../../layer_rules/queue/job_moves.ts';
 import {
   afterRun,
   correctedRunMs,
@@ -30,7 +30,7 @@ import {
   type ScheduleRecord,
   scheduleOf,
   waitsForClock,
-} from '../../wire/queue/schedule_rule.ts';
+} from '../../layer_rules/queue/schedule_rule.ts';
 import type { Batch, Entry, QueueStore } from './queue_store.ts';
 
 const MAX_CHANGED_NAMES = 10_000;

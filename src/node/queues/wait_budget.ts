@@ -11,8 +11,8 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import { ChurnMap } from '../../foundation/maps/churn_map.ts';
+import type { WorkRequest } from '../../layer_rules/queue/work_codec.ts';
 import { type HeapShare, workerHeap } from '../../storage/heap_account.ts';
-import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 
 /**
  * The heap that is counted for each worker's call while it waits for a job. This is what such a call uses

@@ -10,14 +10,14 @@
 import { isBytes, propertyOf } from '../../foundation/is_object.ts';
 import type { Command, TxnBody } from '../../kv/model/command.ts';
 import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
+import { jobKeyOf } from '../../layer_rules/queue/job_of_key.ts';
+import type { WorkRequest } from '../../layer_rules/queue/work_codec.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { ServiceCall } from '../../service/pipeline.ts';
 import { writtenCommand } from '../../service/pipeline.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
 import type { AuthRequest } from '../../wire/messages/messages.ts';
-import { jobKeyOf } from '../../wire/queue/job_of_key.ts';
-import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 import { jsonBytes, textField } from './audit_text.ts';
 import { MAX_LINE_BYTES } from './chain.ts';
 

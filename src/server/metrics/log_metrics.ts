@@ -7,7 +7,6 @@
  *   series without labels, which has their largest values, so that an alert fires for them too.
  */
 
-import type { QueueName } from '../../api/queue_names.ts';
 import { parsedBytesOf } from '../../api/rest/routing/heap_share.ts';
 import { ServiceChannel } from '../../api/service_channel.ts';
 import { keyText } from '../../client/requests/key_range.ts';
@@ -20,10 +19,11 @@ import type { Labels, MetricsRegistry } from '../../foundation/observability/met
 import { nextTurn, TurnShare } from '../../foundation/pacing/turns.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { storedKey, userKey } from '../../kv/model/keyspace.ts';
+import { LOG_KEYS, logOf } from '../../layer_rules/log/log_keys.ts';
+import type { Range } from '../../layer_rules/queue/job_keys.ts';
+import type { QueueName } from '../../layers/queue/reports/queue_names.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import type { Identity } from '../../service/identity.ts';
-import { LOG_KEYS, logOf } from '../../wire/log/log_keys.ts';
-import type { Range } from '../../wire/queue/job_keys.ts';
 import { leaderCount } from './leader_count.ts';
 import { ViewQueues } from './view_queues.ts';
 

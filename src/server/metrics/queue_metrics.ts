@@ -11,8 +11,6 @@
  *   are not, so an alert on the lag of a queue that is not paused fires for it too.
  */
 
-import type { QueueFigures, UnreadableQueue } from '../../api/queue_figures.ts';
-import { nameOfQueue, type QueueName } from '../../api/queue_names.ts';
 import { ServiceChannel } from '../../api/service_channel.ts';
 import { keyText } from '../../client/requests/key_range.ts';
 import { createStore } from '../../client/store.ts';
@@ -23,6 +21,8 @@ import type { Labels, MetricsRegistry, Sample } from '../../foundation/observabi
 import { TurnShare } from '../../foundation/pacing/turns.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
+import type { QueueFigures, UnreadableQueue } from '../../layers/queue/reports/queue_figures.ts';
+import { nameOfQueue, type QueueName } from '../../layers/queue/reports/queue_names.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import type { QueueActivity } from '../../node/queues/activity.ts';
 import type { Identity } from '../../service/identity.ts';
@@ -60,8 +60,8 @@ const arePaused = (queues: readonly QueueFigures[]): boolean => queues.every(({ 
 async function countQueues(node: KvorumNode, ports: Ports, inViews: ViewQueues): Promise<Counted[]> {
   const [{ queueNames }, { figuresOrProblemOf }, { queueView }] = await Promise.all([
     import('../../layers/queue/reads.ts'),
-    import('../../api/queue_figures.ts'),
-    import('../../api/queue_view.ts'),
+    import('../../layers/queue/reports/queue_figures.ts'),
+    import('../../layers/queue/reports/queue_view.ts'),
   ]);
   const { limits } = node.parts.replication.config;
   const share = new TurnShare(ports);

@@ -3,11 +3,17 @@
  * write nothing outside it. So a search goes round all keys, a bounded part at a time, and skips each queue
  * that it meets.
  */
-import { nameOfQueue, prefixOfQueue, type QueueName, queueOfKey } from '../../api/queue_names.ts';
+
 import type { Store } from '../../client/types/store_types.ts';
 import { keyAfter, laterKey } from '../../foundation/record.ts';
 import { storedKey, userKey } from '../../kv/model/keyspace.ts';
-import { QueueKeys, type Range } from '../../wire/queue/job_keys.ts';
+import { QueueKeys, type Range } from '../../layer_rules/queue/job_keys.ts';
+import {
+  nameOfQueue,
+  prefixOfQueue,
+  type QueueName,
+  queueOfKey,
+} from '../../layers/queue/reports/queue_names.ts';
 
 const KEYS_PER_SEARCH = 50_000;
 /** The page after a queue is small, because the next queue may follow. */

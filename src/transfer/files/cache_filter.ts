@@ -6,7 +6,14 @@ import { nameOf } from '../../foundation/encoding/byte_views.ts';
 import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
 import { below } from '../../foundation/encoding/tuple_layout.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
-import { BOUND, BOUND_ALARM, boundOf, cacheBefore, ENTRIES, KEYV_MARKS } from '../../wire/cache_keys.ts';
+import {
+  BOUND,
+  BOUND_ALARM,
+  boundOf,
+  cacheBefore,
+  ENTRIES,
+  KEYV_MARKS,
+} from '../../layer_rules/cache_keys.ts';
 
 export class CacheFilter {
   /** The caches that the scan is in. One may lie in a view below another's prefix. */

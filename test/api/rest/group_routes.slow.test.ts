@@ -1,9 +1,9 @@
 /** Tests the routes that rank a queue's groups, list the jobs of one, and return one job. */
 import * as assert from 'uvu/assert';
+import { DEFAULT_RULES } from '../../../src/layer_rules/queue/job_notes.ts';
 import { QueueContext } from '../../../src/layers/queue/context.ts';
 import { largestGroups } from '../../../src/layers/queue/group_reads.ts';
 import { type Group, queue } from '../../../src/layers/queue.ts';
-import { DEFAULT_RULES } from '../../../src/wire/queue/job_notes.ts';
 import { test } from '../../support/suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';

@@ -1,9 +1,9 @@
 /** Tests ids, priorities, schedules, the calls that manage jobs, and acknowledgements in transactions. */
 import * as assert from 'uvu/assert';
 import { internalsOf } from '../../../src/client/internals.ts';
+import { nextRunUnder } from '../../../src/layer_rules/queue/schedule_rule.ts';
 import { type Job, queue, type Schedule } from '../../../src/layers/queue.ts';
 import { NO_WRITE_ID } from '../../../src/wire/commands/operation_codec.ts';
-import { nextRunUnder } from '../../../src/wire/queue/schedule_rule.ts';
 import { withLab } from '../../node/cluster_lab.ts';
 import { codeOf, rejects } from '../../support/outcomes.ts';
 import { test } from '../../support/suite.ts';

@@ -4,10 +4,13 @@
  */
 
 import * as assert from 'uvu/assert';
-import { prefixOfQueue } from '../../../src/api/queue_names.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import type { Command, Compare, Operation, PutOp, TxnOp } from '../../../src/kv/model/command.ts';
 import { storedKey } from '../../../src/kv/model/keyspace.ts';
+import { activeRecordOf, QueueKeys } from '../../../src/layer_rules/queue/job_keys.ts';
+import { JobMoves, when } from '../../../src/layer_rules/queue/job_moves.ts';
+import { DEFAULT_RULES } from '../../../src/layer_rules/queue/job_notes.ts';
+import { prefixOfQueue } from '../../../src/layers/queue/reports/queue_names.ts';
 import {
   AuditMiddleware,
   type RecordSink,
@@ -24,9 +27,6 @@ import type { Service } from '../../../src/service/service.ts';
 import { actionGrant } from '../../../src/wire/commands/actions.ts';
 import { encodeCommand } from '../../../src/wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../../src/wire/commands/operation_codec.ts';
-import { activeRecordOf, QueueKeys } from '../../../src/wire/queue/job_keys.ts';
-import { JobMoves, when } from '../../../src/wire/queue/job_moves.ts';
-import { DEFAULT_RULES } from '../../../src/wire/queue/job_notes.ts';
 import { bytes } from '../../support/bytes.ts';
 import { test } from '../../support/suite.ts';
 

@@ -2,7 +2,7 @@
 import * as z from 'zod';
 import type { Store } from '../../../client/types/store_types.ts';
 import { KvError } from '../../../foundation/errors.ts';
-import { DEFAULT_RULES } from '../../../wire/queue/job_notes.ts';
+import { DEFAULT_RULES } from '../../../layer_rules/queue/job_notes.ts';
 import { component, count } from '../routing/components.ts';
 import { nameInPath, pageLimit } from '../routing/parameters.ts';
 import { withChargedStore } from '../routing/queue_store.ts';

@@ -14,10 +14,10 @@ import { invalidArgument } from '../../../foundation/errors.ts';
 import { nextTurn, type TurnShare } from '../../../foundation/pacing/turns.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import type { OpenedLog } from '../../../layers/log/open_log.ts';
+import { MAX_PAYLOAD_LENGTH } from '../../../layers/queue/reports/queue_names.ts';
 import { isJsonByTokens } from '../../../wire/bytes/json_outline.ts';
 import { sendBody } from '../../http/body_writer.ts';
 import type { LogFigures, UnreadableLog } from '../../log_figures.ts';
-import { MAX_PAYLOAD_LENGTH } from '../../queue_names.ts';
 import { parseKeepMs, parseMaxEntries, UNLIMITED } from '../../retention_text.ts';
 import { storeAs } from '../routing/caller_store.ts';
 import { component, count, flag } from '../routing/components.ts';
@@ -194,7 +194,7 @@ export const LOG_ROUTES: readonly Route[] = [
     handle: (call) =>
       withLogs(call, 'ask for a lower limit', async (tools) => {
         const { store, hold, turns, openLog, pageOfLog, hasLog, noLog } = tools;
-        const { previewOf } = await import('../../queue_view.ts');
+        const { previewOf } = await import('../../../layers/queue/reports/queue_view.ts');
         const { after, before, reverse, limit, plain, preview } = call.query;
         const { entries, more } = await pageOfLog(openLog(store, call.path.log), {
           after,

@@ -9,7 +9,7 @@ type Request = Pick<RoutedRequest, 'api' | 'options'>;
 
 /** For a route that reads a few records. */
 export async function storeOf(call: Request): Promise<Store> {
-  const { queueView } = await import('../../queue_view.ts');
+  const { queueView } = await import('../../../layers/queue/reports/queue_view.ts');
   return storeAs(call, (channel) => queueView(channel, new TurnShare(call.api.ports)));
 }
 
@@ -27,7 +27,7 @@ export function withChargedStore<T>(
   work: (charged: ChargedStore) => Promise<T>,
 ): Promise<T> {
   return withHeapShare(call, remedy, async (hold, turns) => {
-    const { queueView } = await import('../../queue_view.ts');
+    const { queueView } = await import('../../../layers/queue/reports/queue_view.ts');
     let readBytes = 0;
     const forget = (): void => {
       readBytes = 0;

@@ -4,8 +4,8 @@
  */
 import { wrapChannel } from '../../../../src/client/channel_wrappers.ts';
 import type { CallByName, Channel } from '../../../../src/client/types/channel.ts';
-import type { JobChange } from '../../../../src/wire/queue/job_moves.ts';
-import type { WorkRequest } from '../../../../src/wire/queue/work_codec.ts';
+import type { JobChange } from '../../../../src/layer_rules/queue/job_moves.ts';
+import type { WorkRequest } from '../../../../src/layer_rules/queue/work_codec.ts';
 
 const STACK = `Error${'\n    at a function of the handler'.repeat(10)}`;
 

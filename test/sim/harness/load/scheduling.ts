@@ -10,6 +10,9 @@ import { jsonCodec } from '../../../../src/client/codecs.ts';
 import type { Channel } from '../../../../src/client/types/channel.ts';
 import type { Store } from '../../../../src/client/types/store_types.ts';
 import { KvError } from '../../../../src/foundation/errors.ts';
+import type { Clocks } from '../../../../src/layer_rules/queue/job_keys.ts';
+import { lapsedClaimsOf } from '../../../../src/layer_rules/queue/job_notes.ts';
+import type { WorkResponse } from '../../../../src/layer_rules/queue/work_codec.ts';
 import {
   type Job,
   type Queue,
@@ -20,9 +23,6 @@ import {
 import type { SeededRandom } from '../../../../src/sim/core/seeded_random.ts';
 import { SIM_EPOCH_MS } from '../../../../src/sim/core/sim_process.ts';
 import type { ClientOptions, World } from '../../../../src/sim/world.ts';
-import type { Clocks } from '../../../../src/wire/queue/job_keys.ts';
-import { lapsedClaimsOf } from '../../../../src/wire/queue/job_notes.ts';
-import type { WorkResponse } from '../../../../src/wire/queue/work_codec.ts';
 import { APPLICATION_PREFIX, type Outcome, type Violation } from '../events/observations.ts';
 import {
   checkAttempts,

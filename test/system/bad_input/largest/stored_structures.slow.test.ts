@@ -1,13 +1,13 @@
 /** The kinds of stored values that have ended a node, held it, or made it answer with a 500. */
 import * as assert from 'uvu/assert';
-import { prefixOfQueue } from '../../../../src/api/queue_names.ts';
 import { connect } from '../../../../src/client/connect.ts';
 import { internalsOf } from '../../../../src/client/internals.ts';
 import { encodeTuple, type Tuple } from '../../../../src/client/requests/tuples.ts';
 import type { Store } from '../../../../src/client/types/store_types.ts';
-import { timeText } from '../../../../src/wire/queue/job_keys.ts';
-import { DEFAULT_RULES } from '../../../../src/wire/queue/job_notes.ts';
-import { MAX_CALL_JOBS } from '../../../../src/wire/queue/work_codec.ts';
+import { timeText } from '../../../../src/layer_rules/queue/job_keys.ts';
+import { DEFAULT_RULES } from '../../../../src/layer_rules/queue/job_notes.ts';
+import { MAX_CALL_JOBS } from '../../../../src/layer_rules/queue/work_codec.ts';
+import { prefixOfQueue } from '../../../../src/layers/queue/reports/queue_names.ts';
 import { RestClient } from '../../../api/rest/rest_client.ts';
 import { freePorts } from '../../../support/free_ports.ts';
 import { killAll, temporaryDirectory } from '../../../support/processes.ts';

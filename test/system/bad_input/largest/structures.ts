@@ -5,7 +5,7 @@
  */
 import { createHash } from 'node:crypto';
 import { encodeTuple, type Tuple } from '../../../../src/client/requests/tuples.ts';
-import { timeText } from '../../../../src/wire/queue/job_keys.ts';
+import { timeText } from '../../../../src/layer_rules/queue/job_keys.ts';
 import { SeededRandom } from '../../../support/random.ts';
 
 const KIB = 1024;

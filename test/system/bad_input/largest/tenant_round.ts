@@ -12,14 +12,18 @@
  */
 import { rmSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
-import { prefixOfQueue } from '../../../../src/api/queue_names.ts';
 import { connect } from '../../../../src/client/connect.ts';
 import { internalsOf } from '../../../../src/client/internals.ts';
 import { encodeTuple } from '../../../../src/client/requests/tuples.ts';
 import type { Store } from '../../../../src/client/types/store_types.ts';
 import { hasCode, messageOf } from '../../../../src/foundation/errors.ts';
-import { DEFAULT_RULES } from '../../../../src/wire/queue/job_notes.ts';
-import { MAX_CALL_JOBS, MAX_WAIT_MS, type WorkRequest } from '../../../../src/wire/queue/work_codec.ts';
+import { DEFAULT_RULES } from '../../../../src/layer_rules/queue/job_notes.ts';
+import {
+  MAX_CALL_JOBS,
+  MAX_WAIT_MS,
+  type WorkRequest,
+} from '../../../../src/layer_rules/queue/work_codec.ts';
+import { prefixOfQueue } from '../../../../src/layers/queue/reports/queue_names.ts';
 import { temporaryDirectory } from '../../../support/processes.ts';
 import { logIn } from '../clients/http.ts';
 import { type Input, urlOf } from '../requests/rest.ts';

@@ -3,18 +3,19 @@
  *
  * Invariant: a call without a row is a compile error.
  */
-import { prefixOfQueue } from '../../../../src/api/queue_names.ts';
+
 import { plainCall } from '../../../../src/client/cluster/call.ts';
 import { internalsOf } from '../../../../src/client/internals.ts';
 import type { Store } from '../../../../src/client/types/store_types.ts';
 import { realPorts } from '../../../../src/foundation/real_ports.ts';
+import { QueueKeys } from '../../../../src/layer_rules/queue/job_keys.ts';
+import { DEFAULT_RULES } from '../../../../src/layer_rules/queue/job_notes.ts';
+import { singleCall } from '../../../../src/layer_rules/queue/work_codec.ts';
+import { prefixOfQueue } from '../../../../src/layers/queue/reports/queue_names.ts';
 import { queue } from '../../../../src/layers/queue.ts';
 import type { ArgumentsOf, CallName, ClientCall } from '../../../../src/service/calls.ts';
 import { OPCODE } from '../../../../src/wire/client/client_frames.ts';
 import { LOG_PAGE_REQUEST, logPage } from '../../../../src/wire/client/log_page_codec.ts';
-import { QueueKeys } from '../../../../src/wire/queue/job_keys.ts';
-import { DEFAULT_RULES } from '../../../../src/wire/queue/job_notes.ts';
-import { singleCall } from '../../../../src/wire/queue/work_codec.ts';
 import { key } from '../../../kv/commands.ts';
 import {
   COMMAND_LOADS,

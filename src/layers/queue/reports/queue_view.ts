@@ -6,19 +6,19 @@
  * - No route writes back a payload or a schedule that it has read through this channel.
  * - A long series of reads leaves event loop turns to other work.
  */
-import { wrapChannel } from '../client/channel_wrappers.ts';
-import { plainView, WRAPPER_START } from '../client/plain_view.ts';
-import { decodeTuple } from '../client/requests/tuples.ts';
-import type { Channel } from '../client/types/channel.ts';
-import { bufferOf } from '../foundation/encoding/byte_views.ts';
-import { invalidArgument, shortened } from '../foundation/errors.ts';
-import type { TurnShare } from '../foundation/pacing/turns.ts';
-import { copyWithValue, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
-import { userKey } from '../kv/model/keyspace.ts';
-import { spanOfField } from '../wire/bytes/json_scanner.ts';
-import { STATE_SECTIONS } from '../wire/queue/job_of_key.ts';
-import { fitsSection, MAX_STATE_BYTES } from '../wire/queue/record_sizes.ts';
-import { MAX_SCHEDULE_BYTES } from '../wire/queue/schedule_rule.ts';
+import { wrapChannel } from '../../../client/channel_wrappers.ts';
+import { plainView, WRAPPER_START } from '../../../client/plain_view.ts';
+import { decodeTuple } from '../../../client/requests/tuples.ts';
+import type { Channel } from '../../../client/types/channel.ts';
+import { bufferOf } from '../../../foundation/encoding/byte_views.ts';
+import { invalidArgument, shortened } from '../../../foundation/errors.ts';
+import type { TurnShare } from '../../../foundation/pacing/turns.ts';
+import { copyWithValue, type MaybePromise, type StoredRecord } from '../../../foundation/record.ts';
+import { userKey } from '../../../kv/model/keyspace.ts';
+import { STATE_SECTIONS } from '../../../layer_rules/queue/job_of_key.ts';
+import { fitsSection, MAX_STATE_BYTES } from '../../../layer_rules/queue/record_sizes.ts';
+import { MAX_SCHEDULE_BYTES } from '../../../layer_rules/queue/schedule_rule.ts';
+import { spanOfField } from '../../../wire/bytes/json_scanner.ts';
 import { MAX_PAYLOAD_LENGTH } from './queue_names.ts';
 
 /** Enough of each end of a payload for the shortened text, at up to 3 bytes a character. */

@@ -18,7 +18,7 @@ import { unpooled } from '../../foundation/encoding/byte_views.ts';
 import { tryParseJson } from '../../foundation/encoding/stored_json.ts';
 import type { Random } from '../../foundation/ports.ts';
 import { equalKeys } from '../../kv/model/keyspace.ts';
-import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
+import { type ByteReader, type ByteWriter, malformed } from '../../wire/bytes/varint.ts';
 import {
   type ActiveRecord,
   activeRecordOf,

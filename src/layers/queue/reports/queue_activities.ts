@@ -1,9 +1,9 @@
 /** Collects the leader's reports on queues by their names, for REST's lists and the command line's. */
-import { encodeTuple } from '../client/requests/tuples.ts';
-import { compareKeys, earlierKey, laterKey } from '../foundation/record.ts';
-import { prefixEnd, storedKey } from '../kv/model/keyspace.ts';
-import type { QueueReport } from '../wire/queue/activity_codec.ts';
-import type { Range } from '../wire/queue/job_keys.ts';
+import { encodeTuple } from '../../../client/requests/tuples.ts';
+import { compareKeys, earlierKey, laterKey } from '../../../foundation/record.ts';
+import { prefixEnd, storedKey } from '../../../kv/model/keyspace.ts';
+import type { QueueReport } from '../../../layer_rules/queue/activity_codec.ts';
+import type { Range } from '../../../layer_rules/queue/job_keys.ts';
 import { queueOfPrefix } from './queue_names.ts';
 
 export type Activities = Map<string, Omit<QueueReport, 'prefix'>>;

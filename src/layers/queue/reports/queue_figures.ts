@@ -3,13 +3,13 @@
  *
  * Invariant: a failure that the keys, the quota or the rights of one queue cause is that queue's alone.
  */
-import type { Store } from '../client/types/store_types.ts';
-import { type ErrorCode, hasCode, KvError } from '../foundation/errors.ts';
-import { QueueContext } from '../layers/queue/context.ts';
-import { countOverdueSchedules } from '../layers/queue/next_jobs.ts';
-import { queue } from '../layers/queue.ts';
-import { partsOfText } from '../wire/queue/job_keys.ts';
-import { DEFAULT_RULES } from '../wire/queue/job_notes.ts';
+import type { Store } from '../../../client/types/store_types.ts';
+import { type ErrorCode, hasCode, KvError } from '../../../foundation/errors.ts';
+import { partsOfText } from '../../../layer_rules/queue/job_keys.ts';
+import { DEFAULT_RULES } from '../../../layer_rules/queue/job_notes.ts';
+import { queue } from '../../queue.ts';
+import { QueueContext } from '../context.ts';
+import { countOverdueSchedules } from '../next_jobs.ts';
 
 export const OWN_FAILURES: readonly ErrorCode[] = [
   'INVALID_ARGUMENT',

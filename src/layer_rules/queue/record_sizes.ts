@@ -1,5 +1,5 @@
 /** Tells, without parsing it, whether a stored value can be a record that a queue has written. */
-import { countJsonParts } from '../bytes/json_outline.ts';
+import { countJsonParts } from '../../wire/bytes/json_outline.ts';
 import { MAX_GROUP_CONCURRENCY, MAX_ID_LENGTH, MAX_RESULT_BYTES } from './job_keys.ts';
 
 /** The largest is a dead job's, whose texts have 6,000 characters of up to 6 bytes. */

@@ -1,8 +1,8 @@
 /** Converts between the name of a queue and the stored prefix of its keys. */
-import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
-import { bufferOf } from '../foundation/encoding/byte_views.ts';
-import { STRING_TAG, stringParts } from '../foundation/encoding/tuple_layout.ts';
-import { storedKey, userKey } from '../kv/model/keyspace.ts';
+import { decodeTuple, encodeTuple } from '../../../client/requests/tuples.ts';
+import { bufferOf } from '../../../foundation/encoding/byte_views.ts';
+import { STRING_TAG, stringParts } from '../../../foundation/encoding/tuple_layout.ts';
+import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 
 /** The characters that are shown of a payload. */
 export const MAX_PAYLOAD_LENGTH = 2_000;

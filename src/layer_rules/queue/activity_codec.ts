@@ -10,7 +10,7 @@ import {
   struct,
   tuple,
   varint,
-} from '../bytes/layout.ts';
+} from '../../wire/bytes/layout.ts';
 import type { Range } from './job_keys.ts';
 
 /** The attempts of one queue since the present leader was elected. */
