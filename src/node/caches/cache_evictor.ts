@@ -136,10 +136,7 @@ export class CacheEvictor {
       const { headers = [], ...others } = stateMachine.reads(command);
       await engine.checkReadable(others);
       // Of a key that is checked alone, the engine keeps the answer until the command is applied.
-      for (const key of headers) {
-        const reading = engine.checkReadable({ keys: [], headers: [key], ranges: [] });
-        if (reading !== undefined) await reading;
-      }
+      for (const key of headers) await engine.checkReadable({ keys: [], headers: [key], ranges: [] });
     }
     const bytes = command.type === 'expire' ? encodeCommand(command) : this.#host.encodeAsCluster(command);
     const result = await readyLoop.propose(bytes, deadline());
