@@ -158,27 +158,35 @@ export class LiveImport {
     const { etcd, store, signal } = this.#options;
     await this.#currentRevision(signal);
     const directory = await mkdtemp(join(tmpdir(), 'kvorum-etcd-'));
-    await using handle = await open(join(directory, 'snapshot'), 'wx+', 0o600);
-    // Without a name, the file also disappears if the process is killed.
-    await rm(directory, { recursive: true });
-    for await (const { blob } of etcd.stream(SNAPSHOT, {}, { signal }))
-      await handle.appendFile(blob).catch(cannotStoreSnapshot);
-    const { size } = await handle.stat();
-    const file = {
-      path: "etcd's snapshot",
-      sizeBytes: () => size,
-      read: async (into: Uint8Array, at: number) => (await handle.read(into, 0, into.length, at)).bytesRead,
-    };
-    if (!(await isBoltFile(file)))
-      throw failure('--from is not etcd; to copy a Kvorum cluster, use snapshot save and restore');
-    const snapshot = await readEtcdSnapshot(file);
-    const { accounts } = snapshot;
-    const source = { ...snapshot.source, clusterId: this.#clusterId };
-    const storeRevision = await sendStep(store, { step: 'begin', run: this.#run, source, accounts }, signal);
-    this.#users = snapshot.userCount;
-    this.#hasAccounts = accounts.length > 0;
-    this.#leaseTtlsMs = snapshot.leaseTtlsMs;
-    await use(snapshot, storeRevision);
+    const handle = await open(join(directory, 'snapshot'), 'wx+', 0o600);
+    try {
+      // Without a name, the file also disappears if the process is killed.
+      await rm(directory, { recursive: true });
+      for await (const { blob } of etcd.stream(SNAPSHOT, {}, { signal }))
+        await handle.appendFile(blob).catch(cannotStoreSnapshot);
+      const { size } = await handle.stat();
+      const file = {
+        path: "etcd's snapshot",
+        sizeBytes: () => size,
+        read: async (into: Uint8Array, at: number) => (await handle.read(into, 0, into.length, at)).bytesRead,
+      };
+      if (!(await isBoltFile(file)))
+        throw failure('--from is not etcd; to copy a Kvorum cluster, use snapshot save and restore');
+      const snapshot = await readEtcdSnapshot(file);
+      const { accounts } = snapshot;
+      const source = { ...snapshot.source, clusterId: this.#clusterId };
+      const storeRevision = await sendStep(
+        store,
+        { step: 'begin', run: this.#run, source, accounts },
+        signal,
+      );
+      this.#users = snapshot.userCount;
+      this.#hasAccounts = accounts.length > 0;
+      this.#leaseTtlsMs = snapshot.leaseTtlsMs;
+      await use(snapshot, storeRevision);
+    } finally {
+      await handle.close();
+    }
   }
 
   /**
