@@ -129,6 +129,7 @@ for (const [form, expected] of [
     `refuses a forwarded write when the link has lost the one before it, with the order in ${form}`,
     async (lab, leader, follower) => {
       const send = await connectTo(follower);
+      await follower.node.features.status();
       // A follower takes a peer whose level it does not know for one of 0.9.0.
       if (expected.mark > 0) follower.node.features.onDisconnect(leader.id);
       const transmit = lab.network.transmit.bind(lab.network);
