@@ -85,6 +85,8 @@ test('keeps its bound, other keys and acknowledged sets when the leader is kille
   await fill(writer, 0, 1_000);
   await Promise.all(cluster.members.map(({ id }) => cluster.stop(id, 'SIGKILL')));
   await cluster.startAll();
+  // On a busy machine, the replay of the logs outlasts a call's usual timeout.
+  await store.get(FOREIGN[0]!, { timeoutMs: PHASE_LIMIT_MS });
   await untilKeys(store, 'pages', BOUND.maxKeys);
   assert.equal(
     (await store.getMany(FOREIGN)).map(String),
